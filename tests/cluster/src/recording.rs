@@ -1,6 +1,8 @@
 //! Recordings: data directories that released versions wrote, with what their brokers held at the
 //! end. They lie in `broker/node/golden/released/VERSION/NAME`; `millrace-record` makes them.
 
+mod protocols;
+
 use std::fs::{self, File};
 use std::path::Path;
 
@@ -18,15 +20,20 @@ use millrace_proto::v1::{
 use prost::Message as _;
 use tonic::transport::Channel;
 
-/// The data directory. An archive keeps empty directories, and journal files are mostly zeros.
+pub use self::protocols::{ClientState, Clients};
+
+/// The data directory, or that of the backups. An archive keeps empty directories, and journal
+/// files are mostly zeros.
 const DATA: &str = "data.tar.gz";
 /// The encoded [`Held`].
 const HELD: &str = "held.binpb";
 /// More messages than a queue or partition of a recording has.
 const MESSAGES_MAX: u32 = 1000;
+/// In [`HeldObject::stored`], a longer payload is replaced by its CRC-32C.
+const PAYLOAD_BYTES_MAX: usize = 16 << 10;
 
 /// The answers of the released broker just before it was killed. The tests of `millrace-node` have
-/// the same two types.
+/// the same two types, without `clients`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Held {
     /// Time of day, in milliseconds since 1970.
@@ -38,6 +45,9 @@ pub struct Held {
     /// All queues and topics, and the dead-letter queues that have messages.
     #[prost(message, repeated, tag = "3")]
     pub objects: Vec<HeldObject>,
+    /// Only in the recordings to which [`Clients`] have written.
+    #[prost(message, optional, tag = "4")]
+    pub clients: Option<ClientState>,
 }
 
 /// A queue or topic with its messages. An orphan is described as it was before its removal.
@@ -102,6 +112,11 @@ impl HeldObject {
                 }
                 from = millrace_client::Position::Offset(answer.next);
                 stored.extend(answer.messages);
+            }
+        }
+        for message in stored.iter_mut().filter_map(|it| it.message.as_mut()) {
+            if message.payload.len() > PAYLOAD_BYTES_MAX {
+                message.payload = crc32c::crc32c(&message.payload).to_string().into();
             }
         }
         Ok(Self {

@@ -29,6 +29,8 @@ pub enum Environment {
     Mqtt,
     /// A client for each protocol, for the demonstration.
     Demo,
+    /// Clients of Kafka, RabbitMQ and MQTT, for the data of released versions.
+    Recorded,
 }
 
 impl Environment {
@@ -47,6 +49,7 @@ impl Environment {
             Self::Pika => "pika",
             Self::Mqtt => "mqtt",
             Self::Demo => "demo",
+            Self::Recorded => "recorded",
         };
         let requirements = format!("tests/cluster/python/requirements/{name}.txt");
         let install = async |folder: &Path| {

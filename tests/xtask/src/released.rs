@@ -14,7 +14,11 @@ use crate::nextest::{self, Group};
 use crate::tally::Tally;
 
 /// All released versions, the latest first.
-const RELEASES: [Release; 2] = [
+const RELEASES: [Release; 3] = [
+    Release {
+        version: "0.3.0",
+        commit: "edf6ce0c487b9c8c3ed14cf815e4f3f10db8623b",
+    },
     Release {
         version: "0.2.0",
         commit: "e8e1a0a65bcfd8c790b6fa03dc1c318834fb1e35",

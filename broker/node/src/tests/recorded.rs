@@ -20,8 +20,9 @@ use tempfile::TempDir;
 use replay::State;
 
 /// The released versions. A directory that is missing fails the tests.
-const VERSIONS: [&str; 2] = ["0.1.0", "0.2.0"];
-const NAMES: [&str; 3] = ["journal", "checkpoints", "cluster"];
+const VERSIONS: [&str; 3] = ["0.1.0", "0.2.0", "0.3.0"];
+const NAMES: [&str; 4] = ["journal", "checkpoints", "cluster", "restored"];
+const WITHOUT_BACKUPS: [&str; 2] = ["0.1.0", "0.2.0"];
 
 /// The answers of the released broker just before it was killed; see `recording.rs` of
 /// `millrace-cluster-tests`.
@@ -58,7 +59,8 @@ struct Recording {
 impl Recording {
     fn all() -> impl Iterator<Item = Self> {
         let of = |version| NAMES.map(|name| Self { version, name });
-        VERSIONS.into_iter().flat_map(of)
+        let exists = |it: &Self| it.name != "restored" || !WITHOUT_BACKUPS.contains(&it.version);
+        VERSIONS.into_iter().flat_map(of).filter(exists)
     }
 
     fn file(self, name: &str) -> PathBuf {

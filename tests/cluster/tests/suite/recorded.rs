@@ -1,42 +1,156 @@
-//! `millrace serve` on data directories that released versions wrote, on whatever date the test
-//! runs. What depends on the date is left to the tests of `millrace-node`, which have a clock of
-//! their own.
+//! `millrace serve` on data directories and backups that released versions wrote, on whatever date
+//! the test runs. What depends on the date is left to the tests of `millrace-node`, which have a
+//! clock of their own.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use millrace_client::{Client, PublisherOptions};
-use millrace_cluster_tests::recording::{self, HeldObject};
-use millrace_proto::v1::PeekedMessage;
+use millrace_cluster_tests::cache;
+use millrace_cluster_tests::recording::{self, ClientState, Clients, Held, HeldObject};
+use millrace_proto::v1::peeked_message::State;
 use millrace_proto::v1::topology_object::Spec;
-use millrace_test_kit::broker::Node;
-use tonic::transport::Endpoint;
+use millrace_proto::v1::{PeekedMessage, list_request};
+use millrace_test_kit::broker::{Broker, Node};
+use millrace_test_kit::program;
+use tonic::transport::{Channel, Endpoint};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_serves_what_each_released_version_has_stored() -> Result<()> {
-    let all = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../broker/node/golden/released");
-    for version in fs::read_dir(all)? {
-        let version = version?.path();
-        for recording in ["journal", "checkpoints"].map(|name| version.join(name)) {
-            let served = serve(&recording).await;
-            served.with_context(|| recording.display().to_string())?;
+    for recording in recordings(&["journal", "checkpoints"])? {
+        let served = serve(&recording).await;
+        served.with_context(|| recording.display().to_string())?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_backup_of_each_released_version_restores_whole() -> Result<()> {
+    for recording in recordings(&["backup"])? {
+        let restored = restore(&recording).await;
+        restored.with_context(|| recording.display().to_string())?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn python_clients_of_kafka_amqp_and_mqtt_go_on_where_they_were() -> Result<()> {
+    // These protocols and backups came with the same version.
+    for backup in recordings(&["backup"])? {
+        for recording in [backup.with_file_name("checkpoints"), backup] {
+            let (mut node, _held) = node_with(&recording)?;
+            let clients = Clients::of(&mut node)?;
+            let _broker = node.start().await?;
+            let read = clients.run("read").await;
+            read.with_context(|| recording.display().to_string())?;
         }
     }
     Ok(())
 }
 
-async fn serve(recording: &Path) -> Result<()> {
+/// The recordings with these names, of all versions that have them.
+fn recordings(names: &[&str]) -> Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for version in fs::read_dir(cache::source("broker/node/golden/released"))? {
+        let version = version?.path();
+        found.extend(names.iter().map(|name| version.join(name)));
+    }
+    found.retain(|recording| recording.exists());
+    ensure!(!found.is_empty(), "no version has {names:?}");
+    Ok(found)
+}
+
+/// A node that opens a recorded data directory, or restores a recorded backup.
+fn node_with(recording: &Path) -> Result<(Node, Held)> {
     let mut node = Node::new("")?.with(["--shards", "2"]);
     node.set(["--journal-file-size", "1Mi"]);
-    let held = recording::unpack(recording, &node.data_dir())?;
+    let mut into = node.data_dir();
+    if recording.ends_with("backup") {
+        into = node.file("bucket");
+        node.set(["--restore-from", &into.display().to_string()]);
+    }
+    Ok((node, recording::unpack(recording, &into)?))
+}
+
+async fn connect(broker: &Broker) -> Result<Channel> {
+    Ok(Endpoint::from_shared(broker.url())?.connect().await?)
+}
+
+async fn restore(recording: &Path) -> Result<()> {
+    let (mut node, held) = node_with(recording)?;
+    let mut verify = program::command("backup verify --all --from")?;
+    verify.arg(node.file("bucket"));
+    program::succeed(verify).await?;
+    // Nothing expires in a cluster that is held.
+    node.set_variable(["MILLRACE_HOLD", "true"]);
     let broker = node.start().await?;
-    let channel = Endpoint::from_shared(broker.url())?.connect().await?;
+    let channel = connect(&broker).await?;
+
+    let admin = broker.client()?.admin();
+    let listed = admin.list(list_request::Kind::Unspecified, "").await?;
+    let recorded = held.objects.iter().map(|it| &it.address);
+    let recorded = Vec::from_iter(recorded.filter(|it| !it.ends_with("/dead")));
+    assert_eq!(
+        Vec::from_iter(listed.iter().map(|it| &it.address)),
+        recorded
+    );
+    for before in held.objects.iter().filter(|it| !it.is_orphan) {
+        let at = &before.address;
+        let now = HeldObject::fetch(&channel, at).await?;
+        compare_declarations(&now, before);
+        assert_eq!(now.stored, before.stored, "{at}");
+        assert_eq!(without_leases(&now), without_leases(before), "{at}");
+    }
+    compare_clients(&channel, held).await?;
+    broker.stop().await
+}
+
+/// The messages of a queue, as they are once a restore has ended all leases.
+fn without_leases(queue: &HeldObject) -> Vec<PeekedMessage> {
+    let mut queued = queue.queued.clone();
+    for one in queued.iter_mut().filter(|it| it.state() == State::InFlight) {
+        one.set_state(State::Ready);
+    }
+    queued
+}
+
+fn compare_declarations(now: &HeldObject, before: &HeldObject) {
+    let (at, now, before) = (&now.address, &now.description, &before.description);
+    assert_eq!(now.declared, before.declared, "{at}");
+    assert_eq!(now.exchange_bindings, before.exchange_bindings, "{at}");
+}
+
+async fn compare_clients(channel: &Channel, held: Held) -> Result<()> {
+    if let Some(before) = held.clients {
+        let now = ClientState::fetch(channel).await?;
+        assert_eq!(timeless(now), timeless(before));
+    }
+    Ok(())
+}
+
+/// Drops rates, and the times that move while no broker runs.
+fn timeless(mut state: ClientState) -> ClientState {
+    for group in &mut state.groups {
+        group.summary.get_or_insert_default().activity = None;
+    }
+    for session in &mut state.sessions {
+        let summary = session.session.get_or_insert_default();
+        (summary.since, summary.expires_at) = (None, None);
+        session.will.get_or_insert_default().due_at = None;
+    }
+    state
+}
+
+async fn serve(recording: &Path) -> Result<()> {
+    let (mut node, held) = node_with(recording)?;
+    let broker = node.start().await?;
+    let channel = connect(&broker).await?;
 
     let (mut messages, mut duplicates) = (0, 0);
     for before in held.objects.iter().filter(|object| is_lasting(object)) {
         let now = HeldObject::fetch(&channel, &before.address).await?;
-        assert_eq!(now.description.declared, before.description.declared);
+        compare_declarations(&now, before);
         assert_eq!(now.stored, before.stored);
         let lasts = |one: &&PeekedMessage| one.message.iter().all(|it| it.ttl.is_none());
         for one in before.queued.iter().filter(lasts) {
@@ -50,6 +164,7 @@ async fn serve(recording: &Path) -> Result<()> {
         }
     }
     ensure!(messages > 0 && duplicates > 0, "nothing was compared");
+    compare_clients(&channel, held).await?;
     broker.stop().await
 }
 
@@ -58,6 +173,8 @@ fn is_lasting(object: &HeldObject) -> bool {
     let declared = object.description.declared.as_ref();
     let age_max = match declared.and_then(|declared| declared.spec.as_ref()) {
         Some(Spec::Queue(queue)) => queue.rules.and_then(|rules| rules.ttl),
+        // Tombstones go by their age.
+        Some(Spec::Topic(topic)) if topic.compaction.is_some() => return false,
         Some(Spec::Topic(topic)) => topic.retention.and_then(|retention| retention.age),
         None => None,
     };

@@ -339,6 +339,9 @@ fn catalogue_command(kinds: &mut Kinds, command: &CatalogueCommand) {
             kinds.note("ApplyTopology.removals", 1, 2, Some(removals));
             upserts.iter().for_each(|it| declared(kinds, it));
         }
+        CatalogueCommand::Declare { objects, .. } => {
+            objects.iter().for_each(|it| declared(kinds, it));
+        }
         CatalogueCommand::Bind { made, removed } => {
             kinds.note("Bind.made", 3, 2, Some(made));
             kinds.note("Bind.removed", 3, 2, Some(removed));

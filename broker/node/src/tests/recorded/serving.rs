@@ -21,6 +21,8 @@ use crate::{
 
 /// Longer than the leases, backoffs and delays in the recordings, which last 15 minutes.
 const LATER: Duration = Duration::from_secs(16 * 60);
+/// Of a longer payload in a topic, a recording notes only the CRC-32C.
+const PAYLOAD_BYTES_MAX: usize = 16 << 10;
 
 #[test]
 fn a_journal_alone_gives_out_all_that_was_held() {
@@ -35,6 +37,11 @@ fn checkpoints_and_the_journal_behind_them_give_out_all_that_was_held() {
 #[test]
 fn one_node_of_a_cluster_gives_out_all_that_was_held_after_its_recovery() {
     serve_all("cluster");
+}
+
+#[test]
+fn a_restored_node_with_linked_segments_gives_out_all_that_was_held() {
+    serve_all("restored");
 }
 
 fn serve_all(name: &str) {
@@ -166,6 +173,8 @@ fn compare_description(now: &Description, object: &HeldObject) {
     if let Some(summary::Stats::Queue(queue)) = &mut recorded {
         // This counts connections, which end with the process. The sessions are compared below.
         queue.consumers = 0;
+        // The checksums of the states cover these counts.
+        queue.removed = None;
     }
     assert_eq!(stats, recorded, "{at}");
 
@@ -230,6 +239,11 @@ pub(super) async fn compare_messages(broker: &Broker, object: &HeldObject) {
     let mut stored = Vec::new();
     for partition in &object.description.partitions {
         stored.extend(read(broker, &at, partition.partition).await);
+    }
+    for message in stored.iter_mut().filter_map(|it| it.message.as_mut()) {
+        if message.payload.len() > PAYLOAD_BYTES_MAX {
+            message.payload = crc32c::crc32c(&message.payload).to_string().into();
+        }
     }
     assert_eq!(stored, object.stored, "{at}");
 }

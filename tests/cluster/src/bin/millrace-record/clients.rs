@@ -29,7 +29,7 @@ pub(crate) async fn run(story: &mut Story, broker: &Broker) -> Result<()> {
     fifo_queue(sqs).await
 }
 
-async fn declare(story: &Story, short: &str) -> Result<()> {
+pub(crate) async fn declare(story: &Story, short: &str) -> Result<()> {
     let spec = match short.starts_with("queue/") {
         true => Spec::Queue(queue_spec()),
         false => Spec::Topic(TopicSpec::default()),

@@ -1,7 +1,9 @@
 //! Records one node of three, for the entries that only a cluster has. The node has replaced a lost
 //! one, so its directory begins with snapshots.
 
+use std::fs;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use millrace_client::{Error, PublisherOptions};
@@ -13,15 +15,17 @@ use millrace_test_kit::wait::until;
 use crate::OPTIONS;
 use crate::story::{LIMIT, Story};
 
-const TOPOLOGY: &str = "
+pub(crate) const TOPOLOGY: &str = "
 apiVersion: millrace.dev/v1alpha1
 kind: Queue
 metadata: {name: orders}
 spec: {}
 ";
-const QUEUE: &str = "queue/default/orders";
+pub(crate) const QUEUE: &str = "queue/default/orders";
 /// The node whose directory is saved.
 const RECORDED: usize = 2;
+/// Before it places a queue, the leader notes the nodes that have been silent for 5 s.
+const ABSENT_AFTER: Duration = Duration::from_secs(8);
 
 pub(crate) async fn record(binary: &Path, level: u32, into: &Path) -> Result<()> {
     let mut nodes = Nodes::new(3, TOPOLOGY, &OPTIONS).await?;
@@ -49,18 +53,31 @@ pub(crate) async fn record(binary: &Path, level: u32, into: &Path) -> Result<()>
     .await?;
     nodes.whole().await?;
 
+    // A leader would cover the next entries with a checkpoint, for the node that is cordoned.
+    let recorded = id_of(&nodes, RECORDED).await?;
+    order(async || control.drain_node(&recorded).await).await?;
     order(async || control.drain_node(&other).await).await?;
     nodes.stop(1).await?;
+    if level >= 4 {
+        let stopped = Instant::now();
+        let is_absent = async || Ok((stopped.elapsed() > ABSENT_AFTER).then_some(()));
+        until("the node to count as absent", LIMIT, is_absent).await?;
+        story.queue("queue/placed", |_| ()).await?;
+        let changed = format!("{TOPOLOGY}---{}", TOPOLOGY.replace("orders", "added"));
+        fs::write(nodes.disk(1).file("topology.yaml"), changed)?;
+    }
     if level >= 3 {
         nodes.disk(1).set(["--advertise-in", "outside=localhost:1"]);
     }
     nodes.start(1).await?;
-    order(async || control.undrain_node(&other).await).await?;
     order(async || control.cordon_node(&other).await).await?;
     order(async || control.uncordon_node(&other).await).await?;
     let five = SetReplicationRequest { replication: 5 };
     order(async || control.set_replication(five).await).await?;
     nodes.whole().await?;
+    for node in [&other, &recorded] {
+        order(async || control.undrain_node(node).await).await?;
+    }
     publisher.publish(story.message()).await?;
 
     let held = until("all shards to answer", LIMIT, async || {

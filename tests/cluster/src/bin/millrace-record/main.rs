@@ -4,9 +4,11 @@
 //! A new feature level adds its steps to `journal`. The test `recordings_have_every_feature` of
 //! `millrace-node` names what they leave out.
 
+mod backups;
 mod clients;
 mod cluster;
 mod first_levels;
+mod level_4;
 mod session;
 mod story;
 mod tasks;
@@ -57,9 +59,7 @@ async fn main() -> Result<()> {
 
 async fn record(args: &Args) -> Result<()> {
     let level = versions::level_of(&args.broker).await?;
-    let mut node = Node::new("")?;
-    node.set_binary(Some(args.broker.clone()));
-    OPTIONS.into_iter().for_each(|option| node.set(option));
+    let mut node = node_of(&args.broker, "")?;
     if level >= 3 {
         node.set(["--sqs-listen", "127.0.0.1:0"]);
     }
@@ -73,17 +73,39 @@ async fn record(args: &Args) -> Result<()> {
     node.start().await?.stop().await?;
     let broker = node.start().await?;
     let mut story = story.after_restart(&broker, level).await?;
+    // The second backup shares objects with the first.
+    let bucket = tempfile::tempdir()?;
+    if level >= 4 {
+        level_4::compaction(&mut story, 0).await?;
+        backups::take(&args.broker, &broker, &bucket).await?;
+    }
     first_levels::tail(&mut story).await?;
+    if level >= 4 {
+        backups::take(&args.broker, &broker, &bucket).await?;
+    }
     let held = story.held().await?;
     broker.kill();
     recording::save(&args.into.join("checkpoints"), &node.data_dir(), &held)?;
 
     cluster::record(&args.broker, level, &args.into.join("cluster")).await?;
+    if level >= 4 {
+        backups::record_restored(&args.broker, level, &args.into.join("restored")).await?;
+    }
     for recording in fs::read_dir(&args.into)? {
         write_checksums(&args.checksums, &recording?.path()).await?;
     }
+    if level >= 4 {
+        recording::save(&args.into.join("backup"), bucket.path(), &held)?;
+    }
     fs::write(args.into.join("level"), format!("{level}\n"))?;
     Ok(())
+}
+
+fn node_of(binary: &Path, topology: &str) -> Result<Node> {
+    let mut node = Node::new(topology)?;
+    node.set_binary(Some(binary.to_owned()));
+    OPTIONS.into_iter().for_each(|option| node.set(option));
+    Ok(node)
 }
 
 /// Uses all features up to a level, and never lets the broker write a checkpoint. The broker begins
@@ -92,9 +114,16 @@ async fn journal(node: &mut Node, level: u32) -> Result<(Broker, Story)> {
     let broker = start_at(node, level - 1).await?;
     let mut story = Story::new(&broker, level - 1).await?;
     first_levels::run(&mut story).await?;
+    if story.level >= 3 {
+        session::level_3(&mut story).await?;
+        tasks::run(&mut story).await?;
+    }
     session::hold(&mut story, "killed").await?;
     broker.kill();
 
+    let protocols = (level >= 4)
+        .then(|| recording::Clients::of(node))
+        .transpose()?;
     let broker = start_at(node, level).await?;
     let mut story = story.after_restart(&broker, level).await?;
     first_levels::run(&mut story).await?;
@@ -103,6 +132,11 @@ async fn journal(node: &mut Node, level: u32) -> Result<(Broker, Story)> {
         tasks::run(&mut story).await?;
         clients::run(&mut story, &broker).await?;
         tasks::restore(&mut story).await?;
+    }
+    if let Some(protocols) = protocols {
+        session::level_4(&mut story).await?;
+        level_4::run(&mut story).await?;
+        protocols.run("write").await?;
     }
     session::await_lost(&story).await?;
     session::hold(&mut story, "held").await?;

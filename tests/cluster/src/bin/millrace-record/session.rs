@@ -12,7 +12,7 @@ use millrace_proto::v1::{
     DescribeResponse, Pong, QueueRules, SettleBatch, Settlement,
 };
 use tokio::time::{Instant, timeout_at};
-use tonic::Streaming;
+use tonic::{Request, Streaming};
 
 use crate::story::{LATER, LIMIT, SECOND, Story, retry_at_once, settlement, span};
 
@@ -44,13 +44,18 @@ impl Session {
         };
         let (frames, stream) = unbounded();
         frames.unbounded_send(frame(Frame::Open(open)))?;
+        let mut request = Request::new(stream);
+        if let Some(token) = story.token {
+            let bearer = format!("Bearer {token}").parse()?;
+            request.metadata_mut().insert("authorization", bearer);
+        }
         let mut consumer = ConsumerClient::new(story.channel.clone());
         let mut session = Self {
             address,
             id: Vec::new(),
             held: Vec::new(),
             frames,
-            replies: consumer.consume(stream).await?.into_inner(),
+            replies: consumer.consume(request).await?.into_inner(),
             deadline: Instant::now() + LIMIT,
         };
         while session.id.is_empty() || session.held.len() < count as usize {
@@ -167,6 +172,32 @@ pub(crate) async fn level_3(story: &mut Story) -> Result<()> {
     story.counts(queue, |it| it.ready == 3).await?;
     story.take_for::<1>(queue, Some(SECOND)).await?;
     story.counts(queue, |it| it.dead_lettered == 1).await
+}
+
+/// An exclusive consumer and a preferred one vanish. A connection takes a session from another.
+pub(crate) async fn level_4(story: &mut Story) -> Result<()> {
+    for (queue, exclusive, priority) in [("queue/alone", true, 0), ("queue/preferred", false, 5)] {
+        story.queue(queue, |_| ()).await?;
+        story.fill(queue, 2).await?;
+        let open = ConsumeOpen {
+            exclusive,
+            priority,
+            ..ConsumeOpen::default()
+        };
+        let session = Session::open(story, queue, 1, open).await?;
+        session.vanish(story).await?;
+    }
+    let queue = "queue/taken-over";
+    story.queue(queue, |_| ()).await?;
+    story.fill(queue, 2).await?;
+    let first = Session::open(story, queue, 1, ConsumeOpen::default()).await?;
+    let resume = ConsumeOpen {
+        session: first.id.clone().into(),
+        held: vec![first.held[0].tag.clone()],
+        ..ConsumeOpen::default()
+    };
+    let second = Session::open(story, queue, 1, resume).await?;
+    second.vanish(story).await
 }
 
 /// Waits until the sessions of all consumers that are gone have ended.

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use millrace_client::{Client, Control};
-use millrace_cluster_tests::recording::{Held, HeldObject};
+use millrace_cluster_tests::recording::{ClientState, Held, HeldObject};
 use millrace_proto::v1::consumer_client::ConsumerClient;
 use millrace_proto::v1::publisher_client::PublisherClient;
 use millrace_proto::v1::queue_spec::{Backoff, DeadLetter, Delivery as DeliverySpec};
@@ -38,6 +38,8 @@ pub(crate) struct Story {
     pub(crate) channel: Channel,
     pub(crate) client: Client,
     pub(crate) control: Control,
+    /// The token with which sessions are opened.
+    pub(crate) token: Option<&'static str>,
     /// Consumers that stay connected until the broker is killed.
     pub(crate) sessions: Vec<Session>,
     /// Addresses of queues whose consumers are gone, and whose sessions will end.
@@ -62,6 +64,7 @@ impl Story {
             channel: Endpoint::from_shared(broker.url())?.connect().await?,
             client: broker.client()?,
             control,
+            token: None,
             sessions: Vec::new(),
             deserted: Vec::new(),
             orphans: BTreeMap::new(),
@@ -272,7 +275,12 @@ impl Story {
         };
         until("the broker to be idle", LIMIT, async || {
             let before = ends().await?;
+            let clients = match self.level {
+                4.. => ClientState::fetch(&self.channel).await?,
+                _ => ClientState::default(),
+            };
             let held = Held {
+                clients: (clients != ClientState::default()).then_some(clients),
                 objects: self.objects().await?,
                 topology: self.topology().await?,
                 at_ms: u64::try_from(UNIX_EPOCH.elapsed()?.as_millis())?,
