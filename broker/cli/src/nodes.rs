@@ -436,7 +436,10 @@ pub(crate) async fn transfer(args: TransferArgs) -> Result<(), Failure> {
 pub(crate) async fn recover(args: RecoverArgs) -> Result<(), Failure> {
     let control = args.port.open()?;
     let node_id = args.port.own_node(&control, &args.from).await?;
-    let recovered = control.recover_shards(&node_id, &args.empty_shard).await;
+    let recovered = match &args.empty_shard[..] {
+        [] => control.recover(&node_id).await,
+        shards => control.begin_empty(&node_id, shards).await,
+    };
     let recovered = recovered.map_err(|error| args.port.failed("cannot recover", &error))?;
     if recovered.restarts {
         tell::line(format_args!(

@@ -345,15 +345,25 @@ impl Control {
     /// # Errors
     /// When the server refuses the call or the token, or no server can be reached.
     pub async fn recover(&self, node_id: &str) -> Result<RecoverResponse, Error> {
-        self.recover_shards(node_id, &[]).await
+        let ask = |route: Route| {
+            let request = self.request(RecoverRequest {
+                node_id: node_id.to_owned(),
+                shards: Vec::new(),
+            });
+            async move {
+                MembershipClient::new(route.channel())
+                    .recover(request)
+                    .await
+            }
+        };
+        self.client.call(None, Duration::ZERO, ask).await
     }
 
-    /// Like `recover`, for some shards. If the node has nothing of them and their only replicas are
-    /// lost, they begin empty on it.
+    /// Lets shards whose only replicas are lost begin empty on this node. It cannot be undone.
     ///
     /// # Errors
     /// As `recover`.
-    pub async fn recover_shards(
+    pub async fn begin_empty(
         &self,
         node_id: &str,
         shards: &[u32],
@@ -363,11 +373,8 @@ impl Control {
                 node_id: node_id.to_owned(),
                 shards: shards.to_vec(),
             });
-            async move {
-                MembershipClient::new(route.channel())
-                    .recover(request)
-                    .await
-            }
+            let mut membership = MembershipClient::new(route.channel());
+            async move { membership.begin_empty(request).await }
         };
         self.client.call(None, Duration::ZERO, ask).await
     }

@@ -13,7 +13,7 @@ use tonic::transport::server::TcpConnectInfo;
 use crate::token::Guard;
 
 /// The calls that change the cluster, by the last part of their path.
-const CHANGES: [&str; 15] = [
+const CHANGES: [&str; 16] = [
     "ApplyTopology",
     "DrainNode",
     "UndrainNode",
@@ -28,6 +28,7 @@ const CHANGES: [&str; 15] = [
     "RequireEncryption",
     "Bootstrap",
     "Recover",
+    "BeginEmpty",
     "Restore",
 ];
 

@@ -73,8 +73,6 @@ pub(crate) async fn restore(
     for (shard, choice) in &choices {
         match choice {
             Choice::Led(_) => broker.begin_anew(*shard, broker.wall()).await?,
-            // The order would let the shard begin empty, which needs a confirmation of its own.
-            Choice::From(copy) if is_blank(copy) => {}
             Choice::From(copy) => orders.entry(copy.node).or_default().push(*shard),
         }
     }
@@ -113,7 +111,6 @@ pub(crate) async fn restore_alone(
 
 /// Recovers shards from this node's replicas alone: the named shards, or all that have no leader.
 /// Returns `None` if the node has to restart for that, because its disk was restored from a copy.
-/// If the node has nothing of the named shards, they begin empty: see [`Broker::begin_empty`].
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` if the order is for another node, `NODE_IN_USE` if no shard has lost a
@@ -124,18 +121,9 @@ pub(crate) async fn recover(
     node: NodeId,
     named: &[ShardId],
 ) -> Result<Option<Vec<RecoveredShard>>, Refusal> {
-    let own = seat.node();
-    if node != own {
-        let text = format!("this is node {own}: call the control port of node {node}");
-        return Err(Refusal::new(ErrorCode::InvalidArgument, text));
-    }
-    let broker = running(seat)?;
+    let (own, broker) = (seat.node(), addressed(seat, node)?);
     let found = find(seat, &broker, asking).await;
     let (ours, theirs): (Vec<_>, Vec<_>) = found.copies.iter().partition(|it| it.node == own);
-    let has_data = |it: &ShardCopy| it.node == own && named.contains(&it.shard) && !is_blank(it);
-    if !named.is_empty() && !found.copies.iter().any(has_data) {
-        return Ok(Some(broker.begin_empty(named).await?));
-    }
     let is_meant = |it: &&ShardCopy| {
         let is_named = named.is_empty() || named.contains(&it.shard);
         is_named && (!it.is_led || it.is_outdated)
@@ -171,11 +159,6 @@ pub(crate) async fn recover(
     let shards = meant.iter().map(|copy| copy.shard).collect();
     broker.recover_at_next_start(&RecoveryOrder { shards, at })?;
     Ok(None)
-}
-
-/// True for a replica that was planned, and has received nothing.
-const fn is_blank(copy: &ShardCopy) -> bool {
-    !copy.is_outdated && copy.reached.last.get() == 0
 }
 
 /// Copies of a node's own replicas.
@@ -230,6 +213,16 @@ pub(crate) async fn watch(
         mesh.await_order(why);
         told = shards;
     }
+}
+
+/// This node's broker, for an order that names its node.
+pub(crate) fn addressed(seat: &Seat, node: NodeId) -> Result<Broker, Refusal> {
+    let own = seat.node();
+    if node != own {
+        let text = format!("this is node {own}: call the control port of node {node}");
+        return Err(Refusal::new(ErrorCode::InvalidArgument, text));
+    }
+    running(seat)
 }
 
 fn running(seat: &Seat) -> Result<Broker, Refusal> {

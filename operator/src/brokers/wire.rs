@@ -257,7 +257,7 @@ impl Brokers for Wire {
         let (node_id, shards) = (node.to_owned(), shards.to_vec());
         let request = authorized(RecoverRequest { node_id, shards }, token)?;
         let mut client = MembershipClient::new(self.channel(at, token).await?);
-        let begun = client.recover(request).await;
+        let begun = client.begin_empty(request).await;
         begun.map(drop).map_err(|status| refused(&status))
     }
 

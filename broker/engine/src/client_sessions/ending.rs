@@ -43,13 +43,12 @@ impl ClientTable {
         if self.stored == StoredClients::default() {
             return;
         }
-        let later = at.as_millis().saturating_mul(NUMBERS_PER_MS);
         let hosts: Vec<ClientHost> = self.stored.hosts.keys().copied().collect();
         for host in hosts {
             self.doom(host, Farewell::Drain);
         }
         self.stored.hosts.values_mut().for_each(|it| it.last = None);
-        self.stored.epoch = self.stored.epoch.max(later.min(u64::MAX / 4));
+        self.skip_epochs(at);
         for (_, exchange) in self.stored.exchanges.iter_mut() {
             let passed = &mut Arc::make_mut(exchange).passed;
             passed.retain(|source, _| matches!(source, LiveSource::Outbox(_)));
@@ -62,6 +61,12 @@ impl ClientTable {
             self.edit(number, |session| session.packet_ids.clear());
         }
         self.finish(work);
+    }
+
+    /// Continues above all epochs that lost entries may have given before `at`.
+    pub(crate) fn skip_epochs(&mut self, at: Wall) {
+        let later = at.as_millis().saturating_mul(NUMBERS_PER_MS);
+        self.stored.epoch = self.stored.epoch.max(later.min(u64::MAX / 4));
     }
 
     /// Applies `ClientCommand::HostGone`; true if connections end.

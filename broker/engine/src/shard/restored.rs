@@ -43,6 +43,8 @@ impl Shard {
         let first = Offset::new(at.as_millis().saturating_mul(NUMBERS_PER_MS));
         if first > self.first_offset {
             self.first_offset = first;
+            // Last values in other shards still have the epochs of the lost sessions.
+            self.clients.skip_epochs(at);
             self.begin_anew(at, changes);
         }
         Outcome::Done

@@ -383,12 +383,14 @@ fn load<T: Apply>(
     Ok(recovered)
 }
 
-/// True if this node has the only voter of a shard, as far as its checkpoint tells.
-pub(crate) fn is_only_copy(dir: &DataDir, shard: ShardId) -> bool {
-    dir.replica(shard).is_some_and(|own| {
-        let checkpoint = Checkpoint::find(dir, shard).ok().flatten();
-        point(dir, shard, checkpoint.as_ref()).is_ok_and(|it| it.members.is_only_voter(own))
-    })
+/// True if this node has the only voter of a shard; `None` if no checkpoint tells the members.
+pub(crate) fn is_only_copy(dir: &DataDir, shard: ShardId) -> Option<bool> {
+    let Some(own) = dir.replica(shard) else {
+        return Some(false);
+    };
+    let checkpoint = Checkpoint::find(dir, shard).ok().flatten();
+    let members = point(dir, shard, checkpoint.as_ref()).ok()?.members;
+    (members != Members::default()).then(|| members.is_only_voter(own))
 }
 
 /// The position at which the log continues. Without a checkpoint, this is where the shard's first

@@ -138,7 +138,7 @@ pub(crate) fn start(
 }
 
 /// Reads the journal. If files of it are missing, a node among others gives up its replicas, which
-/// get new ones from the others; a node with the only copy of a shard does not start.
+/// get new ones from the others; a node that may have the only copy of a shard does not start.
 fn open_journal(
     dir: &DataDir,
     options: JournalOptions,
@@ -147,7 +147,8 @@ fn open_journal(
         Err(error @ OpenError::Incomplete { .. }) => error,
         opened => return Ok(opened?),
     };
-    if is_founded_alone(dir) || DataDir::shards().any(|it| recovery::is_only_copy(dir, it)) {
+    let may_be_only_copy = |shard| recovery::is_only_copy(dir, shard) != Some(false);
+    if is_founded_alone(dir) || DataDir::shards().any(may_be_only_copy) {
         return Err(incomplete.into());
     }
     tracing::error!(error = %incomplete, "the node gives up all of its replicas");
@@ -348,7 +349,7 @@ fn unopened(
     let all: BTreeMap<ShardId, &Unusable> = of_data.chain(of_metadata).collect();
     let is_single = || match metadata {
         Some(Ok(found)) => found.state.catalogue.roster().nodes().count() == 1,
-        _ => is_founded_alone(dir) && recovery::is_only_copy(dir, ShardId::METADATA),
+        _ => is_founded_alone(dir) && recovery::is_only_copy(dir, ShardId::METADATA) == Some(true),
     };
     let mut missing = all.values().filter_map(|why| match why {
         Unusable::Missing(path) => Some(path),

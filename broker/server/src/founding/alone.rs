@@ -55,6 +55,13 @@ impl Membership for AloneService {
         alone()
     }
 
+    async fn begin_empty(
+        &self,
+        _request: Request<wire::RecoverRequest>,
+    ) -> Result<Response<wire::RecoverResponse>, Status> {
+        alone()
+    }
+
     async fn copies(
         &self,
         _request: Request<wire::CopiesRequest>,

@@ -77,6 +77,23 @@ impl Membership for MembershipService {
         Ok(Response::new(restored::recovered(recovered)))
     }
 
+    async fn begin_empty(
+        &self,
+        request: Request<wire::RecoverRequest>,
+    ) -> Result<Response<wire::RecoverResponse>, Status> {
+        let Self(seat, _) = self;
+        let request = request.into_inner();
+        let node = nodes::node_id("node_id", &request.node_id).map_err(status)?;
+        let shards: Vec<ShardId> = request.shards.into_iter().map(ShardId::new).collect();
+        if shards.is_empty() {
+            let text = "shards: name at least one; nothing was changed";
+            return Err(status(Refusal::new(ErrorCode::InvalidArgument, text)));
+        }
+        let broker = restore::addressed(seat, node).map_err(status)?;
+        let emptied = broker.begin_empty(&shards).await.map_err(status)?;
+        Ok(Response::new(restored::recovered(Some(emptied))))
+    }
+
     async fn copies(
         &self,
         _request: Request<wire::CopiesRequest>,

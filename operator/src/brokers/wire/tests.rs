@@ -118,6 +118,13 @@ impl Membership for Fake {
         }))
     }
 
+    async fn begin_empty(
+        &self,
+        _: Request<RecoverRequest>,
+    ) -> Result<Response<RecoverResponse>, Status> {
+        Err(Status::unimplemented("not here"))
+    }
+
     async fn copies(&self, _: Request<CopiesRequest>) -> Result<Response<CopiesResponse>, Status> {
         Err(Status::unimplemented("not here"))
     }

@@ -275,3 +275,14 @@ fn sessions_are_listed_in_the_order_of_their_ids() {
         .collect();
     assert_eq!(hosts, [(HOST, fleet.number, 12)]);
 }
+
+#[test]
+fn a_shard_that_begins_empty_gives_no_epoch_of_its_lost_sessions() {
+    let lost = Fleet::new().connect(lasting("a"));
+    let mut fleet = Fleet::new();
+    let emptied_at = fleet.wall();
+
+    fleet.apply(Command::BeginEmpty { emptied_at });
+
+    assert!(fleet.connect(lasting("a")) > lost + 1_000_000);
+}

@@ -225,6 +225,10 @@ impl membership_server::Membership for Brokers {
         Err(Status::unimplemented("brokers of the lab have no disks"))
     }
 
+    async fn begin_empty(&self, _: Request<RecoverRequest>) -> Answer<RecoverResponse> {
+        Err(Status::unimplemented("brokers of the lab have no disks"))
+    }
+
     async fn copies(&self, _: Request<CopiesRequest>) -> Answer<CopiesResponse> {
         Err(Status::unimplemented("brokers of the lab have no disks"))
     }
