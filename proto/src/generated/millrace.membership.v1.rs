@@ -45,6 +45,13 @@ pub struct IdentifyResponse {
     /// `source`.
     #[prost(message, optional, tag = "14")]
     pub restoring: ::core::option::Option<Restoring>,
+    /// SHA-256 of the text of the access file in use. Empty until the broker runs, and before version
+    /// 0.4.0.
+    #[prost(bytes = "bytes", tag = "21")]
+    pub access_digest: ::prost::bytes::Bytes,
+    /// Shards whose replicas move, or are due to, as this node's catalogue has it.
+    #[prost(uint32, repeated, tag = "22")]
+    pub moving_shards: ::prost::alloc::vec::Vec<u32>,
 }
 /// Nested message and enum types in `IdentifyResponse`.
 pub mod identify_response {
