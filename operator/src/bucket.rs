@@ -101,6 +101,7 @@ impl BucketSecret {
             session_token: self.session_token.clone(),
             workload_identity: bucket.workload_identity.unwrap_or_default(),
             ca_pem: self.ca_pem.clone(),
+            ..BackupBucket::default()
         }
     }
 }

@@ -204,6 +204,7 @@ impl BackupRecord {
             }),
             bytes_per_second_max: policy.bytes_per_second_max,
             full: false,
+            pack_age_max: None,
         }
     }
 }

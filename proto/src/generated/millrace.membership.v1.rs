@@ -117,6 +117,9 @@ pub struct Restoring {
     /// Why the last attempt failed; the node tries again.
     #[prost(string, tag = "5")]
     pub failure: ::prost::alloc::string::String,
+    /// The last attempt has listed the URL, and found nothing there.
+    #[prost(bool, tag = "6")]
+    pub bucket_is_empty: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Disk {

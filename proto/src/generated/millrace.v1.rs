@@ -5768,10 +5768,11 @@ pub mod answers_server {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct BackupBucket {
-    /// `s3://BUCKET/PREFIX`, or `file:///DIRECTORY` on the broker's machine.
+    /// `s3://BUCKET/PREFIX`, the same with `gs` or `az`, or `file:///DIRECTORY` on the broker's machine.
     #[prost(string, tag = "1")]
     pub url: ::prost::alloc::string::String,
-    /// Such as `<https://minio.storage:9000`;> empty for Amazon S3.
+    /// Such as `<https://minio.storage:9000`;> empty for Amazon's or Google's. Azure needs that of the
+    /// storage account.
     #[prost(string, tag = "2")]
     pub endpoint: ::prost::alloc::string::String,
     /// Empty for `us-east-1`.
@@ -5789,10 +5790,27 @@ pub struct BackupBucket {
     /// Certificates in PEM that the endpoint is verified with, beside the system's.
     #[prost(string, tag = "8")]
     pub ca_pem: ::prost::alloc::string::String,
+    /// For `gs`: the key of a service account, in JSON.
+    #[prost(string, tag = "9")]
+    pub google_service_account_key: ::prost::alloc::string::String,
+    /// For `az`: the storage account's key, or else a shared access signature.
+    #[prost(string, tag = "10")]
+    pub azure_storage_key: ::prost::alloc::string::String,
+    #[prost(string, tag = "11")]
+    pub azure_sas_token: ::prost::alloc::string::String,
+    /// For `s3`: ask for SSE-KMS with this key.
+    #[prost(string, tag = "12")]
+    pub kms_key_id: ::prost::alloc::string::String,
+    /// For `s3`: put the bucket's name before the endpoint's host.
+    #[prost(bool, tag = "13")]
+    pub virtual_hosted: bool,
+    /// For `s3`: send the checksum that Object Lock demands. Amazon's endpoints always get it.
+    #[prost(bool, tag = "14")]
+    pub checksums: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StartBackupRequest {
-    /// Names the backups that belong together in status and metrics, such as those of one
+    /// Names the backups that belong together in status, metrics and pruning, such as those of one
     /// BrokerBackup. Empty for `default`.
     #[prost(string, tag = "1")]
     pub series: ::prost::alloc::string::String,
@@ -5801,7 +5819,7 @@ pub struct StartBackupRequest {
     /// Recognises a repeated order. Empty if the order is not repeated.
     #[prost(string, tag = "3")]
     pub order_id: ::prost::alloc::string::String,
-    /// After a success, this cluster's older backups in the bucket are pruned to so many; 0 keeps all.
+    /// After a success, this series' older backups in the bucket are pruned to so many; 0 keeps all.
     #[prost(uint32, tag = "4")]
     pub keep_last: u32,
     /// The backup fails after this time. Six hours if it is not set.
@@ -5816,6 +5834,9 @@ pub struct StartBackupRequest {
     /// Send everything, and use no pack of an earlier backup.
     #[prost(bool, tag = "8")]
     pub full: bool,
+    /// No pack of an earlier backup is used beyond this age. 14 days if it is not set.
+    #[prost(message, optional, tag = "9")]
+    pub pack_age_max: ::core::option::Option<::prost_types::Duration>,
 }
 /// One attempt to make a backup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5859,6 +5880,9 @@ pub struct BackupRun {
     /// How long the shards took no commands, for the moment.
     #[prost(message, optional, tag = "15")]
     pub pause: ::core::option::Option<::prost_types::Duration>,
+    /// Of a success: the queues and topics that it lacks, because their only replica was away.
+    #[prost(string, tag = "16")]
+    pub missing: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupSeries {

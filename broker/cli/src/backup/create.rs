@@ -99,6 +99,7 @@ impl CreateArgs {
             next_due: self.next_in.map(due).transpose()?.map(Into::into),
             bytes_per_second_max: self.max_rate.unwrap_or(0),
             full: self.full,
+            pack_age_max: None,
         })
     }
 }

@@ -58,6 +58,7 @@ pub fn encoded_backup_run(run: BackupRun) -> v1::BackupRun {
         bytes_to_send: progress.bytes_to_send,
         bytes: progress.bytes,
         failure: run.failure,
+        missing: String::new(),
         pause: progress.moment.map(|_| pause),
     }
 }

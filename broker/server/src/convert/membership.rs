@@ -107,6 +107,7 @@ pub(crate) fn restoring(report: RestoreReport) -> wire::Restoring {
         backup: report.backup,
         bytes_done: report.bytes_done,
         bytes: report.bytes,
+        bucket_is_empty: false,
         failure: report.failure.unwrap_or_default(),
     }
 }

@@ -86,9 +86,10 @@ func (BackupPhase) EnumDescriptor() ([]byte, []int) {
 // Where backups are kept. Brokers store and log none of the credentials.
 type BackupBucket struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// `s3://BUCKET/PREFIX`, or `file:///DIRECTORY` on the broker's machine.
+	// `s3://BUCKET/PREFIX`, the same with `gs` or `az`, or `file:///DIRECTORY` on the broker's machine.
 	Url string `protobuf:"bytes,1,opt,name=url,proto3" json:"url,omitempty"`
-	// Such as `https://minio.storage:9000`; empty for Amazon S3.
+	// Such as `https://minio.storage:9000`; empty for Amazon's or Google's. Azure needs that of the
+	// storage account.
 	Endpoint string `protobuf:"bytes,2,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
 	// Empty for `us-east-1`.
 	Region          string `protobuf:"bytes,3,opt,name=region,proto3" json:"region,omitempty"`
@@ -98,7 +99,18 @@ type BackupBucket struct {
 	// Use the identity of the broker's pod or machine. Only then is a metadata address asked.
 	WorkloadIdentity bool `protobuf:"varint,7,opt,name=workload_identity,json=workloadIdentity,proto3" json:"workload_identity,omitempty"`
 	// Certificates in PEM that the endpoint is verified with, beside the system's.
-	CaPem         string `protobuf:"bytes,8,opt,name=ca_pem,json=caPem,proto3" json:"ca_pem,omitempty"`
+	CaPem string `protobuf:"bytes,8,opt,name=ca_pem,json=caPem,proto3" json:"ca_pem,omitempty"`
+	// For `gs`: the key of a service account, in JSON.
+	GoogleServiceAccountKey string `protobuf:"bytes,9,opt,name=google_service_account_key,json=googleServiceAccountKey,proto3" json:"google_service_account_key,omitempty"`
+	// For `az`: the storage account's key, or else a shared access signature.
+	AzureStorageKey string `protobuf:"bytes,10,opt,name=azure_storage_key,json=azureStorageKey,proto3" json:"azure_storage_key,omitempty"`
+	AzureSasToken   string `protobuf:"bytes,11,opt,name=azure_sas_token,json=azureSasToken,proto3" json:"azure_sas_token,omitempty"`
+	// For `s3`: ask for SSE-KMS with this key.
+	KmsKeyId string `protobuf:"bytes,12,opt,name=kms_key_id,json=kmsKeyId,proto3" json:"kms_key_id,omitempty"`
+	// For `s3`: put the bucket's name before the endpoint's host.
+	VirtualHosted bool `protobuf:"varint,13,opt,name=virtual_hosted,json=virtualHosted,proto3" json:"virtual_hosted,omitempty"`
+	// For `s3`: send the checksum that Object Lock demands. Amazon's endpoints always get it.
+	Checksums     bool `protobuf:"varint,14,opt,name=checksums,proto3" json:"checksums,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -189,15 +201,57 @@ func (x *BackupBucket) GetCaPem() string {
 	return ""
 }
 
+func (x *BackupBucket) GetGoogleServiceAccountKey() string {
+	if x != nil {
+		return x.GoogleServiceAccountKey
+	}
+	return ""
+}
+
+func (x *BackupBucket) GetAzureStorageKey() string {
+	if x != nil {
+		return x.AzureStorageKey
+	}
+	return ""
+}
+
+func (x *BackupBucket) GetAzureSasToken() string {
+	if x != nil {
+		return x.AzureSasToken
+	}
+	return ""
+}
+
+func (x *BackupBucket) GetKmsKeyId() string {
+	if x != nil {
+		return x.KmsKeyId
+	}
+	return ""
+}
+
+func (x *BackupBucket) GetVirtualHosted() bool {
+	if x != nil {
+		return x.VirtualHosted
+	}
+	return false
+}
+
+func (x *BackupBucket) GetChecksums() bool {
+	if x != nil {
+		return x.Checksums
+	}
+	return false
+}
+
 type StartBackupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Names the backups that belong together in status and metrics, such as those of one
+	// Names the backups that belong together in status, metrics and pruning, such as those of one
 	// BrokerBackup. Empty for `default`.
 	Series string        `protobuf:"bytes,1,opt,name=series,proto3" json:"series,omitempty"`
 	Bucket *BackupBucket `protobuf:"bytes,2,opt,name=bucket,proto3" json:"bucket,omitempty"`
 	// Recognises a repeated order. Empty if the order is not repeated.
 	OrderId string `protobuf:"bytes,3,opt,name=order_id,json=orderId,proto3" json:"order_id,omitempty"`
-	// After a success, this cluster's older backups in the bucket are pruned to so many; 0 keeps all.
+	// After a success, this series' older backups in the bucket are pruned to so many; 0 keeps all.
 	KeepLast uint32 `protobuf:"varint,4,opt,name=keep_last,json=keepLast,proto3" json:"keep_last,omitempty"`
 	// The backup fails after this time. Six hours if it is not set.
 	Timeout *durationpb.Duration `protobuf:"bytes,5,opt,name=timeout,proto3" json:"timeout,omitempty"`
@@ -206,7 +260,9 @@ type StartBackupRequest struct {
 	// Upper bound for the upload; 0 for none.
 	BytesPerSecondMax uint64 `protobuf:"varint,7,opt,name=bytes_per_second_max,json=bytesPerSecondMax,proto3" json:"bytes_per_second_max,omitempty"`
 	// Send everything, and use no pack of an earlier backup.
-	Full          bool `protobuf:"varint,8,opt,name=full,proto3" json:"full,omitempty"`
+	Full bool `protobuf:"varint,8,opt,name=full,proto3" json:"full,omitempty"`
+	// No pack of an earlier backup is used beyond this age. 14 days if it is not set.
+	PackAgeMax    *durationpb.Duration `protobuf:"bytes,9,opt,name=pack_age_max,json=packAgeMax,proto3" json:"pack_age_max,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -297,6 +353,13 @@ func (x *StartBackupRequest) GetFull() bool {
 	return false
 }
 
+func (x *StartBackupRequest) GetPackAgeMax() *durationpb.Duration {
+	if x != nil {
+		return x.PackAgeMax
+	}
+	return nil
+}
+
 // One attempt to make a backup.
 type BackupRun struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -323,7 +386,9 @@ type BackupRun struct {
 	// Why it failed; of a success, why pruning failed.
 	Failure string `protobuf:"bytes,14,opt,name=failure,proto3" json:"failure,omitempty"`
 	// How long the shards took no commands, for the moment.
-	Pause         *durationpb.Duration `protobuf:"bytes,15,opt,name=pause,proto3" json:"pause,omitempty"`
+	Pause *durationpb.Duration `protobuf:"bytes,15,opt,name=pause,proto3" json:"pause,omitempty"`
+	// Of a success: the queues and topics that it lacks, because their only replica was away.
+	Missing       string `protobuf:"bytes,16,opt,name=missing,proto3" json:"missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -461,6 +526,13 @@ func (x *BackupRun) GetPause() *durationpb.Duration {
 		return x.Pause
 	}
 	return nil
+}
+
+func (x *BackupRun) GetMissing() string {
+	if x != nil {
+		return x.Missing
+	}
+	return ""
 }
 
 type BackupSeries struct {
@@ -962,7 +1034,7 @@ var File_millrace_go_client_v1_backups_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_backups_proto_rawDesc = "" +
 	"\n" +
-	"#millrace_go_client/v1/backups.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8d\x02\n" +
+	"#millrace_go_client/v1/backups.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x81\x04\n" +
 	"\fBackupBucket\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x1a\n" +
 	"\bendpoint\x18\x02 \x01(\tR\bendpoint\x12\x16\n" +
@@ -971,7 +1043,15 @@ const file_millrace_go_client_v1_backups_proto_rawDesc = "" +
 	"\x11secret_access_key\x18\x05 \x01(\tR\x0fsecretAccessKey\x12#\n" +
 	"\rsession_token\x18\x06 \x01(\tR\fsessionToken\x12+\n" +
 	"\x11workload_identity\x18\a \x01(\bR\x10workloadIdentity\x12\x15\n" +
-	"\x06ca_pem\x18\b \x01(\tR\x05caPem\"\xd2\x02\n" +
+	"\x06ca_pem\x18\b \x01(\tR\x05caPem\x12;\n" +
+	"\x1agoogle_service_account_key\x18\t \x01(\tR\x17googleServiceAccountKey\x12*\n" +
+	"\x11azure_storage_key\x18\n" +
+	" \x01(\tR\x0fazureStorageKey\x12&\n" +
+	"\x0fazure_sas_token\x18\v \x01(\tR\razureSasToken\x12\x1c\n" +
+	"\n" +
+	"kms_key_id\x18\f \x01(\tR\bkmsKeyId\x12%\n" +
+	"\x0evirtual_hosted\x18\r \x01(\bR\rvirtualHosted\x12\x1c\n" +
+	"\tchecksums\x18\x0e \x01(\bR\tchecksums\"\x8f\x03\n" +
 	"\x12StartBackupRequest\x12\x16\n" +
 	"\x06series\x18\x01 \x01(\tR\x06series\x12;\n" +
 	"\x06bucket\x18\x02 \x01(\v2#.millrace_go_client.v1.BackupBucketR\x06bucket\x12\x19\n" +
@@ -980,7 +1060,9 @@ const file_millrace_go_client_v1_backups_proto_rawDesc = "" +
 	"\atimeout\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x125\n" +
 	"\bnext_due\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\anextDue\x12/\n" +
 	"\x14bytes_per_second_max\x18\a \x01(\x04R\x11bytesPerSecondMax\x12\x12\n" +
-	"\x04full\x18\b \x01(\bR\x04full\"\x8b\x04\n" +
+	"\x04full\x18\b \x01(\bR\x04full\x12;\n" +
+	"\fpack_age_max\x18\t \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"packAgeMax\"\xa5\x04\n" +
 	"\tBackupRun\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06series\x18\x02 \x01(\tR\x06series\x12\x19\n" +
@@ -998,7 +1080,8 @@ const file_millrace_go_client_v1_backups_proto_rawDesc = "" +
 	"\rbytes_to_send\x18\f \x01(\x04R\vbytesToSend\x12\x14\n" +
 	"\x05bytes\x18\r \x01(\x04R\x05bytes\x12\x18\n" +
 	"\afailure\x18\x0e \x01(\tR\afailure\x12/\n" +
-	"\x05pause\x18\x0f \x01(\v2\x19.google.protobuf.DurationR\x05pause\"\xff\x01\n" +
+	"\x05pause\x18\x0f \x01(\v2\x19.google.protobuf.DurationR\x05pause\x12\x18\n" +
+	"\amissing\x18\x10 \x01(\tR\amissing\"\xff\x01\n" +
 	"\fBackupSeries\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12C\n" +
 	"\flast_success\x18\x02 \x01(\v2 .millrace_go_client.v1.BackupRunR\vlastSuccess\x12C\n" +
@@ -1076,34 +1159,35 @@ var file_millrace_go_client_v1_backups_proto_depIdxs = []int32{
 	1,  // 0: millrace_go_client.v1.StartBackupRequest.bucket:type_name -> millrace_go_client.v1.BackupBucket
 	14, // 1: millrace_go_client.v1.StartBackupRequest.timeout:type_name -> google.protobuf.Duration
 	15, // 2: millrace_go_client.v1.StartBackupRequest.next_due:type_name -> google.protobuf.Timestamp
-	0,  // 3: millrace_go_client.v1.BackupRun.phase:type_name -> millrace_go_client.v1.BackupPhase
-	15, // 4: millrace_go_client.v1.BackupRun.started:type_name -> google.protobuf.Timestamp
-	15, // 5: millrace_go_client.v1.BackupRun.ended:type_name -> google.protobuf.Timestamp
-	15, // 6: millrace_go_client.v1.BackupRun.moment:type_name -> google.protobuf.Timestamp
-	14, // 7: millrace_go_client.v1.BackupRun.pause:type_name -> google.protobuf.Duration
-	3,  // 8: millrace_go_client.v1.BackupSeries.last_success:type_name -> millrace_go_client.v1.BackupRun
-	3,  // 9: millrace_go_client.v1.BackupSeries.last_failure:type_name -> millrace_go_client.v1.BackupRun
-	15, // 10: millrace_go_client.v1.BackupSeries.next_due:type_name -> google.protobuf.Timestamp
-	4,  // 11: millrace_go_client.v1.BackupStatus.series:type_name -> millrace_go_client.v1.BackupSeries
-	3,  // 12: millrace_go_client.v1.BackupStatus.running:type_name -> millrace_go_client.v1.BackupRun
-	7,  // 13: millrace_go_client.v1.BackupStatus.restored_from:type_name -> millrace_go_client.v1.RestoredFrom
-	15, // 14: millrace_go_client.v1.RestoredFrom.moment:type_name -> google.protobuf.Timestamp
-	1,  // 15: millrace_go_client.v1.CheckBucketRequest.bucket:type_name -> millrace_go_client.v1.BackupBucket
-	2,  // 16: millrace_go_client.v1.Backups.Start:input_type -> millrace_go_client.v1.StartBackupRequest
-	8,  // 17: millrace_go_client.v1.Backups.CheckBucket:input_type -> millrace_go_client.v1.CheckBucketRequest
-	5,  // 18: millrace_go_client.v1.Backups.Status:input_type -> millrace_go_client.v1.BackupStatusRequest
-	10, // 19: millrace_go_client.v1.Backups.Cancel:input_type -> millrace_go_client.v1.CancelBackupRequest
-	12, // 20: millrace_go_client.v1.Backups.Resume:input_type -> millrace_go_client.v1.ResumeClusterRequest
-	3,  // 21: millrace_go_client.v1.Backups.Start:output_type -> millrace_go_client.v1.BackupRun
-	9,  // 22: millrace_go_client.v1.Backups.CheckBucket:output_type -> millrace_go_client.v1.CheckBucketResponse
-	6,  // 23: millrace_go_client.v1.Backups.Status:output_type -> millrace_go_client.v1.BackupStatus
-	11, // 24: millrace_go_client.v1.Backups.Cancel:output_type -> millrace_go_client.v1.CancelBackupResponse
-	13, // 25: millrace_go_client.v1.Backups.Resume:output_type -> millrace_go_client.v1.ResumeClusterResponse
-	21, // [21:26] is the sub-list for method output_type
-	16, // [16:21] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	14, // 3: millrace_go_client.v1.StartBackupRequest.pack_age_max:type_name -> google.protobuf.Duration
+	0,  // 4: millrace_go_client.v1.BackupRun.phase:type_name -> millrace_go_client.v1.BackupPhase
+	15, // 5: millrace_go_client.v1.BackupRun.started:type_name -> google.protobuf.Timestamp
+	15, // 6: millrace_go_client.v1.BackupRun.ended:type_name -> google.protobuf.Timestamp
+	15, // 7: millrace_go_client.v1.BackupRun.moment:type_name -> google.protobuf.Timestamp
+	14, // 8: millrace_go_client.v1.BackupRun.pause:type_name -> google.protobuf.Duration
+	3,  // 9: millrace_go_client.v1.BackupSeries.last_success:type_name -> millrace_go_client.v1.BackupRun
+	3,  // 10: millrace_go_client.v1.BackupSeries.last_failure:type_name -> millrace_go_client.v1.BackupRun
+	15, // 11: millrace_go_client.v1.BackupSeries.next_due:type_name -> google.protobuf.Timestamp
+	4,  // 12: millrace_go_client.v1.BackupStatus.series:type_name -> millrace_go_client.v1.BackupSeries
+	3,  // 13: millrace_go_client.v1.BackupStatus.running:type_name -> millrace_go_client.v1.BackupRun
+	7,  // 14: millrace_go_client.v1.BackupStatus.restored_from:type_name -> millrace_go_client.v1.RestoredFrom
+	15, // 15: millrace_go_client.v1.RestoredFrom.moment:type_name -> google.protobuf.Timestamp
+	1,  // 16: millrace_go_client.v1.CheckBucketRequest.bucket:type_name -> millrace_go_client.v1.BackupBucket
+	2,  // 17: millrace_go_client.v1.Backups.Start:input_type -> millrace_go_client.v1.StartBackupRequest
+	8,  // 18: millrace_go_client.v1.Backups.CheckBucket:input_type -> millrace_go_client.v1.CheckBucketRequest
+	5,  // 19: millrace_go_client.v1.Backups.Status:input_type -> millrace_go_client.v1.BackupStatusRequest
+	10, // 20: millrace_go_client.v1.Backups.Cancel:input_type -> millrace_go_client.v1.CancelBackupRequest
+	12, // 21: millrace_go_client.v1.Backups.Resume:input_type -> millrace_go_client.v1.ResumeClusterRequest
+	3,  // 22: millrace_go_client.v1.Backups.Start:output_type -> millrace_go_client.v1.BackupRun
+	9,  // 23: millrace_go_client.v1.Backups.CheckBucket:output_type -> millrace_go_client.v1.CheckBucketResponse
+	6,  // 24: millrace_go_client.v1.Backups.Status:output_type -> millrace_go_client.v1.BackupStatus
+	11, // 25: millrace_go_client.v1.Backups.Cancel:output_type -> millrace_go_client.v1.CancelBackupResponse
+	13, // 26: millrace_go_client.v1.Backups.Resume:output_type -> millrace_go_client.v1.ResumeClusterResponse
+	22, // [22:27] is the sub-list for method output_type
+	17, // [17:22] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_backups_proto_init() }
