@@ -4,5 +4,6 @@ mod cli;
 mod serve;
 
 fn main() -> std::process::ExitCode {
+    millrace_cli::use_builtin_name_lookup();
     cli::main()
 }

@@ -7,6 +7,7 @@ use millrace_operator::options::{Command, Options};
 
 #[tokio::main]
 async fn main() -> ExitCode {
+    millrace_client::use_builtin_name_lookup();
     let options = Options::parse();
     let result = match options.command {
         Command::Run(run) => millrace_operator::run(run, &options.log).await,

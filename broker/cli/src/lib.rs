@@ -55,6 +55,7 @@ pub use backup::topology::backup_topology;
 pub use cluster_command::{ClusterCommand, Endpoint, Port, Respondent};
 pub use exit::{EXIT_CODES, Failure};
 pub use list::{all as list_all, as_json as list_as_json};
+pub use millrace_client::use_builtin_name_lookup;
 pub use nodes::as_json as nodes_as_json;
 pub use output::text as print;
 pub use overview::findings_text;

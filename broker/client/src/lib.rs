@@ -39,6 +39,7 @@ mod live;
 mod manage;
 mod message;
 mod monitor;
+mod name_lookup;
 mod proxy;
 mod publisher;
 mod queue;
@@ -60,6 +61,8 @@ pub use health::Health;
 pub use identity::ClientIdentity;
 pub use live::{Watch, WatchEvent};
 pub use message::{header, text_header, timestamp};
+#[doc(hidden)]
+pub use name_lookup::use_builtin_name_lookup;
 /// The gRPC status code of an [`Error`].
 pub use tonic::Code;
 

@@ -58,6 +58,7 @@ enum Verb {
 }
 
 fn main() -> ExitCode {
+    millrace_client::use_builtin_name_lookup();
     let matches = command().get_matches();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -123,7 +123,7 @@ const NEEDS: [(Need, &str); 13] = [
     (Need::Minio, "^backup::long::"),
     (Need::Postgresql, "postgresql"),
     (Need::Shellcheck, "shellcheck"),
-    (Need::Mounts, "^full_disk::"),
+    (Need::Mounts, "^full_disk::|^name_lookup::"),
     (Need::LoopDevices, "^power::"),
     (Need::Fuse, "^bad_volume::|^quorum::a_followers_full_disk"),
 ];

@@ -23,6 +23,7 @@ mod lifecycle;
 mod manual;
 mod monitoring;
 mod mqtt_clients;
+mod name_lookup;
 mod node_client;
 mod page;
 mod power;
