@@ -145,3 +145,17 @@ fn a_wrong_file_or_option_is_named() {
         assert!(said.2.contains(words), "{}", said.2);
     }
 }
+
+#[test]
+fn a_delivery_limit_above_the_highest_becomes_none() {
+    let definitions = DEFINITIONS.replace("delivery-limit\":5", "delivery-limit\":100000");
+    let (_, yaml, list) = run("import rabbitmq -", definitions.as_bytes());
+    assert_eq!(
+        spec(&checked(&yaml), "orders")["delivery"]["maxDeliveries"],
+        0
+    );
+    assert!(
+        list.contains("100000 is above 999: there is no limit"),
+        "{list}"
+    );
+}

@@ -94,10 +94,20 @@ fn spec(
 
 fn delivery(settings: &mut ObjectSettings<'_>, kind: ObjectType) -> Value {
     let is_quorum = kind == ObjectType::Quorum;
-    let allowed = |value: &Value| value.as_i64().filter(|limit| *limit < DELIVERIES_MAX);
     let usual = if is_quorum { QUORUM_DELIVERY_LIMIT } else { -1 };
     // RabbitMQ limits the redeliveries, and a queue here all deliveries. 0 stands for no limit.
-    let deliveries = settings.take("delivery-limit", allowed).unwrap_or(usual) + 1;
+    let limit = settings.take("delivery-limit", Value::as_i64);
+    let deliveries = match limit.unwrap_or(usual) {
+        limit @ DELIVERIES_MAX.. => {
+            // A lower limit would drop messages that RabbitMQ keeps.
+            let highest = DELIVERIES_MAX - 1;
+            settings.note(&format!(
+                "delivery-limit {limit} is above {highest}: there is no limit"
+            ));
+            0
+        }
+        limit => limit + 1,
+    };
     let usual = if is_quorum { PRIORITIES_MAX } else { 0 };
     let priorities = settings
         .take("max-priority", Value::as_u64)
