@@ -8,6 +8,7 @@ pub(crate) mod health;
 pub(crate) mod manage;
 pub(crate) mod overview;
 pub(crate) mod redrive;
+pub(crate) mod refused_topics;
 pub(crate) mod route_test;
 pub(crate) mod search;
 
@@ -20,6 +21,7 @@ layer! {
         demand_polls: autoscale::DemandPolls,
         overviews: overview::Overviews,
         own_redrives: redrive::Redrives,
+        refused_topics: refused_topics::RefusedTopics,
         samples: health::SharedSamples,
         search_limits: search::SearchLimits,
     }

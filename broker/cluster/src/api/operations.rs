@@ -8,6 +8,7 @@ use crate::admin::groups::summaries::SummarizeGroups;
 use crate::admin::groups::{DescribeGroup, ListGroups};
 use crate::admin::overview::{FindActivities, ReportShards, ReportVitals, SelectObjects};
 use crate::admin::redrive::{CancelRedrive, ChooseLetters, FindRedrives};
+use crate::admin::refused_topics::NoteCreation;
 use crate::admin::search::{CountCauses, ScanShard};
 use crate::api::cluster::Cluster;
 use crate::auth::browser::{FetchCookieKey, KeepBrowserSession, SpendFormTicket, TakeLoginCode};
@@ -46,6 +47,7 @@ impl Cluster {
             SummarizeGroups::NAME => serve::<SummarizeGroups>(self, caller, call).await,
             FindActivities::NAME => serve::<FindActivities>(self, caller, call).await,
             ReportShards::NAME => serve::<ReportShards>(self, caller, call).await,
+            NoteCreation::NAME => serve::<NoteCreation>(self, caller, call).await,
             ReportVitals::NAME => serve::<ReportVitals>(self, caller, call).await,
             SelectObjects::NAME => serve::<SelectObjects>(self, caller, call).await,
             PublishRound::NAME => serve::<PublishRound>(self, caller, call).await,

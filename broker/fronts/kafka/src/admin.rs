@@ -19,7 +19,7 @@ pub(crate) use create::{create_topics, topic_object};
 pub(crate) use delete::{delete_records, delete_topics};
 pub(crate) use describe::describe_configs;
 pub(crate) use partitions::create_partitions;
-pub(crate) use settings::has_append_time;
+pub(crate) use settings::{asked_factor, has_append_time};
 
 /// The `resource_type` of a topic in the APIs for settings.
 const TOPIC: i8 = 2;

@@ -166,6 +166,10 @@ async fn by_name(call: &Call, name: &str, may_create: bool) -> Result<Layout, Re
         found => return found,
     };
     let address = call.address(name)?;
+    if call.cluster.was_creation_refused(&address) {
+        let message = format!("{address} is not created with defaults: CreateTopics was refused");
+        return Err(Refusal { message, ..missing });
+    }
     let topic = admin::topic_object(&address, None);
     match call.cluster.declare(&call.caller, vec![topic]).await {
         Err(refusal)
@@ -185,9 +189,13 @@ async fn by_name(call: &Call, name: &str, may_create: bool) -> Result<Layout, Re
 }
 
 fn found(brokers: &Brokers, name: TopicName, layout: &Layout) -> MetadataResponseTopic {
+    let asked = admin::asked_factor(layout);
     let partitions = (0..).zip(&layout.partitions).map(|(index, (shard, _))| {
         let replicas = brokers.replicas_of(*shard).into_iter().map(BrokerId);
-        let replicas: Vec<BrokerId> = replicas.collect();
+        // Terraform replaces a topic unless this list has the length that it has asked for. Where
+        // the listener shows fewer brokers, ids repeat: unknown ones would count as offline.
+        let count = asked.map_or(replicas.len(), usize::from);
+        let replicas: Vec<BrokerId> = replicas.cycle().take(count).collect();
         let is_running = |id: &BrokerId| brokers.with_id(id.0).is_some();
         let (running, offline) = replicas.iter().copied().partition(is_running);
         let (leader, error) = match brokers.leader_of(*shard) {

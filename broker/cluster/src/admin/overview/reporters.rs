@@ -69,6 +69,19 @@ impl<'a> Reporters<'a> {
         reply
     }
 
+    /// Like `ask`, at all nodes at once.
+    pub(crate) async fn ask_all<O: Operation<Layer = AdminLayer>>(
+        &self,
+        request: O::Request,
+    ) -> BTreeMap<NodeId, Option<O::Reply>> {
+        let mut asked = Vec::new();
+        for node in &self.nodes {
+            asked.push(self.ask::<O>(*node, request.clone()));
+        }
+        let replies = futures::future::join_all(asked).await;
+        self.nodes.iter().copied().zip(replies).collect()
+    }
+
     pub(super) fn give_up(&self, node: NodeId) {
         lock(&self.silent).insert(node);
     }

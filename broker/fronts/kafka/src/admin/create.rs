@@ -123,6 +123,12 @@ impl Creation<'_> {
             Err(fault) => Err(fault),
         };
         let (code, text) = verdict(self.call, &created);
+        if !self.is_trial
+            && let Ok(address) = self.call.address(&topic.name)
+        {
+            let (cluster, caller) = (&self.call.cluster, &self.call.caller);
+            cluster.note_creation(caller, &address).await;
+        }
         let result = created.unwrap_or_default().with_name(TopicName(topic.name));
         result.with_error_code(code).with_error_message(text)
     }
@@ -141,9 +147,7 @@ impl Creation<'_> {
         }
         let directory = self.directory.as_ref().map_err(Refusal::clone)?;
         let spec = topic.spec(directory)?;
-        let replicas = spec
-            .replication
-            .map_or(default_replicas(directory), |it| it as usize);
+        let replicas = usize::try_from(topic.replicas).unwrap_or(default_replicas(directory));
         let result = CreatableTopicResult::default()
             .with_num_partitions(spec.partitions.cast_signed())
             .with_replication_factor(replicas.try_into().unwrap_or(i16::MAX))
@@ -173,6 +177,10 @@ impl NewTopic {
         }
         let mut spec = default_spec(partitions);
         spec.replication = replication(self.replicas, directory)?;
+        if self.replicas > 0 {
+            let (name, value) = (settings::FACTOR.to_owned(), self.replicas.to_string());
+            spec.labels.push(v1::Label { name, value });
+        }
         for (name, value) in &self.settings {
             let edit = value.as_deref().map_or(Edit::Delete, Edit::Set);
             settings::edit(&mut spec, name, edit)?;

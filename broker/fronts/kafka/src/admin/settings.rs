@@ -17,6 +17,8 @@ use prost::Message as _;
 use super::known::{Meaning, SETTINGS, Setting, TIMESTAMP_TYPE, ValueType};
 
 const APPEND_TIME: &str = "LogAppendTime";
+/// The label with the replication factor that CreateTopics has accepted.
+pub(super) const FACTOR: &str = "replication.factor";
 /// The longest retention that a topic can declare: ten years. A longer one keeps everything.
 const AGE_MS_MAX: u64 = 87_600 * 3_600_000;
 
@@ -37,6 +39,12 @@ pub(crate) fn has_append_time(layout: &Layout) -> bool {
     let mut windows = layout.declared.windows(APPEND_TIME.len());
     windows.any(|window| window == APPEND_TIME.as_bytes())
         && label(&spec_of(layout), TIMESTAMP_TYPE) == Some(APPEND_TIME)
+}
+
+/// The replication factor that a client has asked for. The topic may have more copies.
+pub(crate) fn asked_factor(layout: &Layout) -> Option<u8> {
+    let factor = label(&spec_of(layout), FACTOR)?.parse().ok();
+    factor.filter(|factor| *factor > 0)
 }
 
 /// The declaration of a topic. A queue is shown as a topic that keeps everything.
@@ -141,10 +149,9 @@ fn assign(spec: &mut v1::TopicSpec, setting: &Setting, text: &str) -> Result<(),
             spec.retention.get_or_insert_default().bytes = limit.unwrap_or(0);
         }
         Meaning::MessageBytes => {
-            let bytes = text.parse::<u32>().ok();
-            let bytes = bytes.filter(|bytes| (1..=MESSAGE_BYTES_MAX).contains(bytes));
-            let wrong = || format!("is {text}; want 1 to {MESSAGE_BYTES_MAX}");
-            spec.max_message_bytes = bytes.ok_or_else(wrong)?.into();
+            // Kafka accepts more than a broker stores. Only a record of that size is refused.
+            let bytes = limit.ok_or_else(|| format!("is {text}; want at least 0"))?;
+            spec.max_message_bytes = bytes.min(MESSAGE_BYTES_MAX.into());
         }
         Meaning::CleanupPolicy => cleanup::assign_policy(spec, text)?,
         Meaning::Tombstones | Meaning::LagMin | Meaning::LagMax | Meaning::DirtyRatio => {
@@ -312,12 +319,20 @@ mod tests {
             ("retention.ms", Edit::Set("-2"), "at least -1"),
             ("retention.ms", Edit::Set("1h"), "whole number"),
             ("retention.ms", Edit::Append("1"), "no list"),
-            ("max.message.bytes", Edit::Set("16777217"), "16777216"),
+            ("max.message.bytes", Edit::Set("-1"), "at least 0"),
             ("message.timestamp.type", Edit::Set("Now"), "CreateTime"),
             ("retension.ms", Edit::Delete, "no setting"),
         ] {
             let text = edit(&mut defaults(), name, wrong).unwrap_err().message;
             assert!(text.contains(name) && text.contains(reason), "{text}");
         }
+    }
+
+    #[test]
+    fn a_message_size_above_the_brokers_limit_reads_back() {
+        let mut spec = defaults();
+        edit(&mut spec, "max.message.bytes", Edit::Set("20971520")).unwrap();
+        assert_eq!(spec.max_message_bytes, u64::from(MESSAGE_BYTES_MAX));
+        assert_eq!(shown(&spec, "max.message.bytes").unwrap(), "20971520");
     }
 }

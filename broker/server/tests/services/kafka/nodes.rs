@@ -2,9 +2,10 @@
 
 use kafka_protocol::messages::metadata_response::MetadataResponseBroker;
 use millrace_front::ListenerKind;
-use millrace_server::config::ListenerConfig;
+use millrace_server::config::{ClientQuotas, ListenerConfig};
 
-use super::metadata::about;
+use super::admin::{create, new_topic};
+use super::metadata::{about, listed};
 use super::wire::{Wire, batch, fetch, produce, values};
 use super::{address, connect, listening};
 use crate::elsewhere::{declared, founders};
@@ -128,4 +129,52 @@ async fn a_node_names_the_address_that_it_is_told_while_it_runs_also_after_a_res
 
     node.has_every_feature().await;
     assert_eq!(named(&node).await, ["second.example:2"]);
+}
+
+/// Three nodes at which clients may create topics.
+async fn three_open() -> Vec<Node> {
+    let nodes = three().await;
+    for node in &nodes {
+        node.has_every_feature().await;
+        let cluster = node.running().cluster();
+        cluster.allow_clients(ClientQuotas::everywhere(10));
+    }
+    nodes
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_accepted_replication_factor_reads_back_at_every_listener() {
+    let nodes = three_open().await;
+    for factor in 1..=3_u8 {
+        let name = format!("t{factor}");
+        let topic = new_topic(&name, &[]).with_replication_factor(factor.into());
+        let created = create(&mut connect(&nodes[0]).await, topic).await;
+        assert_eq!(created.replication_factor, i16::from(factor));
+        for listener in ["kafka", "kafkasingle"] {
+            let address = nodes[1].running().addresses().listeners[listener];
+            let response = Wire::connect(address)
+                .await
+                .call(12, &about(&[&name]))
+                .await;
+            let replicas = &response.topics[0].partitions[0].replica_nodes;
+            assert_eq!(replicas.len(), usize::from(factor), "{listener}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_node_creates_a_refused_topic_at_its_first_use() {
+    let nodes = three_open().await;
+    let mut admin = connect(&nodes[0]).await;
+    let wrong = new_topic("t", &[("cleanup.policy", "compact"), ("typo", "1")]);
+    assert_eq!(create(&mut admin, wrong).await.error_code, 40);
+    let first_use = about(&["t", "other"]).with_allow_auto_topic_creation(true);
+    for node in &nodes {
+        let response = connect(node).await.call(12, &first_use).await;
+        assert_eq!(listed(&response), [("t", 3, 0), ("other", 0, 1)]);
+    }
+
+    assert_eq!(create(&mut admin, new_topic("t", &[])).await.error_code, 0);
+    let address = "topic/test/t".parse().unwrap();
+    assert!(!nodes[2].running().cluster().was_creation_refused(&address));
 }
