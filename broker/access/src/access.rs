@@ -140,6 +140,7 @@ struct Shared {
     policy: Mutex<Arc<Policy>>,
     /// True if the node has a listener whose clients usually declare what they use.
     clients_declare: AtomicBool,
+    is_file_invalid: AtomicBool,
     offers_scram: AtomicBool,
     serves_mqtt: AtomicBool,
     /// The namespaces that the cluster admits; `None` for all.
@@ -200,6 +201,7 @@ impl Access {
             mode: AtomicU8::new(Mode::Open as u8),
             policy: Mutex::new(Arc::new(policy)),
             clients_declare: AtomicBool::new(false),
+            is_file_invalid: AtomicBool::new(false),
             offers_scram: AtomicBool::new(false),
             serves_mqtt: AtomicBool::new(false),
             namespaces: Mutex::default(),
@@ -223,6 +225,17 @@ impl Access {
             judged: DecisionCounter::default(),
             would_refuse: Counter::default(),
         }))
+    }
+
+    /// Notes whether the access file had an error when it was last read.
+    pub fn set_file_invalid(&self, is_invalid: bool) {
+        self.0.is_file_invalid.store(is_invalid, Ordering::Relaxed);
+    }
+
+    /// True while the rules in use may differ from the access file.
+    #[must_use]
+    pub fn is_file_invalid(&self) -> bool {
+        self.0.is_file_invalid.load(Ordering::Relaxed)
     }
 
     /// Notes a listener of the node. It counts for the access files that are prepared afterwards.

@@ -4,6 +4,7 @@ pub(crate) mod amount;
 pub mod argument;
 pub(crate) mod caller;
 pub(crate) mod content;
+pub(crate) mod dedup_id;
 pub(crate) mod failed;
 pub(crate) mod reply_address;
 pub(crate) mod reply_subject;

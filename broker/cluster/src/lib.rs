@@ -44,6 +44,7 @@ pub use base::BaseLayer;
 pub use base::amount::Amount;
 pub use base::caller::{Caller, Recipient, Trace, headers, time_left};
 pub use base::content::check_message;
+pub use base::dedup_id::fitted_dedup_id;
 pub use base::failed::{DETAIL_TYPE_URL, detail, refusal_in};
 pub use base::reply_address::AnswerAddress;
 pub use base::reply_subject::ReplySubject;

@@ -4,7 +4,8 @@
 //! Promises: after an error, the last good file stays in use. If the operator's file has an error
 //! at the start of the node, only clients with the control token may do anything, because the
 //! broker cannot know what the file restricts. Once the operator's file has had the mode `Enforce`,
-//! only a file that names another mode ends that.
+//! only a file that names another mode ends that. A token or certificate whose file is gone is
+//! revoked, and the rest of the access file applies.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -65,6 +66,9 @@ pub enum AccessFileError {
         /// The errors with their lines and fields.
         report: Report,
     },
+    /// A file with a token or certificate is missing, unreadable or empty.
+    #[error(transparent)]
+    Credential(Box<Self>),
     /// Parts of the file do not fit together.
     #[error("access file {path}: {complaints}")]
     Unusable {
@@ -96,7 +100,7 @@ pub(crate) struct AccessWatch {
 #[derive(Clone, PartialEq)]
 struct Content {
     text: Sensitive,
-    tokens: Vec<Option<Sensitive>>,
+    tokens: Vec<(String, Option<Sensitive>)>,
     /// Certificates of authorities for clients.
     authorities: Vec<Option<String>>,
 }
@@ -149,6 +153,7 @@ impl AccessWatch {
                 }
             }
             (Err(error), AccessSource::Person(_)) => return Err(error),
+            (Err(AccessFileError::Credential(_)), AccessSource::Operator(_)) => watch.reload(),
             (Err(error), AccessSource::Operator(_)) => {
                 let (nobody, _) = access.prepare(&AccessFile::default());
                 access.replace(nobody);
@@ -180,14 +185,25 @@ impl AccessWatch {
                 () = tokio::time::sleep(LOOK_EVERY) => {}
             }
             // The files are small and local, so that reading them does not hold up the thread.
-            match self.look() {
-                Ok(()) => self.error = None,
-                Err(error) => self.complain(&error, "the last good one stays in use"),
+            self.reload();
+        }
+    }
+
+    fn reload(&mut self) {
+        match self.look() {
+            Ok(()) => {
+                self.error = None;
+                self.access.set_file_invalid(false);
             }
+            Err(error @ AccessFileError::Credential(_)) => {
+                self.complain(&error, "that credential is revoked, and the rest applies");
+            }
+            Err(error) => self.complain(&error, "the last good one stays in use"),
         }
     }
 
     fn complain(&mut self, error: &AccessFileError, consequence: &str) {
+        self.access.set_file_invalid(true);
         let text = crate::report(error);
         if self.error.as_ref() != Some(&text) {
             warn!(error = text, consequence, "the access file cannot be used");
@@ -212,34 +228,24 @@ impl AccessWatch {
             let path = path.to_owned();
             AccessFileError::Wrong { path, report }
         })?;
-        for user in &mut file.users {
-            if let Some(name) = &user.token_file {
-                let beside = path.parent().unwrap_or(Path::new("")).join(name);
-                let token = read(&beside, TOKEN_BYTES_MAX)?;
-                user.token = Some(Sensitive::new(token.trim()));
-            }
-        }
-        for authority in &mut file.certificates {
-            if let Some(name) = &authority.authority_file {
-                let beside = path.parent().unwrap_or(Path::new("")).join(name);
-                authority.authority = Some(read(&beside, FILE_BYTES_MAX)?);
-            }
-        }
-        let authorities = file.certificates.iter();
+        let credentials = read_credentials(&mut file, path);
+        let (users, authorities) = (file.users.iter(), file.certificates.iter());
         let content = Content {
             text: Sensitive::new(text),
-            tokens: file.users.iter().map(|user| user.token.clone()).collect(),
+            tokens: users
+                .map(|it| (it.name.clone(), it.token.clone()))
+                .collect(),
             authorities: authorities.map(|it| it.authority.clone()).collect(),
         };
         if self.seen.as_ref() == Some(&content) {
-            return Ok(());
+            return credentials;
         }
         if let Some(enforced) = &mut self.enforced {
             file = enforced.choose(file);
         }
         self.apply(&file)?;
         self.seen = Some(content);
-        Ok(())
+        credentials
     }
 
     fn apply(&mut self, file: &AccessFile) -> Result<(), AccessFileError> {
@@ -272,6 +278,44 @@ impl AccessWatch {
             }
         }
     }
+}
+
+/// Fills in the tokens and certificates that have files of their own. Removes the users and
+/// authorities whose files cannot be used, and returns the first of their errors.
+fn read_credentials(file: &mut AccessFile, path: &Path) -> Result<(), AccessFileError> {
+    let mut errors = Vec::new();
+    let mut beside = |field: String, name: &Path, bytes_max| {
+        match read(&path.with_file_name(name), bytes_max) {
+            Ok(text) if text.trim().is_empty() => errors.push(AccessFileError::Unusable {
+                path: path.to_owned(),
+                complaints: format!("{field}: is empty"),
+            }),
+            Ok(text) => return Some(text),
+            Err(error) => errors.push(error),
+        }
+        None
+    };
+    for (at, user) in file.users.iter_mut().enumerate() {
+        if let Some(name) = &user.token_file {
+            let token = beside(
+                format!("users[{at}].tokenFile"),
+                name.as_ref(),
+                TOKEN_BYTES_MAX,
+            );
+            user.token = token.map(|token| Sensitive::new(token.trim()));
+        }
+    }
+    for (at, authority) in file.certificates.iter_mut().enumerate() {
+        if let Some(name) = &authority.authority_file {
+            let field = format!("certificates[{at}].authorityFile");
+            authority.authority = beside(field, name.as_ref(), FILE_BYTES_MAX);
+        }
+    }
+    let (users, authorities) = (&mut file.users, &mut file.certificates);
+    users.retain(|it| it.token_file.is_none() || it.token.is_some());
+    authorities.retain(|it| it.authority_file.is_none() || it.authority.is_some());
+    let first = errors.into_iter().next();
+    first.map_or(Ok(()), |it| Err(AccessFileError::Credential(Box::new(it))))
 }
 
 /// Converts the quotas of the file, whose sizes have been checked.
@@ -348,6 +392,9 @@ mod tests {
         let error = watch.look().unwrap_err().to_string();
         assert!(error.contains("users[0].tokenFile: is empty"), "{error}");
         known("").unwrap_err();
+        known("second").unwrap_err();
+        fs::write(dir.path().join("ann.token"), "second\n").unwrap();
+        watch.look().unwrap();
 
         fs::write(&path, "mode: Open\nusers: [{nam: ann}]\n").unwrap();
         let error = watch.look().unwrap_err().to_string();
@@ -416,5 +463,31 @@ mod tests {
 
         assert_eq!(restart(Some("mode: Open")), (Mode::Open, false));
         assert_eq!(restart(None), (Mode::Open, false));
+    }
+
+    #[test]
+    fn a_deleted_token_file_revokes_its_user_and_holds_up_no_other_change() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, token) = (dir.path().join("access"), dir.path().join("a.token"));
+        let users = "users: [{name: a, tokenFile: a.token}, {name: b, token: of-b}]";
+        fs::write(&token, "of-a").unwrap();
+        fs::write(&path, users).unwrap();
+        let (access, source) = (access(), AccessSource::Person(path.clone()));
+        let mut watch = AccessWatch::open(&access, source, dir.path()).unwrap();
+        let mut after = |text: &str| {
+            fs::write(&path, text).unwrap();
+            watch.reload();
+            let is_known = |token: &[u8]| access.identify(token, Moment::now()).is_ok();
+            (
+                is_known(b"of-a"),
+                is_known(b"of-b"),
+                access.is_file_invalid(),
+            )
+        };
+        assert_eq!(after("usres: []"), (true, true, true));
+        assert_eq!(after(users), (true, true, false));
+        fs::remove_file(&token).unwrap();
+        assert_eq!(after(users), (false, true, true));
+        assert_eq!(after(&users.replace("of-b", "new")), (false, false, true));
     }
 }

@@ -105,6 +105,12 @@ groups:
       unless max by (namespace, broker_cluster, series) (millrace_backup_running) == 1
     summary: >-
       The backup {{ $labels.series }} of {{ $labels.broker_cluster }} was due {{ $value | humanizeDuration }} ago.
+  - name: AccessFileInvalid
+    severity: critical
+    for: 1m
+    expr: |-
+      max by (namespace, broker_cluster) (millrace_access_file_invalid) == 1
+    summary: "The access file of {{ $labels.broker_cluster }} has an error, so a revocation may not have taken effect."
   - name: ClusterHeld
     severity: warning
     for: 1h

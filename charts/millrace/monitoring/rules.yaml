@@ -117,6 +117,15 @@ groups:
     annotations:
       summary: "The backup {{ $labels.series }} of {{ $labels.broker_cluster }} was due {{ $value | humanizeDuration }} ago."
       runbook_url: "docs/runbooks.md#backupoverdue"
+  - alert: MillraceAccessFileInvalid
+    expr: |-
+      max by (namespace, broker_cluster) (millrace_access_file_invalid) == 1
+    for: 1m
+    labels:
+      severity: critical
+    annotations:
+      summary: "The access file of {{ $labels.broker_cluster }} has an error, so a revocation may not have taken effect."
+      runbook_url: "docs/runbooks.md#accessfileinvalid"
   - alert: MillraceClusterHeld
     expr: |-
       max by (namespace, broker_cluster) (millrace_cluster_held) == 1

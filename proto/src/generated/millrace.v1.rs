@@ -1533,6 +1533,10 @@ pub struct QueueSpec {
     pub alerts: ::core::option::Option<QueueAlerts>,
     #[prost(enumeration = "QueueMetrics", tag = "20")]
     pub metrics: i32,
+    /// Set by the broker alone, from feature level 5 on: the user who has declared the queue. Others
+    /// need the right to publish in order to bind it. Empty if the user is not known.
+    #[prost(string, tag = "21")]
+    pub creator: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `QueueSpec`.
 pub mod queue_spec {
@@ -11801,6 +11805,9 @@ pub struct OverviewResponse {
     /// The cluster was restored with a hold: deliveries, expiry and retention are stopped.
     #[prost(bool, tag = "18")]
     pub held: bool,
+    /// Brokers whose access file has an error, so that a revocation may not have taken effect.
+    #[prost(uint32, tag = "19")]
+    pub invalid_access_files: u32,
 }
 /// Sums over queues, topics and groups.
 #[derive(Clone, PartialEq, ::prost::Message)]

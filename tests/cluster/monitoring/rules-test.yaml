@@ -283,6 +283,21 @@ tests:
         summary: The backup missed of main was due 21m 0s ago.
         runbook_url: docs/runbooks.md#backupoverdue
 
+- name: the access file of one broker has an error for some minutes
+  interval: 1m
+  input_series:
+  - series: millrace_access_file_invalid{namespace="infra", broker_cluster="main", instance="main-0"}
+    values: 1x3 0x3
+  alert_rule_test:
+  - {eval_time: 5m, alertname: MillraceAccessFileInvalid, exp_alerts: []}
+  - eval_time: 2m
+    alertname: MillraceAccessFileInvalid
+    exp_alerts:
+    - exp_labels: {severity: critical, namespace: infra, broker_cluster: main}
+      exp_annotations:
+        summary: The access file of main has an error, so a revocation may not have taken effect.
+        runbook_url: docs/runbooks.md#accessfileinvalid
+
 - name: one hold is forgotten, and another one is ended
   interval: 1m
   input_series:

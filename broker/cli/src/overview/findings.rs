@@ -117,6 +117,15 @@ fn of_cluster(overview: &OverviewResponse) -> Vec<Finding> {
             text,
         );
     }
+    if overview.invalid_access_files > 0 {
+        let (invalid, all) = (overview.invalid_access_files, overview.brokers);
+        let text = format!(
+            "The access file has an error on {invalid} of {all} brokers, so a revocation may not \
+             have taken effect. Their logs name the error."
+        );
+        let runbook = "docs/runbooks.md#accessfileinvalid".into();
+        add("AccessFileInvalid", runbook, text);
+    }
     if overview.held {
         let runbook = "docs/runbooks.md#clusterheld".into();
         add("ClusterHeld", runbook, shown::HELD.into());
@@ -196,6 +205,11 @@ mod tests {
             totals: None,
             ..well.clone()
         };
+        let invalid_access = OverviewResponse {
+            invalid_access_files: 1,
+            ..well.clone()
+        };
+        assert_eq!(headline(invalid_access), "1 thing needs a look");
         assert_eq!(headline(well), "All is well");
         for unknown in [without_sums, overview(&[(Kind::Unspecified, 1)])] {
             assert_eq!(headline(unknown), "Some verdicts are not known yet");

@@ -220,6 +220,16 @@ impl AuthLayer {
         self.may_browse(caller, address).await
     }
 
+    /// Like `may_see`, for any right. Fails while a right cannot be decided.
+    pub(crate) async fn may_know(&self, caller: &Caller, other: &Address) -> Result<bool, Refusal> {
+        for verb in VERBS {
+            if self.try_grant(caller, verb, other).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Like `may_see`, for the right `manage`.
     pub(crate) async fn may_manage(&self, caller: &Caller, address: &Address) -> bool {
         self.is_granted(caller, Verb::Manage, address).await
@@ -354,6 +364,13 @@ impl AuthLayer {
             return Cow::Owned(caller.clone().proven(principal));
         }
         Cow::Borrowed(caller)
+    }
+
+    /// The name of a caller that has been admitted; `None` if it has proven none.
+    pub(crate) fn known_user(&self, caller: &Caller) -> Option<String> {
+        let is_checked = self.access().mode() != Mode::Open;
+        let proven = is_checked.then(|| self.prove(caller, Moment::now()))?;
+        Some(proven.ok()?.user().to_owned())
     }
 
     /// The identity that a caller proves by what is known now.

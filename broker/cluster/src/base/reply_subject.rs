@@ -20,6 +20,11 @@ pub struct ReplySubject {
 }
 
 impl ReplySubject {
+    /// False if none of these encoded messages has such an address.
+    pub(crate) fn may_be_in(records: &[u8]) -> bool {
+        memchr::memmem::find(records, PREFIX.as_bytes()).is_some()
+    }
+
     /// Reads an address as `Display` writes it; `None` for any other kind of address.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {

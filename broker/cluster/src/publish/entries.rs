@@ -4,6 +4,7 @@
 use millrace_proto::v1;
 use millrace_records::PackableBatch;
 use millrace_types::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ErrorCode, Refusal};
+use prost::Message as _;
 
 use super::Amount;
 use crate::base::argument::{Destination, invalid};
@@ -81,6 +82,21 @@ impl Entries {
     pub(super) fn needs_unpacking(&self) -> bool {
         let kafka = v1::record_batch::Codec::Kafka as i32;
         matches!(&self.batches[..], [batch] if batch.codec == kafka) && self.packed.is_none()
+    }
+
+    /// The subjects at which the messages ask for replies. A malformed batch is refused later.
+    pub(super) fn reply_subjects(&self) -> Vec<ReplySubject> {
+        let of = |message: &v1::Message| ReplySubject::parse(&message.reply_to);
+        let mut found: Vec<_> = self.messages.iter().filter_map(of).collect();
+        for batch in &self.batches {
+            if ReplySubject::may_be_in(&batch.records) {
+                let mut rest = batch.records.clone();
+                let next = |_| v1::Message::decode_length_delimited(&mut rest).ok();
+                let messages = (0..batch.count.min(BATCH_MESSAGES_MAX)).map_while(next);
+                found.extend(messages.filter_map(|message| of(&message)));
+            }
+        }
+        found
     }
 
     /// Makes an exchange refuse entries with a message that no binding takes.

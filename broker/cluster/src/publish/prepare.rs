@@ -9,7 +9,7 @@ mod router;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use millrace_access::Verb;
+use millrace_access::{Mode, Verb};
 use millrace_node::CatalogueView;
 use millrace_types::{Address, ErrorCode, Refusal};
 
@@ -17,6 +17,7 @@ use super::{Amount, PublishLayer};
 use crate::auth::authorize::subjects::SubjectScope;
 use crate::auth::quotas::Payment;
 use crate::base::caller::Caller;
+use crate::base::reply_subject::ReplySubject;
 use crate::base::retry::{Retry, RetryPolicy, is_missing};
 
 pub(super) use rights::PublishRights;
@@ -76,6 +77,8 @@ pub(super) trait Publishable: Send + Sync {
 
     fn lookup(&self) -> Lookup;
 
+    fn reply_subjects(&self) -> Vec<ReplySubject>;
+
     /// Makes compressed messages ready for their checks.
     fn unpack(&mut self, _: &PublishLayer) -> impl Future<Output = Result<(), Refusal>> + Send {
         std::future::ready(Ok(()))
@@ -110,6 +113,14 @@ impl PublishLayer {
         let entrance = &*entrance;
         let is_exchange = self.find(entrance, address, messages.lookup()).await?;
         messages.unpack(self).await?;
+        if self.access().mode() != Mode::Open && !entrance.caller().is_of_node() {
+            // The router checks those at its own exchange, and refuses only their messages.
+            for reply in messages.reply_subjects() {
+                if reply.exchange != *address {
+                    Box::pin(self.authorize_reply(entrance, &reply)).await?;
+                }
+            }
+        }
         let (view, (plan, amount), routed) = if is_exchange {
             let view = self
                 .outlasting(entrance, || self.broker().routing_view())
@@ -171,6 +182,17 @@ impl PublishLayer {
             refusal.code = ErrorCode::Forbidden;
         }
         checked
+    }
+
+    async fn authorize_reply(
+        &self,
+        entrance: &Entrance<'_>,
+        reply: &ReplySubject,
+    ) -> Result<(), Refusal> {
+        let current = || self.broker().routing_view();
+        let view = self.outlasting(entrance, current).await?;
+        let scope = self.publish_scope(entrance, &view, &reply.exchange).await?;
+        scope.map_or(Ok(()), |it| it.check_reply_subject(&reply.subject))
     }
 
     /// Makes sure that the address exists, and returns true if it is that of an exchange. If this

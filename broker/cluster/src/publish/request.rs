@@ -11,6 +11,7 @@ use super::tally::Tally;
 use super::{
     Amount, Answers, OutgoingBatch, Partitioning, Publish, PublishLayer, Published, Target,
 };
+use crate::base::reply_subject::ReplySubject;
 use crate::base::retry::is_missing;
 
 pub(super) enum RequestPlan {
@@ -30,6 +31,10 @@ pub(crate) type CopyResults = Vec<(Vec<usize>, Published)>;
 
 impl Publishable for Publish {
     type Plan = RequestPlan;
+
+    fn reply_subjects(&self) -> Vec<ReplySubject> {
+        self.entries.reply_subjects()
+    }
 
     fn lookup(&self) -> Lookup {
         Lookup::Catalogue(self.partitioning.named())

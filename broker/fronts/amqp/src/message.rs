@@ -9,6 +9,7 @@ mod headers;
 use std::time::Duration;
 
 use bytes::Bytes;
+use millrace_cluster::{ReplySubject, fitted_dedup_id};
 use millrace_proto::v1;
 use millrace_types::{PROPERTY_BYTES_MAX, TEXT_BYTES_MAX};
 
@@ -69,7 +70,10 @@ pub(crate) fn stored(
         correlation_id: text(&properties.correlation_id),
         reply_to: reply_to.unwrap_or_default(),
         traceparent: short_header(TRACEPARENT),
-        dedup_id: short_header(DEDUP_ID),
+        dedup_id: match header(DEDUP_ID) {
+            Some(Value::Text(id) | Value::Binary(id)) => fitted_dedup_id(id),
+            _ => String::new(),
+        },
         // Many clients always send 0, which a queue with order by key would refuse.
         priority: properties.priority.filter(|it| *it > 0).map(u32::from),
         ttl: properties.expiration.as_deref().map(ttl).transpose()?,
@@ -117,7 +121,8 @@ impl Outbound {
         let origin = message.origin.as_ref().filter(|it| it.protocol == PROTOCOL);
         let sent = origin.and_then(|origin| {
             let properties = Properties::decode(origin.header.clone()).ok()?;
-            Some((properties, origin.header.clone()))
+            let is_forged = has_other_reply_subject(&properties, &message);
+            (!is_forged).then(|| (properties, origin.header.clone()))
         });
         let has_died = message.death.is_some() || !message.death_counts.is_empty();
         let properties = match sent {
@@ -154,6 +159,13 @@ impl Outbound {
             routing_key: &self.routing_key,
         }
     }
+}
+
+/// Rights by subject are checked for the message's own `reply_to`, not for that in `origin`.
+fn has_other_reply_subject(sent: &Properties, message: &v1::Message) -> bool {
+    let key = sent.reply_to.as_deref().map(String::from_utf8_lossy);
+    let inbox = key.and_then(|key| names::reply_inbox(&key));
+    inbox.is_some_and(|it| it != message.reply_to && ReplySubject::parse(&it).is_some())
 }
 
 /// The properties of a message from another protocol.

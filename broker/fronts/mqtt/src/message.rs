@@ -11,6 +11,7 @@ use std::mem::take;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use millrace_cluster::fitted_dedup_id;
 use millrace_proto::v1;
 use millrace_proto::v1::header::Value;
 use millrace_types::{
@@ -46,7 +47,7 @@ pub(crate) fn native(mut publish: Publish, exchange: &Address) -> v1::Message {
     let ttl = properties.expiry_s.take();
     let user_property = |name: &str| {
         let found = properties.user_properties.iter().find(|it| it.0 == name);
-        short(found.map(|it| it.1.clone()), TEXT_BYTES_MAX)
+        found.map(|it| it.1.clone())
     };
     let correlation_id = properties.correlation_data.as_deref();
     let response_topic = properties.response_topic.as_deref();
@@ -59,8 +60,8 @@ pub(crate) fn native(mut publish: Publish, exchange: &Address) -> v1::Message {
         content_type: short(properties.content_type.clone(), PROPERTY_BYTES_MAX),
         correlation_id: short(correlation_id.map(replies::id_of), PROPERTY_BYTES_MAX),
         reply_to: response_topic.map_or_else(String::new, |it| replies::address_of(it, exchange)),
-        traceparent: user_property(TRACEPARENT),
-        dedup_id: user_property(DEDUP_ID),
+        traceparent: short(user_property(TRACEPARENT), TEXT_BYTES_MAX),
+        dedup_id: fitted_dedup_id(user_property(DEDUP_ID).unwrap_or_default().as_bytes()),
         ttl: ttl.and_then(|seconds| Duration::from_secs(seconds.into()).try_into().ok()),
         ..v1::Message::default()
     };

@@ -11,6 +11,7 @@ use super::{Labels, describe, value};
 /// The numbers of logins and decisions at the time of a scrape.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
+    is_file_invalid: bool,
     logins: Vec<Count>,
     decisions: Vec<Count>,
     would_refuse: Vec<Count>,
@@ -19,6 +20,7 @@ pub(super) struct Counts {
 impl Counts {
     pub(super) fn of(access: &Access) -> Self {
         Self {
+            is_file_invalid: access.is_file_invalid(),
             logins: access.logins(),
             decisions: access.decisions(),
             would_refuse: access.would_refuse(),
@@ -27,6 +29,10 @@ impl Counts {
 }
 
 pub(super) fn figures(encoder: &mut DescriptorEncoder<'_>, counts: &Counts) -> fmt::Result {
+    let help = "1 while the access file, or a file that it names, has an error";
+    let mut metric = describe(encoder, "access_file_invalid", help, Kind::Gauge)?;
+    let invalid = f64::from(counts.is_file_invalid);
+    value(&mut metric, &Labels::new(), Kind::Gauge, invalid)?;
     let help = "Credentials that were verified, by method and result";
     series(
         encoder,

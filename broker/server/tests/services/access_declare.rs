@@ -237,3 +237,21 @@ async fn only_an_operator_that_knows_groups_is_asked_about_them() {
         assert_eq!(code, expected);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_its_creator_binds_a_queue_without_the_right_to_publish() {
+    let node = node().await;
+    using(&node, &RIGHTS.replace("[maker]", "[maker, sender, eve]"));
+    let mut admin = node.admin().await;
+    let other = "queue/test/other";
+    for token in ["of-maker", "of-eve"] {
+        admin.declare(declare(token, OWN)).await.unwrap();
+        admin.declare(declare(token, other)).await.unwrap();
+    }
+    let refused = admin.bind(bind("of-eve", OWN)).await;
+    let error = assert_refused(refused, Code::PermissionDenied, "FORBIDDEN");
+    assert_eq!(error.metadata["verb"], "publish");
+    admin.bind(bind("of-maker", OWN)).await.unwrap();
+    admin.bind(bind("of-eve", OWN)).await.unwrap();
+    admin.bind(bind("of-sender", other)).await.unwrap();
+}

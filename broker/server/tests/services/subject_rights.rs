@@ -204,3 +204,50 @@ async fn a_publisher_follows_changes_of_rules_and_groups() {
     node.declare(vec![narrower]).await;
     assert_eq!(outside(send().await), "d.d1.up");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reply_subject_is_checked_wherever_the_request_goes() {
+    let node = fleet().await;
+    let cluster = node.running().cluster();
+    let repeating = cluster.repeating_publisher(&user("d1")).await.unwrap();
+    for (device, is_allowed) in [("d1", true), ("d2", false)] {
+        let message = v1::Message {
+            reply_to: format!("reply/{X}/d/{device}/cmd"),
+            ..about(device)
+        };
+        let records = prost::Message::encode_length_delimited_to_vec(&message);
+        let batch = v1::RecordBatch {
+            count: 1,
+            crc32c: crc32c::crc32c(&records),
+            records: records.into(),
+            ..v1::RecordBatch::default()
+        };
+        for target in [A, "topic/test/amq.topic"] {
+            let mut batched = publish_request(target, Vec::new());
+            batched.batches.push(batch.clone());
+            for request in [publish_request(target, vec![message.clone()]), batched] {
+                let sent = node.publisher().await.publish(by("of-d1", request)).await;
+                assert_eq!(sent.is_ok(), is_allowed, "{target}: {sent:?}");
+            }
+            let sent = repeating
+                .send_routed(&at(target), message.clone(), &[])
+                .await;
+            assert_eq!(sent.await.is_ok(), is_allowed, "{target}");
+        }
+    }
+    assert_eq!(payloads(&node.receive(A, 100).await), ["d1"; 3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_bindings_of_an_exchange_name_no_hidden_queue() {
+    let node = node(vec![guarded("#"), bound("a", "#"), bound("hidden", "#")]).await;
+    using(
+        &node,
+        &RIGHTS.replace("queues: ['test/*']", "queues: [test/a]"),
+    );
+    let cluster = node.running().cluster();
+    let found = cluster.exchange_bindings(&user("service"), &at(X)).await;
+    let found = found.unwrap();
+    let queues: Vec<_> = found.listed.iter().map(|it| &*it.queue).collect();
+    assert_eq!((queues, found.count), (vec![A], 1));
+}

@@ -67,7 +67,10 @@ impl AdminLayer {
         let mut overview = assembly.objects(&declared, groups).await;
         assembly.add_sums(&declared, &mut overview);
         let count = |nodes: usize| u32::try_from(nodes).unwrap_or(u32::MAX);
+        let serving = vitals.0.values().flatten();
+        let invalid = serving.filter(|it| it.has_invalid_access_file);
         Ok(v1::OverviewResponse {
+            invalid_access_files: count(invalid.count()),
             namespaces: namespaces.into_iter().take(NAMESPACES_MAX).collect(),
             brokers: count(vitals.0.len()),
             brokers_serving: count(vitals.0.values().flatten().count()),

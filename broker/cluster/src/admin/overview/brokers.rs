@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures::future::join_all;
 use millrace_access::Resource;
 use millrace_proto::v1;
 use millrace_types::{ErrorCode, NodeId, Refusal, ShardId};
@@ -33,6 +32,8 @@ pub(crate) struct NodeVitals {
     /// The catalogue does not know these, since a group is not declared.
     #[prost(string, repeated, tag = "2")]
     group_namespaces: Vec<String>,
+    #[prost(bool, tag = "3")]
+    pub(super) has_invalid_access_file: bool,
 }
 
 /// The vitals of all nodes; `None` for a node that does not answer.
@@ -74,6 +75,7 @@ impl Operation for ReportVitals {
         let namespaces = namespaces.into_iter().take(GROUP_NAMESPACES_MAX);
         Ok(NodeVitals {
             figures,
+            has_invalid_access_file: cluster.access().is_file_invalid(),
             group_namespaces: namespaces.map(str::to_owned).collect(),
         })
     }
@@ -133,13 +135,8 @@ impl AdminLayer {
     /// Asks all nodes, unless another call has just done so.
     pub(super) async fn vitals(&self) -> Arc<ClusterVitals> {
         let collect = Box::pin(async {
-            let (reporters, mut asked) = (Reporters::new(self), Vec::new());
-            for node in &reporters.nodes {
-                asked.push(reporters.ask::<ReportVitals>(*node, ()));
-            }
-            let replies = join_all(asked).await;
-            let nodes = reporters.nodes.iter().copied();
-            Arc::new(ClusterVitals(nodes.zip(replies).collect()))
+            let replies = Reporters::new(self).ask_all::<ReportVitals>(()).await;
+            Arc::new(ClusterVitals(replies))
         });
         self.overviews().vitals.share(Vec::new(), collect).await
     }

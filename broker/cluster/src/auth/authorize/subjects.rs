@@ -64,11 +64,13 @@ impl SubjectScope {
             return Ok(());
         };
         let reply = ReplySubject::parse(reply_to).filter(|it| it.exchange == narrowed.exchange);
-        match reply.map(|it| it.subject) {
-            Some(subject) if !self.publishes(&subject) => {
-                self.check(Verb::Consume, &subject, |it| it.has_subject(&subject))
-            }
-            _ => Ok(()),
+        reply.map_or(Ok(()), |it| self.check_reply_subject(&it.subject))
+    }
+
+    pub(crate) fn check_reply_subject(&self, subject: &str) -> Result<(), Refusal> {
+        match self.publishes(subject) {
+            true => Ok(()),
+            false => self.check(Verb::Consume, &subject, |it| it.has_subject(subject)),
         }
     }
 

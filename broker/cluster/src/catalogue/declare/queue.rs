@@ -43,7 +43,11 @@ impl Layered {
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if the client names an owner.
-    pub(super) fn plain(asked: v1::TopologyObject) -> Result<Self, Refusal> {
+    pub(super) fn plain(mut asked: v1::TopologyObject) -> Result<Self, Refusal> {
+        // A client may send back what it has read.
+        if let Some(Spec::Queue(spec)) = &mut asked.spec {
+            spec.creator.clear();
+        }
         if owner(&asked).is_some() {
             return Err(invalid("queue.owner", "is set by the broker alone"));
         }

@@ -1,17 +1,23 @@
 //! Decides what the verb `declare` is needed for, and what it is not enough for.
 //!
 //! Programs declare and bind everything at each start, so what exists already needs any right and
-//! no quota. `declare` alone neither brings messages into a queue of YAML nor out of any queue.
+//! no quota. `declare` alone neither brings messages into another's queue nor out of any queue.
 
 use std::collections::BTreeMap;
 
 use millrace_engine::catalogue::{Origin, QueueBinding, Reference};
 use millrace_node::{Wanted, Warning};
+use millrace_proto::v1;
+use millrace_proto::v1::topology_object::Spec;
 use millrace_types::{Address, Refusal};
+use prost::Message as _;
 
 use crate::auth::authorize::{SENDING, TAKING, VERBS};
 use crate::base::caller::Caller;
 use crate::catalogue::CatalogueLayer;
+
+/// Feature level from which a queue names its creator.
+const CREATOR_LEVEL: u32 = 5;
 
 impl CatalogueLayer {
     /// Compares the objects that exist, and creates the others. Returns warnings about rights.
@@ -56,6 +62,7 @@ impl CatalogueLayer {
             quotas.insert(namespace.to_owned(), self.quota(namespace)?);
         }
         if !new.is_empty() {
+            self.name_creator(caller, &mut new);
             let declare = || self.broker().declare(&new, &quotas);
             self.awaiting_catalogue(caller, declare).await?;
         }
@@ -81,7 +88,7 @@ impl CatalogueLayer {
         self.awaiting_catalogue(caller, confirm).await
     }
 
-    /// Checks that a caller which binds a queue of a resource or topology file may add messages.
+    /// Checks that a caller which binds a queue has created it, or may add messages.
     pub(crate) async fn admit_filling(
         &self,
         caller: &Caller,
@@ -93,11 +100,40 @@ impl CatalogueLayer {
                 .await?;
         }
         self.check_owner(caller, queue)?;
-        if self.origin(queue) != Some(Origin::Client) {
+        if !self.may_be_creator(caller, queue) {
             self.admit_by(&caller.doing("bind"), &SENDING, queue)
                 .await?;
         }
         Ok(())
+    }
+
+    /// Writes the caller's name into the declarations of new queues.
+    fn name_creator(&self, caller: &Caller, new: &mut [Wanted]) {
+        let has_level = self.broker().feature_level() >= CREATOR_LEVEL;
+        let Some(user) = self.known_user(caller).filter(|_| has_level) else {
+            return;
+        };
+        for wire in new.iter_mut().map(|one| &mut one.object.wire) {
+            if let Ok(mut object) = v1::TopologyObject::decode(wire.clone())
+                && let Some(Spec::Queue(spec)) = &mut object.spec
+            {
+                spec.creator.clone_from(&user);
+                *wire = object.encode_to_vec().into();
+            }
+        }
+    }
+
+    /// True for the queue of a client, unless it names another creator.
+    fn may_be_creator(&self, caller: &Caller, queue: &Address) -> bool {
+        let view = self.broker().catalogue().borrow().clone();
+        let object = view.lookup(queue);
+        let object = object.filter(|it| !it.orphaned && *it.origin == Origin::Client);
+        match object.and_then(|it| v1::TopologyObject::decode(it.wire.clone()).ok()?.spec) {
+            Some(Spec::Queue(spec)) => {
+                spec.creator.is_empty() || Some(spec.creator) == self.known_user(caller)
+            }
+            _ => false,
+        }
     }
 
     /// Checks that a caller which says where a queue's dead letters go may take its messages.

@@ -104,7 +104,7 @@ impl CatalogueLayer {
     }
 
     /// The bindings of an exchange. For a queue or stored topic, those that clients have made for
-    /// it to exchanges.
+    /// it to exchanges. Those whose other end is hidden from the caller are left out.
     ///
     /// # Errors
     /// If there are any, and the caller may not describe the object.
@@ -115,17 +115,26 @@ impl CatalogueLayer {
         address: &Address,
     ) -> Result<ExchangeBindings, Refusal> {
         let view = self.broker().catalogue().borrow().clone();
-        let found = listed(&view, address);
-        if found.count > 0 {
+        let (all, mut shown) = (bindings_at(&view, address), Vec::new());
+        if !all.is_empty() {
             let browse = &[Verb::Browse];
             let rights = if address.is_queue() {
                 browse
             } else {
                 &READING[..]
             };
-            self.admit_by(caller, rights, address).await?;
+            let caller = self.admit_by(caller, rights, address).await?;
+            for binding in all {
+                let other = match binding.source == *address {
+                    true => &binding.destination,
+                    false => &binding.source,
+                };
+                if self.may_know(&caller, other).await? {
+                    shown.push(binding);
+                }
+            }
         }
-        Ok(found)
+        Ok(listed(&shown))
     }
 
     /// Whether the bindings of a request name exchanges, and not stored topics.
@@ -323,18 +332,23 @@ fn is_left_over(view: &CatalogueView, one: &v1::QueueBinding) -> bool {
     })
 }
 
-fn listed(view: &CatalogueView, address: &Address) -> ExchangeBindings {
-    let mut found = ExchangeBindings::default();
+fn bindings_at<'a>(view: &'a CatalogueView, address: &'a Address) -> Vec<&'a Arc<ExchangeBinding>> {
     let Ok(topology) = view.topology() else {
-        return found;
+        return Vec::new();
     };
-    let all: Vec<_> = match topology.exchange(address) {
+    match topology.exchange(address) {
         Some(_) => topology.exchange_bindings().of(address).collect(),
         None => topology.client_routes_to(address).collect(),
+    }
+}
+
+fn listed(all: &[&Arc<ExchangeBinding>]) -> ExchangeBindings {
+    let mut found = ExchangeBindings {
+        listed: Vec::new(),
+        count: all.len() as u64,
     };
-    found.count = all.len() as u64;
     let mut bytes = 0;
-    for binding in all.into_iter().take(LISTED_MAX) {
+    for binding in all.iter().take(LISTED_MAX) {
         let binding = encoded_exchange_binding(binding);
         bytes += binding.encoded_len();
         if bytes > LISTED_BYTES_MAX {

@@ -11,6 +11,7 @@ use prost::Message as _;
 use super::COPY_BYTES;
 use super::lane::TargetLog;
 use super::to_memory::MemoryCopy;
+use crate::base::reply_subject::ReplySubject;
 use crate::publish::live::LiveOptions;
 use crate::publish::plan::AddressRules;
 use crate::publish::prepare::{Lookup, Publishable, Router};
@@ -90,6 +91,10 @@ pub(super) struct MessageCopy {
 
 impl Publishable for SingleMessage<'_> {
     type Plan = Destinations;
+
+    fn reply_subjects(&self) -> Vec<ReplySubject> {
+        Vec::from_iter(ReplySubject::parse(&self.message.reply_to))
+    }
 
     fn lookup(&self) -> Lookup {
         match self.sending {

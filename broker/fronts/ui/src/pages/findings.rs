@@ -60,6 +60,7 @@ impl Findings {
         let unlisted = troubled.saturating_sub(objects.len() as u64);
         let mut listed: Vec<Finding> = of_cluster(all).into_iter().collect();
         listed.extend(brokers.iter().filter_map(of_disk));
+        listed.extend(of_access(all));
         listed.extend(objects);
         listed.extend(all.backups.iter().flat_map(of_backups));
         for queue in &all.dead_letters {
@@ -175,6 +176,20 @@ fn of_dead_letters(queue: &v1::Summary, cause: Option<String>) -> Option<Finding
         text: cause.unwrap_or_else(|| "They have died within the last hour.".to_owned()),
         href: links::tab(&address, letters_tab(queue)),
         link: "Look at them",
+    })
+}
+
+fn of_access(all: &v1::OverviewResponse) -> Option<Finding> {
+    let (invalid, brokers) = (all.invalid_access_files, all.brokers);
+    (invalid > 0).then(|| Finding {
+        tone: Tone::Bad,
+        title: "The access file has an error".to_owned(),
+        text: format!(
+            "A revocation may not have taken effect on {invalid} of {brokers} brokers. Their logs \
+             name the error."
+        ),
+        href: Href::to("brokers"),
+        link: "See the brokers",
     })
 }
 

@@ -110,9 +110,11 @@ type OverviewResponse struct {
 	// Unset unless the caller may browse all namespaces.
 	Backups *BackupStatus `protobuf:"bytes,17,opt,name=backups,proto3" json:"backups,omitempty"`
 	// The cluster was restored with a hold: deliveries, expiry and retention are stopped.
-	Held          bool `protobuf:"varint,18,opt,name=held,proto3" json:"held,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Held bool `protobuf:"varint,18,opt,name=held,proto3" json:"held,omitempty"`
+	// Brokers whose access file has an error, so that a revocation may not have taken effect.
+	InvalidAccessFiles uint32 `protobuf:"varint,19,opt,name=invalid_access_files,json=invalidAccessFiles,proto3" json:"invalid_access_files,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *OverviewResponse) Reset() {
@@ -269,6 +271,13 @@ func (x *OverviewResponse) GetHeld() bool {
 		return x.Held
 	}
 	return false
+}
+
+func (x *OverviewResponse) GetInvalidAccessFiles() uint32 {
+	if x != nil {
+		return x.InvalidAccessFiles
+	}
+	return 0
 }
 
 // Sums over queues, topics and groups.
@@ -818,7 +827,7 @@ const file_millrace_go_client_v1_monitor_proto_rawDesc = "" +
 	"\x0fOverviewRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1f\n" +
 	"\vobjects_max\x18\x02 \x01(\rR\n" +
-	"objectsMax\"\xd0\x06\n" +
+	"objectsMax\"\x82\a\n" +
 	"\x10OverviewResponse\x126\n" +
 	"\x06queues\x18\x01 \x03(\v2\x1e.millrace_go_client.v1.SummaryR\x06queues\x12;\n" +
 	"\x06groups\x18\x02 \x03(\v2#.millrace_go_client.v1.GroupSummaryR\x06groups\x126\n" +
@@ -844,7 +853,8 @@ const file_millrace_go_client_v1_monitor_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x10 \x01(\tR\tclusterId\x12=\n" +
 	"\abackups\x18\x11 \x01(\v2#.millrace_go_client.v1.BackupStatusR\abackups\x12\x12\n" +
-	"\x04held\x18\x12 \x01(\bR\x04heldB\x0e\n" +
+	"\x04held\x18\x12 \x01(\bR\x04held\x120\n" +
+	"\x14invalid_access_files\x18\x13 \x01(\rR\x12invalidAccessFilesB\x0e\n" +
 	"\f_group_count\"\xf8\x01\n" +
 	"\x06Totals\x122\n" +
 	"\x05rates\x18\x01 \x01(\v2\x1c.millrace_go_client.v1.RatesR\x05rates\x128\n" +

@@ -604,8 +604,11 @@ type QueueSpec struct {
 	// The queue is deleted when that connection ends.
 	Owner *QueueOwner `protobuf:"bytes,18,opt,name=owner,proto3" json:"owner,omitempty"`
 	// Changes when the queue gets a verdict. This field and the next need feature level 4.
-	Alerts        *QueueAlerts `protobuf:"bytes,19,opt,name=alerts,proto3" json:"alerts,omitempty"`
-	Metrics       QueueMetrics `protobuf:"varint,20,opt,name=metrics,proto3,enum=millrace_go_client.v1.QueueMetrics" json:"metrics,omitempty"`
+	Alerts  *QueueAlerts `protobuf:"bytes,19,opt,name=alerts,proto3" json:"alerts,omitempty"`
+	Metrics QueueMetrics `protobuf:"varint,20,opt,name=metrics,proto3,enum=millrace_go_client.v1.QueueMetrics" json:"metrics,omitempty"`
+	// Set by the broker alone, from feature level 5 on: the user who has declared the queue. Others
+	// need the right to publish in order to bind it. Empty if the user is not known.
+	Creator       string `protobuf:"bytes,21,opt,name=creator,proto3" json:"creator,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -764,6 +767,13 @@ func (x *QueueSpec) GetMetrics() QueueMetrics {
 		return x.Metrics
 	}
 	return QueueMetrics_QUEUE_METRICS_UNSPECIFIED
+}
+
+func (x *QueueSpec) GetCreator() string {
+	if x != nil {
+		return x.Creator
+	}
+	return ""
 }
 
 // With `oldest` or `backlog`, a growing backlog alone is no reason for `FALLS_BEHIND`.
@@ -2112,7 +2122,7 @@ var File_millrace_go_client_v1_topology_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\n" +
-	"$millrace_go_client/v1/topology.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\"\x81\r\n" +
+	"$millrace_go_client/v1/topology.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\"\x9b\r\n" +
 	"\tQueueSpec\x12:\n" +
 	"\bbindings\x18\x01 \x03(\v2\x1e.millrace_go_client.v1.BindingR\bbindings\x12E\n" +
 	"\bdelivery\x18\x02 \x01(\v2).millrace_go_client.v1.QueueSpec.DeliveryR\bdelivery\x12:\n" +
@@ -2137,7 +2147,8 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"unused_ttl\x18\x11 \x01(\v2\x19.google.protobuf.DurationR\tunusedTtl\x127\n" +
 	"\x05owner\x18\x12 \x01(\v2!.millrace_go_client.v1.QueueOwnerR\x05owner\x12:\n" +
 	"\x06alerts\x18\x13 \x01(\v2\".millrace_go_client.v1.QueueAlertsR\x06alerts\x12=\n" +
-	"\ametrics\x18\x14 \x01(\x0e2#.millrace_go_client.v1.QueueMetricsR\ametrics\x1a\xd7\x01\n" +
+	"\ametrics\x18\x14 \x01(\x0e2#.millrace_go_client.v1.QueueMetricsR\ametrics\x12\x18\n" +
+	"\acreator\x18\x15 \x01(\tR\acreator\x1a\xd7\x01\n" +
 	"\bDelivery\x12<\n" +
 	"\fack_deadline\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\vackDeadline\x12\"\n" +
 	"\rmax_in_flight\x18\x02 \x01(\rR\vmaxInFlight\x12%\n" +
