@@ -26,8 +26,11 @@ jobs:
       - name: Compare the tag with Cargo.toml
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
 
+  advisories:
+    uses: ./.github/workflows/advisories.yaml
+
   packages:
-    needs: version
+    needs: [version, advisories]
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
@@ -59,7 +62,7 @@ jobs:
           if-no-files-found: error
 
   image:
-    needs: version
+    needs: [version, advisories]
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
