@@ -26,6 +26,8 @@ pub(super) struct Diagnosis {
     pub(super) unlisted: u64,
     /// False while a verdict or a sum is not known.
     pub(super) is_complete: bool,
+    /// The headline if nothing needs a look. It says how much the caller sees.
+    all_clear: &'static str,
 }
 
 impl Diagnosis {
@@ -54,12 +56,17 @@ impl Diagnosis {
             listed,
             unlisted,
             is_complete: overview.totals.is_some() && !has_unknown,
+            all_clear: match overview.queue_count + overview.topic_count {
+                _ if !overview.filtered => "All is well",
+                0 => "You see no queue or topic: others need the permission to browse",
+                _ => "All that you may browse is well",
+            },
         }
     }
 
     pub(super) fn headline(&self) -> String {
         match self.listed.len() as u64 + self.unlisted {
-            0 if self.is_complete => "All is well".to_owned(),
+            0 if self.is_complete => self.all_clear.to_owned(),
             0 => "Some verdicts are not known yet".to_owned(),
             1 => "1 thing needs a look".to_owned(),
             count => format!("{count} things need a look"),
@@ -210,6 +217,14 @@ mod tests {
             ..well.clone()
         };
         assert_eq!(headline(invalid_access), "1 thing needs a look");
+        for (queue_count, expected) in [(0, "You see no queue"), (1, "All that you may browse")] {
+            let limited = OverviewResponse {
+                filtered: true,
+                queue_count,
+                ..well.clone()
+            };
+            assert!(headline(limited).starts_with(expected));
+        }
         assert_eq!(headline(well), "All is well");
         for unknown in [without_sums, overview(&[(Kind::Unspecified, 1)])] {
             assert_eq!(headline(unknown), "Some verdicts are not known yet");

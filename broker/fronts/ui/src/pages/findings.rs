@@ -90,6 +90,10 @@ impl Findings {
         };
         match self.total() {
             0 if all.verdicts.iter().any(is_unknown) => "Not all is known yet".to_owned(),
+            0 if all.filtered && all.queue_count + all.topic_count == 0 => {
+                "You see no queue or topic: others need the permission to browse".to_owned()
+            }
+            0 if all.filtered => "All that you may browse is well".to_owned(),
             0 => "All is well".to_owned(),
             1 => "One thing needs a look".to_owned(),
             total => {
