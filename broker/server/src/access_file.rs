@@ -15,9 +15,11 @@ use std::time::Duration;
 use millrace_access::{Access, AccessFile, Author, Policy, Sensitive};
 use millrace_cluster::{Cluster, NamespaceQuotas, QuotaLimits, Stop};
 use millrace_crds::{EncodingError, Quotas, Report};
+use sha2::{Digest as _, Sha256};
 use tracing::warn;
 
 use crate::enforced_file::EnforcedFile;
+use crate::founding::seat::Seat;
 
 /// Interval at which the file is checked for changes. The kubelet itself takes a minute or more to
 /// write a change.
@@ -167,12 +169,18 @@ impl AccessWatch {
     pub(crate) async fn follow(
         mut self,
         cluster: Cluster,
+        seat: Option<Seat>,
         stop: Stop,
     ) -> Result<(), std::convert::Infallible> {
         cluster.set_quotas(self.quotas.clone());
         self.cluster = Some(cluster);
         let mut is_unstored = false;
         loop {
+            if let Some(seat) = &seat {
+                let text = self.seen.as_ref().map_or("", |it| it.text.reveal());
+                seat.access_digest()
+                    .send_replace(Sha256::digest(text).to_vec());
+            }
             // The copy is small and rarely changes, so that writing it does not hold up the thread.
             let stored = self.enforced.as_mut().map_or(Ok(()), EnforcedFile::store);
             if let (Err(error), false) = (&stored, is_unstored) {

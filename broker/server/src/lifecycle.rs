@@ -155,7 +155,8 @@ impl Server {
         let (broker, seat, topology) = (opened.broker, opened.seat, opened.topology);
         metrics.watch(&broker);
         let cluster = cluster(&broker, &guard, access, &config);
-        follow(watch, &cluster, &pages, &config.data_dir);
+        crate::decision_file::start(&config.data_dir, cluster.access(), &pages);
+        follow(watch, &cluster, &pages, seat.clone());
         crate::state_memory::start(&broker, config.memory_limit, &pages);
         certificates.follow(&pages);
         let services = services(&cluster, &metrics, &config);
@@ -338,11 +339,10 @@ fn access(config: &Config) -> Result<(Access, Option<AccessWatch>), StartError> 
     Ok((access, watch.transpose()?))
 }
 
-/// Follows changes of the access file, and keeps decisions about rights, until the node ends.
-fn follow(watch: Option<AccessWatch>, cluster: &Cluster, pages: &Tasks, data_dir: &Path) {
-    crate::decision_file::start(data_dir, cluster.access(), pages);
+/// Follows changes of the access file until the node ends.
+fn follow(watch: Option<AccessWatch>, cluster: &Cluster, pages: &Tasks, seat: Option<Seat>) {
     if let Some(watch) = watch {
-        let following = watch.follow(cluster.clone(), pages.stop().clone());
+        let following = watch.follow(cluster.clone(), seat, pages.stop().clone());
         pages.spawn(Kind::Vital, "access file", following);
     }
 }

@@ -10,6 +10,7 @@ use millrace_types::{ErrorCode, NodeId, Refusal, ShardId};
 
 use super::Broker;
 use super::lost_shards::only_copies;
+use crate::catalogue::placement::plan::moving;
 use crate::catalogue::placement::standing::{
     self, Blocker, ShardStanding, accepts_stops, catch_up_blockers, stop_blockers,
 };
@@ -44,6 +45,13 @@ impl Broker {
     #[must_use]
     pub fn feature_level(&self) -> u32 {
         self.node.catalogue.view.borrow().roster().feature_level()
+    }
+
+    /// The shards whose replicas move, or are due to, by this node's copy of the catalogue.
+    #[must_use]
+    pub fn moving_shards(&self) -> Vec<ShardId> {
+        let view = self.node.catalogue.view.borrow().clone();
+        moving(view.roster())
     }
 
     /// All nodes, by id.

@@ -42,6 +42,7 @@ struct SeatState {
     order: watch::Sender<Option<Founding>>,
     /// The source from which the cluster was restored. Set before `cluster`.
     restored_from: watch::Sender<Option<String>>,
+    access_digest: watch::Sender<Vec<u8>>,
 }
 
 /// The current owner of the data directory.
@@ -77,6 +78,7 @@ impl Seat {
             cluster: watch::Sender::new(dir.cluster()),
             restorer,
             order: watch::Sender::default(),
+            access_digest: watch::Sender::default(),
             restored_from: watch::Sender::new(dir.restored_from()),
             stage: Arc::new(Mutex::new(DirectoryOwner::Waits(dir))),
             memory,
@@ -87,6 +89,11 @@ impl Seat {
     /// Id of this node.
     pub(crate) fn node(&self) -> NodeId {
         self.0.node
+    }
+
+    /// SHA-256 of the access file in use, for the operator. Empty until the broker runs.
+    pub(crate) fn access_digest(&self) -> &watch::Sender<Vec<u8>> {
+        &self.0.access_digest
     }
 
     /// The records of the starts of all nodes.

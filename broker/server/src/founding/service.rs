@@ -29,7 +29,11 @@ impl Membership for MembershipService {
         let answer = convert::identity(seat.node(), seat.settings(), cluster);
         let disk = seat.disk().map(convert::disk);
         let outdated = seat.outdated().into_iter();
+        let moving = seat.broker().map(|it| it.moving_shards());
+        let access_digest = seat.access_digest().borrow().clone();
         Ok(Response::new(wire::IdentifyResponse {
+            access_digest: access_digest.into(),
+            moving_shards: moving.into_iter().flatten().map(ShardId::get).collect(),
             disk,
             outdated_shards: outdated.map(ShardId::get).collect(),
             awaits_restore: seat.awaits_restore(),

@@ -38,6 +38,19 @@ pub(crate) fn plan_keeping_leaders(roster: &Roster) -> Vec<RosterCommand> {
     plan_with(roster, PreferredLeaders::Keep)
 }
 
+/// The shards that have not reached their target, or get another one in the next plan.
+pub(crate) fn moving(roster: &Roster) -> Vec<ShardId> {
+    let due = plan_keeping_leaders(roster);
+    let is_due = |id: ShardId| {
+        due.iter()
+            .any(|it| matches!(it, RosterCommand::Place { shard, .. } if *shard == id))
+    };
+    let shards = roster.shards();
+    shards
+        .filter_map(|(id, it)| (!it.is_converged() || is_due(id)).then_some(id))
+        .collect()
+}
+
 /// The part of `plan` that changes preferred leaders.
 pub(super) fn spread_by_count(roster: &Roster) -> Vec<RosterCommand> {
     let mut drafts = Drafts::of(roster);

@@ -209,3 +209,16 @@ fn a_shard_begins_smaller_where_nodes_are_missing_and_grows_with_them() {
     world.settle();
     assert_eq!(world.voters(3), [1, 2, 3]);
 }
+
+#[test]
+fn shards_count_as_moving_from_the_arrival_of_a_node_until_it_has_its_replicas() {
+    let moving = |world: &World| crate::catalogue::placement::plan::moving(world.roster());
+    let mut world = World::of(18, 3, no_zone);
+    assert_eq!(moving(&world), []);
+    world.register(4, 4, "");
+    assert_ne!(moving(&world), [], "moves are due");
+    world.plan();
+    assert_ne!(moving(&world), [], "moves are under way");
+    world.settle();
+    assert_eq!(moving(&world), []);
+}
