@@ -11,7 +11,7 @@
 use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{SCHEDULE_FORM, TIME_ZONE_FORM};
+use crate::cluster::{TIME_ZONE_FORM, cron_schedule};
 use crate::common::CLUSTER_PATTERN;
 use crate::rules::{between, bytes_from, form};
 use crate::{BucketRef, Size, Span};
@@ -82,11 +82,8 @@ pub struct BrokerBackupSpec {
     /// hour, day of the month, month, day of the week. A time that was missed is made up once.
     /// Default: only the first backup is taken.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 9, max = 100))]
-    #[x_kube(validation = form(
-        SCHEDULE_FORM,
-        "must be five fields as in a CronJob, like `0 * * * *` for every hour",
-    ))]
+    #[schemars(length(min = 6, max = 100))]
+    #[x_kube(validation = cron_schedule())]
     pub schedule: Option<String>,
     /// Time zone of the schedule, such as `Europe/Berlin`. Default: UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]

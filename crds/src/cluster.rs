@@ -9,7 +9,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-use crate::rules::{between, bytes_from, form, only_raised, processors, same};
+use crate::rules::{between, bytes_from, form, only_raised, processors};
 use crate::{Cpu, Size, Span};
 
 mod auth;
@@ -47,7 +47,8 @@ pub use shared_subscriptions::{
     SHARED_NAMED_MAX, SharedSubscriptionStatus, SharedSubscriptionsStatus,
 };
 pub use status::{
-    BrokerClusterStatus, FounderStatus, FoundingStatus, NodeStatus, OperationStatus, TopologyStatus,
+    BrokerClusterStatus, DefaultImageStatus, FounderStatus, FoundingStatus, NodeStatus,
+    OperationStatus, TopologyStatus,
 };
 pub use storage::{AutoExpand, ClaimRetention, Keeping, Storage};
 pub use tenancy::{
@@ -56,7 +57,7 @@ pub use tenancy::{
 };
 pub use tls::{AuthorityStatus, NodeCertificates, Tls};
 pub use update::{Reconcile, Update, UpdateStrategy, Window};
-pub(crate) use update::{SCHEDULE_FORM, TIME_ZONE_FORM};
+pub(crate) use update::{TIME_ZONE_FORM, cron_schedule};
 
 /// An image must have a tag or digest. Without one it would be `latest`, which may change between
 /// two starts.
@@ -137,8 +138,8 @@ pub struct BrokerClusterSpec {
     #[serde(default = "one")]
     #[schemars(range(min = 1, max = 9))]
     pub replicas: i32,
-    /// Image of the brokers, with tag or digest. Default: the operator's own, pinned in
-    /// `status.image` when the cluster is created.
+    /// Image of the brokers, with tag or digest. Default: the operator's own when the cluster is
+    /// created. Removing the field returns to `status.defaultImage`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     #[x_kube(
@@ -166,8 +167,8 @@ pub struct BrokerClusterSpec {
     #[serde(default)]
     pub config: BrokerConfig,
     /// Certificates of the brokers, for clients and other brokers that use TLS. The ports stay the
-    /// same, and connections without TLS are still accepted. Default: certificates of the cluster's
-    /// own authority.
+    /// same, and connections without TLS are accepted unless a port requires it. Default:
+    /// certificates of the cluster's own authority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
     /// Ports for clients of other protocols than gRPC.
@@ -286,10 +287,10 @@ pub struct BrokerConfig {
     #[x_kube(validation = only_raised("shards"))]
     pub shards: Option<u32>,
     /// Number of replicas of each shard, each on another broker. With fewer brokers, every broker
-    /// has one. 1 to 5, default 3. Cannot be changed.
+    /// has one. 1 to 5, default 3. Can be raised without a restart, but not lowered.
     #[serde(default = "replication")]
     #[schemars(range(min = 1, max = 5))]
-    #[x_kube(validation = same("replication"))]
+    #[x_kube(validation = only_raised("replication"))]
     pub replication: u32,
     /// What the brokers log: a level, or levels by module, such as `info,millrace_node=debug`.
     /// Running brokers apply a change within two minutes. Default: info.

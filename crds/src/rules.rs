@@ -17,11 +17,6 @@ pub(crate) fn unchangeable(field: &str) -> Rule {
     .field_path(format!(".{field}"))
 }
 
-/// Rule: the field cannot be changed.
-pub(crate) fn same(field: &str) -> Rule {
-    Rule::new("self == oldSelf").message(format!("{field} cannot be changed").as_str())
-}
-
 /// Rule: the number cannot be lowered.
 pub(crate) fn only_raised(field: &str) -> Rule {
     Rule::new("self >= oldSelf").message(format!("{field} can be raised, but not lowered").as_str())

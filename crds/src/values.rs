@@ -28,6 +28,8 @@ pub fn values_schema() -> Value {
         "definitions": { "queue": queue, "topic": topic, "backup": backup },
         "properties": {
             "global": { "type": "object" },
+            // Helm hands a subchart the value of its `condition`.
+            "enabled": { "type": "boolean" },
             "name": { "type": "string", "maxLength": 52 },
             "create": { "type": "boolean" },
             "cluster": cluster,

@@ -9,10 +9,9 @@ use std::time::Instant;
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::{Api, Client};
-use millrace_crds::access::{AccessFile, Issuer};
+use millrace_crds::access::{AccessFile, Issuer, Mode};
 
 use crate::brokers::Brokers;
-use crate::cluster::desired::Desired;
 use crate::cluster::facts::{Pod, TokenKeys};
 use crate::names::{self, ClusterKey};
 use crate::scope::Scope;
@@ -65,11 +64,11 @@ impl Access {
 
     /// Answers the questions of a cluster's brokers from now on, at the addresses of these pods.
     /// Returns at once.
-    pub(crate) fn attend(&self, desired: &Desired, pods: &[Pod]) {
-        let asks = !desired.admission.is_open();
+    pub(crate) fn attend(&self, key: &ClusterKey, mode: Mode, pods: &[Pod]) {
+        let asks = mode != Mode::Open;
         let pods = pods.iter().filter(|pod| asks && !pod.leaving);
         let addresses = pods.filter_map(|pod| pod.address).collect();
-        self.desks.attend(&desired.key, addresses);
+        self.desks.attend(key, addresses);
     }
 
     /// Stops answering the questions of a cluster that is gone or has another operator.

@@ -2,9 +2,11 @@
 //! for a ServiceAccount, for clients that cannot get a token.
 //!
 //! Promises: a Secret can stand only for a ServiceAccount of its own namespace; a bad Secret costs
-//! no other one its key; no password leaves the operator; while the API server does not answer,
+//! no other one its key; no password reaches a broker; while the API server does not answer,
 //! the brokers keep the keys that they have.
 
+mod connection;
+mod filling;
 mod notices;
 mod secret;
 mod verifiers;
@@ -70,11 +72,12 @@ pub(crate) async fn reconcile(
         ctx.verifiers.add_to(&mut verdicts, all).await;
     }
     let keys = verdicts.iter().filter_map(|(_, key)| key.as_ref().ok());
-    let keys: Vec<SigningKeys> = keys.cloned().collect();
+    let keys: Vec<SigningKeys> = keys.filter(|it| !it.days.is_empty()).cloned().collect();
     let is_delivered = !has_port || deliver(&ctx, &key, &keys).await?;
+    let is_filling = is_delivered && filling::fill(&ctx, cluster, &mut verdicts).await?;
     let is_news = |(_, key): &&(_, Result<_, Unusable>)| is_delivered || key.is_err();
     let news: Vec<_> = verdicts.iter().filter(is_news).collect();
-    let is_unsettled = ctx.notices.publish(&ctx, &key, &news).await;
+    let is_unsettled = ctx.notices.publish(&ctx, &key, &news).await || is_filling;
     Ok(Action::requeue(match is_delivered && !is_unsettled {
         true => EVERY,
         false => SOON,

@@ -60,6 +60,11 @@ pub(crate) trait Brokers: Send + Sync {
     /// Asks any broker of the cluster to carry out an action on the node with the id `node`.
     async fn act(&self, at: IpAddr, token: &Token, act: Act, node: &str) -> Result<(), Unanswered>;
 
+    /// Sets the number of replicas of the cluster's ordinary data shards.
+    async fn set_replication(&self, _: IpAddr, _: &Token, _: u32) -> Result<(), Unanswered> {
+        Err(Unanswered("the broker cannot add replicas".to_owned()))
+    }
+
     /// Raises the number of the cluster's ordinary data shards.
     async fn set_shards(&self, _: IpAddr, _: &Token, _: u32) -> Result<(), Unanswered> {
         Err(Unanswered("the broker cannot add shards".to_owned()))

@@ -2,6 +2,7 @@
 //!
 //! Promises: status is written even if a step fails; a cluster that is as declared causes no write.
 
+mod access_order;
 pub mod admission;
 mod apply;
 pub mod build;
@@ -13,6 +14,7 @@ mod dereference;
 pub mod desired;
 pub mod disks;
 pub mod facts;
+pub mod image;
 mod leftovers;
 mod listeners;
 mod losses;

@@ -6,6 +6,8 @@ use k8s_openapi::jiff::Timestamp;
 
 use crate::reasons::condition;
 
+mod health;
+
 /// Upper bound of a message: `status.operation` allows no more. A condition allows 32768 bytes, but
 /// so long a text would not be read.
 const MESSAGE_BYTES_MAX: usize = 1024;
@@ -88,8 +90,8 @@ impl Verdict {
     }
 }
 
-/// Adds times to the verdicts. A condition whose status is unchanged keeps its
-/// `lastTransitionTime`.
+/// Adds times to the verdicts, and `Stalled` or `Reconciling` where they follow. A condition whose
+/// status is unchanged keeps its `lastTransitionTime`.
 #[must_use]
 pub fn conditions(
     previous: &[Condition],
@@ -97,7 +99,8 @@ pub fn conditions(
     generation: i64,
     now: Timestamp,
 ) -> Vec<Condition> {
-    let stamped = verdicts.into_iter().map(|verdict| {
+    let health = health::summary(&verdicts);
+    let stamped = verdicts.into_iter().chain(health).map(|verdict| {
         let status = verdict.truth.as_str();
         let before = previous
             .iter()

@@ -295,6 +295,7 @@ impl Brokers for Certifiable {
             cluster_id: CLUSTER_ID.to_owned(),
             room: None,
             outdated: Vec::new(),
+            applied: Default::default(),
         })
     }
 
@@ -395,6 +396,7 @@ impl Brokers for Empty {
                 cluster_id: CLUSTER_ID.to_owned(),
                 room: None,
                 outdated: Vec::new(),
+                applied: Default::default(),
             },
             false => Said::Empty { node_id },
         })
@@ -469,6 +471,7 @@ impl Brokers for Restored {
             cluster_id: CLUSTER_ID.to_owned(),
             room: None,
             outdated: vec![0, 1],
+            applied: Default::default(),
         })
     }
 

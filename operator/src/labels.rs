@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use kube::api::ObjectMeta;
+
 use crate::names::ClusterKey;
 
 /// Label with the name of the cluster that an object belongs to. Part of every selector.
@@ -41,6 +43,16 @@ pub const CREDENTIALS: &str = "millrace.dev/credentials";
 /// Annotation that users set on such a Secret: the ServiceAccount of the Secret's namespace that
 /// the key stands for.
 pub const SERVICE_ACCOUNT: &str = "millrace.dev/service-account";
+/// Annotation that users set on such a Secret: the listener for which the operator fills it.
+pub const GENERATE: &str = "millrace.dev/generate";
+/// Annotation that users set on a filled Secret: each new value asks for a new password.
+pub const ROTATE: &str = "millrace.dev/rotate";
+/// Annotation of a filled Secret: the value of [`ROTATE`] that its password answers.
+pub const ROTATED: &str = "millrace.dev/rotated";
+/// Annotation of broker pods: the value of `spec.update.restartAt`.
+pub const RESTART_AT: &str = "millrace.dev/restart-at";
+/// Annotation of a claim template with labels or annotations from the spec: their hash.
+pub const METADATA_HASH: &str = "millrace.dev/metadata-hash";
 /// Annotation of the copies of a cluster's `ca.crt` in other namespaces: `NAMESPACE/NAME` of the
 /// cluster.
 pub const CA_OF: &str = "millrace.dev/ca-of";
@@ -95,6 +107,33 @@ pub fn common(key: &ClusterKey) -> BTreeMap<String, String> {
         (COMPONENT, BROKER),
         (CLUSTER, key.name.as_str()),
     ])
+}
+
+/// The annotations that an object without an owner still needs, so that Argo CD does not take it
+/// for an Application's own by its label `app.kubernetes.io/instance`, and prune it.
+#[must_use]
+pub fn missing_prune_guards(meta: &ObjectMeta) -> BTreeMap<String, String> {
+    let mut guards = map([
+        ("argocd.argoproj.io/compare-options", "IgnoreExtraneous"),
+        (
+            "argocd.argoproj.io/sync-options",
+            "Prune=false,Delete=false",
+        ),
+    ]);
+    guards.retain(|key, _| {
+        meta.annotations
+            .as_ref()
+            .is_none_or(|it| !it.contains_key(key))
+    });
+    guards
+}
+
+/// Labels or annotations from a spec, without the keys that have a meaning for the operator.
+#[must_use]
+pub fn without_own(given: &BTreeMap<String, String>, key: &ClusterKey) -> BTreeMap<String, String> {
+    let (mut given, own) = (given.clone(), common(key));
+    given.retain(|name, _| !name.starts_with("millrace.dev/") && !own.contains_key(name));
+    given
 }
 
 /// Label selector for the objects of all clusters, for watches.

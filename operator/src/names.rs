@@ -56,6 +56,8 @@ pub const TOKEN_KEY: &str = "token";
 pub const PASSWORD_KEY: &str = "password";
 /// Key of a second password in such a Secret, which counts while clients change to the first.
 pub const PREVIOUS_PASSWORD_KEY: &str = "previous-password";
+/// Key of a generated password in such a Secret, until the brokers accept it.
+pub const NEXT_PASSWORD_KEY: &str = "next-password";
 /// Key of the certificate in a Secret of type `kubernetes.io/tls`.
 pub const TLS_CERTIFICATE_KEY: &str = "tls.crt";
 /// Key of the private key in a Secret of type `kubernetes.io/tls`.

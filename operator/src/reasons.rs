@@ -47,7 +47,12 @@ pub mod condition {
         ADOPTED = "Adopted", "Queue, Topic",
             "Clients had declared the queue or topic before the resource did, and its messages \
              were kept. The condition is absent otherwise.";
-        WARNING = "Warning", "BrokerCluster",
+        RECONCILING = "Reconciling", "BrokerCluster",
+            "The cluster is not `Stable`, for that condition's reason, and waits neither for a \
+             person nor for a window. The condition is absent otherwise.";
+        STALLED = "Stalled", "all",
+            "A person has to act. The condition is absent otherwise.";
+        WARNING = "Warning", "BrokerCluster, BrokerBackup",
             "The spec is valid, but unwise. The condition is absent otherwise.";
     }
 }
@@ -98,7 +103,7 @@ reasons! {
     FOUNDING = "Founding", [READY, PROGRESSING, STABLE],
         "The brokers are about to found the cluster. All of them have to answer first.",
         "If this lasts longer than some minutes, find out why a broker pod does not start.";
-    FOUNDER_LOST = "FounderLost", [READY, PROGRESSING, STABLE],
+    FOUNDER_LOST = "FounderLost", [READY, PROGRESSING, STABLE, STALLED],
         "A broker lost its disk before the cluster was founded, and too few brokers are left to \
          found it.",
         "The message says how to start again. The cluster has no messages yet.";
@@ -110,16 +115,16 @@ reasons! {
         "A broker's disk is older than what the broker had stored, as after the restore of a \
          snapshot. Its replicas do not vote, and the other brokers replace them.",
         "Wait before you take a broker or a machine away.";
-    RECOVERY_NEEDED = "RecoveryNeeded", [READY, PROGRESSING, STABLE],
+    RECOVERY_NEEDED = "RecoveryNeeded", [READY, PROGRESSING, STABLE, STALLED],
         "Shards have lost a majority of their replicas: the disks are lost, or were restored from \
          copies. No broker may go on from what is left without an order.",
         "If lost disks can come back, bring them back. Otherwise set `spec.recover`; the message \
          has the command.";
-    DATA_LOST = "DataLost", [READY, PROGRESSING, STABLE],
+    DATA_LOST = "DataLost", [READY, PROGRESSING, STABLE, STALLED],
         "No broker has a copy of some shards, or of the whole cluster. Nothing begins empty by \
          itself.",
         "Bring a lost volume back, or restore a backup. The message says how.";
-    LOSS_UNCONFIRMED = "LossUnconfirmed", [READY, PROGRESSING, STABLE],
+    LOSS_UNCONFIRMED = "LossUnconfirmed", [READY, PROGRESSING, STABLE, STALLED],
         "The only copy of some shards is on a volume that is gone, or whose broker \
          `spec.replaceNodes` names.",
         "Bring the broker back, or confirm the loss with the command in the message.";
@@ -129,7 +134,7 @@ reasons! {
     RECOVERY_REFUSED = "RecoveryRefused", [WARNING],
         "`spec.recover` has no effect: no majority is lost, or the brokers have refused the order.",
         "The message says why. Remove the field, or correct it.";
-    DISK_COPIED = "DiskCopied", [READY],
+    DISK_COPIED = "DiskCopied", [READY, STALLED],
         "The disk of a broker pod is a copy, and its original is in use.",
         "Stop the other broker, or delete the pod and its claim: the broker joins with an empty \
          disk.";
@@ -145,7 +150,7 @@ reasons! {
     RESTART_BLOCKED = "RestartBlocked", [PROGRESSING, STABLE],
         "A broker pod has to restart, but the other brokers cannot do without it now.",
         "Restore missing brokers; the restart follows by itself.";
-    RESTART_STALLED = "RestartStalled", [PROGRESSING, STABLE],
+    RESTART_STALLED = "RestartStalled", [PROGRESSING, STABLE, STALLED],
         "A restarted broker pod does not become ready. The other pods are not restarted.",
         "Find out why the pod does not start, and correct the change. The next change begins \
          with this pod.";
@@ -172,26 +177,38 @@ reasons! {
     AWAITING_WINDOW = "AwaitingWindow", [PROGRESSING, STABLE],
         "A change waits for the next maintenance window; the message says which, and when.",
         "Wait, or change `spec.update.windows`.";
-    DISK_FULL = "DiskFull", [STORAGE_OK, READY],
+    DISK_FULL = "DiskFull", [STORAGE_OK, READY, STALLED],
         "A broker's disk has less free space than the reserve. Publishes are refused, but \
          messages can be consumed.",
         "Raise `spec.storage.size`, or consume messages.";
     CEILING_REACHED = "CeilingReached", [STORAGE_OK],
         "A disk fills up and has already reached `autoExpand.max`.",
         "Raise `autoExpand.max`, or consume messages.";
-    GROWING = "Growing", [STORAGE_OK],
+    GROWING = "Growing", [STORAGE_OK, STABLE],
         "A disk is being enlarged. The brokers continue to serve.",
         "";
-    GROWTH_FAILED = "GrowthFailed", [STORAGE_OK],
+    GROWTH_FAILED = "GrowthFailed", [STORAGE_OK, STABLE, STALLED],
         "The storage provider could not enlarge a disk.",
         "The message has its error. You can take the growth back by lowering the size again.";
-    GROWTH_REFUSED = "GrowthRefused", [STORAGE_OK],
+    GROWTH_REFUSED = "GrowthRefused", [STORAGE_OK, STABLE, STALLED],
         "The API server refused to enlarge a disk. Usually its StorageClass does not have \
          `allowVolumeExpansion`.",
         "Change the StorageClass, or lower the size again.";
-    QUOTA_EXCEEDED = "QuotaExceeded", [STORAGE_OK],
+    QUOTA_EXCEEDED = "QuotaExceeded", [STORAGE_OK, STABLE, STALLED],
         "A disk cannot be enlarged because the quota of the namespace is used up.",
         "Raise the quota, or lower the size again.";
+    ACCESS_PENDING = "AccessPending", [STABLE],
+        "Some brokers do not use the latest `spec.auth` and quotas yet.",
+        "If this lasts longer than two minutes, read the log of the pod that the message names.";
+    IMAGE_KEPT = "ImageKept", [WARNING],
+        "`spec.image` was removed, but the feature level has risen since the earlier image ran.",
+        "Set `spec.image` to the image that stays, or to another one that supports the level.";
+    WINDOW_INVALID = "WindowInvalid", [WARNING],
+        "A maintenance window has an invalid schedule or time zone, and never opens.",
+        "Correct the window that the message names.";
+    SCHEDULE_DIFFERS = "ScheduleDiffers", [WARNING],
+        "A schedule has `*/1` in one day field. That means every day here, but not in a CronJob.",
+        "Write `*` in its place.";
     EVEN_REPLICAS = "EvenReplicas", [WARNING],
         "The number of brokers is even. It survives no more failures than one broker less.",
         "Use an odd number of brokers.";
@@ -248,20 +265,21 @@ reasons! {
         "The cluster cannot have an authority of its own, because an object whose name it needs \
          belongs to somebody else.",
         "Delete or rename the object that the message names, or set `spec.tls.nodes` to `None`.";
-    INVALID = "Invalid", [READY, SYNCED, PROGRESSING, STABLE, DRAINED],
+    INVALID = "Invalid", [READY, SYNCED, PROGRESSING, STABLE, DRAINED, STALLED],
         "The resource cannot be read, or contradicts itself. An API server with the current \
          resource definitions refuses such a resource.",
         "Correct the field that the message names, and update the resource definitions.";
-    NAME_TAKEN = "NameTaken", [READY, PROGRESSING, STABLE],
+    NAME_TAKEN = "NameTaken", [READY, PROGRESSING, STABLE, STALLED],
         "An object whose name the cluster needs belongs to somebody else.",
         "Delete or rename the object that the message names.";
-    IDENTITY_CONFLICT = "IdentityConflict", [READY, PROGRESSING, STABLE],
+    IDENTITY_CONFLICT = "IdentityConflict", [READY, PROGRESSING, STABLE, STALLED],
         "Claims, StatefulSet and status name different cluster ids.",
         "Find out which data belongs to this cluster. The message says where each id was found.";
     PREDECESSOR_LEAVING = "PredecessorLeaving", [READY, PROGRESSING, STABLE],
         "Objects of a deleted cluster with the same name still exist.",
         "Wait. If this lasts, look for a finalizer on the object that the message names.";
-    CONTROL_TOKEN_MISSING = "ControlTokenMissing", [READY, PROGRESSING, STABLE, SYNCED, DRAINED],
+    CONTROL_TOKEN_MISSING = "ControlTokenMissing",
+        [READY, PROGRESSING, STABLE, SYNCED, DRAINED, STALLED],
         "The control Secret exists, but has no token.",
         "Delete the Secret; the operator creates a new one.";
     API_FAILED = "ApiFailed", [READY, PROGRESSING, STABLE, STORAGE_OK, SYNCED, DRAINED],
@@ -277,10 +295,10 @@ reasons! {
     POD_CANNOT_START = "PodCannotStart", [READY],
         "Something that the broker pod needs is missing, such as a Secret that it mounts.",
         "Create what the message names.";
-    IMAGE_UNAVAILABLE = "ImageUnavailable", [READY],
+    IMAGE_UNAVAILABLE = "ImageUnavailable", [READY, STALLED],
         "The broker's image cannot be pulled.",
         "Check `spec.image` and `spec.imagePullSecrets`.";
-    POD_CRASHING = "PodCrashing", [READY],
+    POD_CRASHING = "PodCrashing", [READY, STALLED],
         "The broker exits again and again.",
         "Read its log with `kubectl logs --previous`.";
     POD_STOPPING = "PodStopping", [READY],
@@ -290,11 +308,11 @@ reasons! {
     CLUSTER_NOT_FOUND = "ClusterNotFound", [READY, SYNCED, DRAINED],
         "The BrokerCluster that a resource belongs to does not exist, or the namespace has none.",
         "Create it, or correct `spec.clusterRef`, or `spec.cluster` of a BrokerBackup.";
-    CLUSTER_AMBIGUOUS = "ClusterAmbiguous", [READY, SYNCED, DRAINED],
+    CLUSTER_AMBIGUOUS = "ClusterAmbiguous", [READY, SYNCED, DRAINED, STALLED],
         "The namespace has several BrokerClusters, and `spec.clusterRef` names none of them.",
         "Set `spec.clusterRef`. One that has messages returns to its cluster when that is the only \
          one.";
-    NAMESPACE_NOT_ALLOWED = "NamespaceNotAllowed", [READY, SYNCED, DRAINED],
+    NAMESPACE_NOT_ALLOWED = "NamespaceNotAllowed", [READY, SYNCED, DRAINED, STALLED],
         "The BrokerCluster is in another namespace and does not allow this one. The queue or \
          topic is frozen with its messages.",
         "Allow the namespace in `spec.tenancy` of the BrokerCluster.";
@@ -304,17 +322,17 @@ reasons! {
     BROKER_UNAVAILABLE = "BrokerUnavailable", [READY, SYNCED, PROGRESSING, STABLE, DRAINED],
         "No broker answers the operator. The queues and topics in the brokers are unchanged.",
         "If this lasts, look at the conditions and pods of the BrokerCluster.";
-    WRONG_CLUSTER = "WrongCluster", [READY, SYNCED, PROGRESSING, STABLE, DRAINED],
+    WRONG_CLUSTER = "WrongCluster", [READY, SYNCED, PROGRESSING, STABLE, DRAINED, STALLED],
         "A broker pod has the disk of another cluster.",
         "Check which claims the broker pods use. If the disk is wanted, create the cluster with \
          the id that the message names, by the annotation `millrace.dev/cluster-id` of its claims.";
     SYNCING = "Syncing", [READY, SYNCED],
         "The brokers have not applied the newest generation everywhere yet.",
         "";
-    REFUSED = "Refused", [READY, SYNCED],
+    REFUSED = "Refused", [READY, SYNCED, STALLED],
         "The brokers have refused the resource.",
         "Correct what the message names.";
-    DUPLICATE_NAME = "DuplicateName", [READY, SYNCED],
+    DUPLICATE_NAME = "DuplicateName", [READY, SYNCED, STALLED],
         "An older resource declares a queue or topic of the same name for clients.",
         "Create the resource again with another `spec.name`, or delete the older one.";
     DECLARED_BY_CLIENTS = "DeclaredByClients", [ADOPTED],
@@ -331,7 +349,7 @@ reasons! {
         "Resources seem to be deleted, but the operator cannot be certain. Their queues and \
          topics are kept.",
         "The message says what prevents certainty.";
-    REMOVAL_UNCONFIRMED = "RemovalUnconfirmed", [SYNCED, READY],
+    REMOVAL_UNCONFIRMED = "RemovalUnconfirmed", [SYNCED, READY, STALLED],
         "So many resources were deleted at once that their queues and topics are kept until you \
          confirm it.",
         "Run the command in the message, or create the resources again.";
@@ -346,7 +364,7 @@ reasons! {
     BACKUP_WAITING = "BackupWaiting", [READY],
         "A backup is due, and waits for another one of the same cluster.",
         "";
-    BACKUP_FAILED = "BackupFailed", [READY],
+    BACKUP_FAILED = "BackupFailed", [READY, STALLED],
         "The last attempt to take a backup failed. Also the event of each such attempt.",
         "The message has the cause, and `status.nextAt` the time of the next attempt.";
     PRUNE_FAILED = "PruneFailed", [READY],
@@ -358,14 +376,14 @@ reasons! {
     SECRET_UNUSABLE = "SecretUnusable", [READY, PROGRESSING, STABLE],
         "The Secret with the credentials of a bucket is missing, or lacks a key.",
         "Correct what the message names. The operator notices it within seconds.";
-    BUCKET_UNUSABLE = "BucketUnusable", [READY],
+    BUCKET_UNUSABLE = "BucketUnusable", [READY, STALLED],
         "The brokers cannot write, read and delete an object in the bucket.",
         "The message has the cause. Check the URL, the endpoint and the Secret, and that no \
          NetworkPolicy stops connections from the brokers to the bucket.";
     RESTORING = "Restoring", [READY, PROGRESSING, STABLE],
         "The cluster is being founded from the backup in `spec.restore`.",
         "";
-    RESTORE_FAILED = "RestoreFailed", [READY, PROGRESSING, STABLE],
+    RESTORE_FAILED = "RestoreFailed", [READY, PROGRESSING, STABLE, STALLED],
         "The backup in `spec.restore` cannot be restored. No empty cluster is founded instead.",
         "Correct what the message names; the brokers try again by themselves.";
     RESTORE_IGNORED = "RestoreIgnored", [WARNING],
@@ -405,7 +423,7 @@ reasons! {
         "On a Secret: the brokers accept its access key. The message has the id of the key.",
         "";
     ACCESS_KEY_UNUSABLE = "AccessKeyUnusable", [],
-        "On a Secret: the brokers refuse its access key.",
+        "On a Secret: the brokers refuse its access key, or the operator cannot fill it.",
         "The message says what to change.";
     OWNED_BY_ANOTHER = "OwnedByAnother", [],
         "Another operator manages the cluster, so this one does nothing.",

@@ -85,10 +85,10 @@ pub const OPERATOR: &[Rule] = &[
         group: "",
         resources: &["secrets"],
         names: NONE,
-        verbs: &["get", "list", "watch", "create", "delete"],
+        verbs: &["get", "list", "watch", "create", "patch", "delete"],
         reason: "control token and authority of a cluster: made once, never changed; deletes an \
                  authority that is replaced, or whose disks go; watches labelled access keys; \
-                 reads the credentials of a bucket",
+                 fills those that ask for it; reads the credentials of a bucket",
     },
     Rule {
         group: "networking.k8s.io",

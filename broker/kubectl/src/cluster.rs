@@ -17,7 +17,7 @@ use crate::search;
 use crate::token::{Account, TokenFile};
 
 /// Port of a broker pod for clients.
-const CLIENT_PORT: u16 = 7070;
+pub(crate) const CLIENT_PORT: u16 = 7070;
 /// Control port of a broker pod.
 const CONTROL_PORT: u16 = 7071;
 /// Port of a broker pod for metrics.

@@ -3,15 +3,20 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
+use kube::client::ConfigExt as _;
 use millrace_cli::{Failure, tell};
-use tokio::io::copy_bidirectional;
+use millrace_crds::listeners::{GRPC, TlsMode};
+use tokio::io::{DuplexStream, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
-use crate::cluster::{Cluster, is_ready, refused};
+use crate::cluster::{CLIENT_PORT, Cluster, is_ready, refused};
 
 /// Upper bound for simultaneous connections. A client uses one or two.
 const CONNECTIONS_MAX: usize = 16;
@@ -88,7 +93,7 @@ struct Target {
 
 impl Target {
     /// Opens a connection to the pod.
-    async fn connect(&self) -> Result<tokio::io::DuplexStream, Failure> {
+    async fn connect(&self) -> Result<DuplexStream, Failure> {
         let pod = match &self.pod {
             Some(pod) => pod.clone(),
             None => self.any_pod().await?,
@@ -99,6 +104,12 @@ impl Target {
         let mut forwarded = forwarded.map_err(|error| refused(&what, &error))?;
         let stream = forwarded.take_stream(port);
         stream.ok_or_else(|| Failure::unreachable(what))
+    }
+
+    /// True if the port may close connections without TLS.
+    fn needs_tls(&self) -> bool {
+        let mode = self.cluster.object.spec.tls.as_ref().and_then(|it| it.grpc);
+        self.port == CLIENT_PORT && mode.is_some_and(|it| it != TlsMode::Optional)
     }
 
     async fn any_pod(&self) -> Result<String, Failure> {
@@ -142,10 +153,27 @@ async fn serve(listener: TcpListener, target: Target) {
 /// Copies data in both directions until one side ends the connection.
 async fn relay(mut socket: TcpStream, target: Target) {
     match target.connect().await {
+        Ok(stream) if target.needs_tls() => match encrypt(stream).await {
+            Ok(mut stream) => drop(copy_bidirectional(&mut socket, &mut stream).await),
+            Err(error) => tell(Failure::local("no TLS handshake with the broker", &error)),
+        },
         Ok(mut stream) => {
             // The user of the connection notices errors itself.
             copy_bidirectional(&mut socket, &mut stream).await.ok();
         }
         Err(failure) => tell(failure),
     }
+}
+
+/// Begins TLS inside a tunnel. The certificate is not checked: the API server has already vouched
+/// for the pod, as for a tunnel without TLS, and a guest may not read the cluster's CA.
+async fn encrypt(tunnel: DuplexStream) -> io::Result<TlsStream<DuplexStream>> {
+    let mut config = kube::Config::new(hyper::Uri::default());
+    (config.accept_invalid_certs, config.root_cert) = (true, Some(Vec::new()));
+    let mut config = config.rustls_client_config().map_err(io::Error::other)?;
+    config.alpn_protocols = GRPC.alpn.iter().map(|it| it.as_bytes().to_vec()).collect();
+    let name = "localhost".try_into().map_err(io::Error::other)?;
+    TlsConnector::from(Arc::new(config))
+        .connect(name, tunnel)
+        .await
 }

@@ -10,7 +10,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::annotations;
+use super::{QUALIFIED_PATTERN, annotations, labels, shapes};
 
 /// Pattern of an address range in CIDR notation.
 pub(super) const RANGE_FORM: &str = "^[0-9a-fA-F.:]+/[0-9]{1,3}$";
@@ -30,7 +30,14 @@ pub(super) const RANGE_FORM: &str = "^[0-9a-fA-F.:]+/[0-9]{1,3}$";
          self.type == 'LoadBalancer'"
     )
     .message("is for type LoadBalancer")
-    .field_path(".loadBalancerSourceRanges")
+    .field_path(".loadBalancerSourceRanges"),
+    validation = Rule::new(
+        "self.type != 'LoadBalancer' || oldSelf.type != 'LoadBalancer' || \
+         (has(self.loadBalancerClass) ? self.loadBalancerClass : '') == \
+         (has(oldSelf.loadBalancerClass) ? oldSelf.loadBalancerClass : '')"
+    )
+    .message("cannot change while type is LoadBalancer: set another type first")
+    .field_path(".loadBalancerClass")
 )]
 pub struct ClientService {
     /// From where the Service can be reached. Unless `auth.mode` is Enforce, every client that can
@@ -56,6 +63,24 @@ pub struct ClientService {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub app_protocol: Option<String>,
+    /// Additional labels. Those of the operator cannot be set. At most 32.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "labels")]
+    pub labels: BTreeMap<String, String>,
+    /// The controller that provides the load balancer, such as `service.k8s.aws/nlb`. Only has an
+    /// effect with type LoadBalancer, and cannot change then. Default: that of the cloud.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 317), regex(pattern = QUALIFIED_PATTERN))]
+    pub load_balancer_class: Option<String>,
+    /// As in Kubernetes' Service. Brokers listen on IPv6 only where it is the first family of the
+    /// Kubernetes cluster. Default: SingleStack.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "shapes::ip_family_policy")]
+    pub ip_family_policy: Option<String>,
+    /// As in Kubernetes' Service. Default: connections go to any broker.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "shapes::traffic_distribution")]
+    pub traffic_distribution: Option<String>,
 }
 
 /// How connections from outside of the Kubernetes cluster reach a broker.

@@ -9,6 +9,12 @@ use super::{LABEL_VALUE_PATTERN, QUALIFIED_PATTERN, SUBDOMAIN_PATTERN};
 use crate::amount::{SIZE_FORM, SIZE_SPELLING};
 use crate::common::LABEL_PATTERN;
 
+mod overrides;
+
+pub(super) use overrides::{
+    containers, dns_config, env_from, host_aliases, ip_family_policy, traffic_distribution,
+};
+
 /// Environment variables of the broker that users may set, because the operator does not.
 const BROKER_VARIABLES: &str =
     "['MILLRACE_LOG_FORMAT', 'MILLRACE_MEMORY_LIMIT', 'MILLRACE_WORKERS']";
@@ -17,8 +23,8 @@ const BROKER_VARIABLES: &str =
 const OWN_PATHS: &str = "^/(etc|(data|tmp|dev|proc|sys|millrace|millrace-operator|\
      etc/millrace)(/.*)?)$";
 
-/// Schema of `env`.
-pub(super) fn env(_: &mut SchemaGenerator) -> Schema {
+/// Schema of an environment variable, with a further rule if there is one.
+fn variable(rule: Option<Value>) -> Value {
     let source = record(
         &[],
         json!({
@@ -48,20 +54,10 @@ pub(super) fn env(_: &mut SchemaGenerator) -> Schema {
             "valueFrom": about("Where its value comes from, instead of `value`.", source),
         }),
     );
-    let own = format!(
-        "self.name != 'POD_NAME' && \
-         (!self.name.startsWith('MILLRACE_') || self.name in {BROKER_VARIABLES})"
-    );
     let rules = [
         json!({
             "rule": "self.name.matches('^[A-Za-z_][A-Za-z0-9_]*$')",
             "message": "must be letters, digits and `_`, with no digit first",
-            "fieldPath": ".name",
-        }),
-        json!({
-            "rule": own,
-            "message": "is set by the operator; of the broker's own variables, only \
-                 MILLRACE_LOG_FORMAT, MILLRACE_MEMORY_LIMIT and MILLRACE_WORKERS may be set",
             "fieldPath": ".name",
         }),
         json!({
@@ -70,7 +66,23 @@ pub(super) fn env(_: &mut SchemaGenerator) -> Schema {
             "fieldPath": ".valueFrom",
         }),
     ];
-    schema(keyed(64, &["name"], with_rules(variable, &rules)))
+    let rules: Vec<Value> = rules.into_iter().chain(rule).collect();
+    with_rules(variable, &rules)
+}
+
+/// Schema of `env`.
+pub(super) fn env(_: &mut SchemaGenerator) -> Schema {
+    let own = format!(
+        "self.name != 'POD_NAME' && \
+         (!self.name.startsWith('MILLRACE_') || self.name in {BROKER_VARIABLES})"
+    );
+    let own = json!({
+        "rule": own,
+        "message": "is set by the operator; of the broker's own variables, only \
+             MILLRACE_LOG_FORMAT, MILLRACE_MEMORY_LIMIT and MILLRACE_WORKERS may be set",
+        "fieldPath": ".name",
+    });
+    schema(keyed(64, &["name"], variable(Some(own))))
 }
 
 /// Schema of `volumes`.
@@ -144,15 +156,6 @@ pub(super) fn volumes(_: &mut SchemaGenerator) -> Schema {
 
 /// Schema of `volumeMounts`.
 pub(super) fn volume_mounts(_: &mut SchemaGenerator) -> Schema {
-    let mount = record(
-        &["name", "mountPath"],
-        json!({
-            "name": text("Name of one of `volumes`.", 63),
-            "mountPath": text("An absolute path.", 512),
-            "subPath": text("Path within the volume. Default: all of it.", 512),
-            "readOnly": flag("Whether the broker may only read it. Default: false."),
-        }),
-    );
     let free = json!({
         "rule": format!(
             "self.mountPath.matches('^(/[^/:]+)+$') && \
@@ -162,7 +165,7 @@ pub(super) fn volume_mounts(_: &mut SchemaGenerator) -> Schema {
              /data, /tmp, /etc/millrace and programs",
         "fieldPath": ".mountPath",
     });
-    schema(keyed(32, &["mountPath"], with_rules(mount, &[free])))
+    schema(keyed(32, &["mountPath"], with_rules(mount(), &[free])))
 }
 
 /// Schema of `securityContext`: only user and groups. The privileges always follow the `restricted`
@@ -289,6 +292,18 @@ pub(super) fn network_peers(_: &mut SchemaGenerator) -> Schema {
         "message": "must have either ipBlock, or podSelector and namespaceSelector or one of them",
     });
     schema(list(32, with_rules(peer, &[one])))
+}
+
+fn mount() -> Value {
+    record(
+        &["name", "mountPath"],
+        json!({
+            "name": text("Name of one of `volumes`.", 63),
+            "mountPath": text("An absolute path.", 512),
+            "subPath": text("Path within the volume. Default: all of it.", 512),
+            "readOnly": flag("Whether the container may only read it. Default: false."),
+        }),
+    )
 }
 
 fn label_selector() -> Value {

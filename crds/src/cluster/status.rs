@@ -45,6 +45,9 @@ pub struct BrokerClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 512))]
     pub image: Option<String>,
+    /// The image to which the brokers return when `spec.image` is removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_image: Option<DefaultImageStatus>,
     /// Version that the brokers report.
     #[serde(default = "unknown")]
     #[schemars(length(max = 64))]
@@ -57,6 +60,9 @@ pub struct BrokerClusterStatus {
     /// their own. Absent until brokers of version 0.3.0 or later have reported it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<i32>,
+    /// The last `config.replication` that the brokers have accepted. Absent until it is raised.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<i32>,
     /// Id of the cluster, created once and stored on every disk of the cluster.
     #[serde(default, rename = "clusterID", skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
@@ -125,6 +131,22 @@ pub struct BrokerClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 9), inner(length(max = 64)))]
     pub replaced_nodes: Vec<String>,
+}
+
+/// The last image that a cluster had without `spec.image`.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DefaultImageStatus {
+    /// The image, with tag or digest.
+    #[schemars(length(max = 512))]
+    pub name: String,
+    /// Feature level that the cluster had with it. From a higher one, the brokers do not return.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub feature_level: Option<i32>,
+    /// The earlier image to which the brokers did not return for that reason.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 512))]
+    pub instead_of: Option<String>,
 }
 
 /// The founding record, which is the same for every founding broker.
@@ -246,9 +268,11 @@ impl Default for BrokerClusterStatus {
             updated_replicas: 0,
             selector: None,
             image: None,
+            default_image: None,
             version: unknown(),
             feature_level: None,
             shards: None,
+            replication: None,
             cluster_id: None,
             auth_mode: None,
             endpoint: None,

@@ -5,12 +5,14 @@
     reason = "the derive repeats the types inside functions"
 )]
 
+use std::collections::BTreeMap;
+
 use kube::KubeSchema;
 use kube::core::Rule;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::SUBDOMAIN_PATTERN;
+use super::{SUBDOMAIN_PATTERN, annotations, labels};
 use crate::Size;
 use crate::rules::{bytes_from, unchangeable};
 
@@ -56,6 +58,20 @@ pub struct Storage {
     /// Whether disks that no broker needs any more are deleted.
     #[serde(default)]
     pub retention: ClaimRetention,
+    /// Additional labels of the claims, also of existing ones. A label that is removed here stays
+    /// on these. At most 32.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "labels")]
+    pub labels: BTreeMap<String, String>,
+    /// Additional annotations of the claims, which are treated like `labels`. At most 32.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "annotations")]
+    pub annotations: BTreeMap<String, String>,
+    /// VolumeAttributesClass that each claim gets once it is bound. Needs Kubernetes 1.34. Default:
+    /// the claims keep what they have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = SUBDOMAIN_PATTERN))]
+    pub volume_attributes_class_name: Option<String>,
 }
 
 /// When and how far disks grow automatically. Each disk grows on its own.
@@ -135,6 +151,9 @@ impl Default for Storage {
             reserve: None,
             auto_expand: None,
             retention: ClaimRetention::default(),
+            labels: BTreeMap::new(),
+            annotations: BTreeMap::new(),
+            volume_attributes_class_name: None,
         }
     }
 }

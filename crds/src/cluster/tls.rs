@@ -10,10 +10,18 @@ use schemars::{Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use super::{HOST_PATTERN, SUBDOMAIN_PATTERN};
+use crate::listeners::TlsMode;
 
 /// Certificates of the brokers.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[x_kube(
+    validation = Rule::new(
+        "!has(self.grpc) || self.grpc == 'Optional' || !has(self.nodes) || self.nodes == 'Managed'"
+    )
+    .message("needs nodes: Managed, by which the operator reaches the brokers with TLS")
+    .field_path(".grpc")
+)]
 pub struct Tls {
     /// Name of a Secret of type `kubernetes.io/tls` in the cluster's namespace, with a certificate
     /// for clients. It must be valid for `NAME.NAMESPACE.svc` and `*.NAME-nodes.NAMESPACE.svc`.
@@ -34,6 +42,10 @@ pub struct Tls {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(min = 1, max = 253), regex(pattern = HOST_PATTERN)))]
     pub extra_hosts: Vec<String>,
+    /// `Required` closes connections without TLS at the port for gRPC, and `RequiredInEnforce` does
+    /// so while `auth.mode` is `Enforce`. The brokers restart when it changes. Default: Optional.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grpc: Option<TlsMode>,
 }
 
 /// Whether the operator gives the brokers certificates. None of the words is `Off`, which kubectl

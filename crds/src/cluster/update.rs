@@ -5,21 +5,13 @@
 )]
 
 use kube::KubeSchema;
+use kube::core::Rule;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Span;
 use crate::rules::{between, form};
 
-/// Pattern of a cron schedule: five fields with numbers in their ranges. The operator checks
-/// whether their combination has a meaning.
-pub(crate) const SCHEDULE_FORM: &str = concat!(
-    "^([*]|[0-5]?[0-9])([-,/][0-5]?[0-9])*",
-    " ([*]|[01]?[0-9]|2[0-3])([-,/]([01]?[0-9]|2[0-3]))*",
-    " ([*]|0?[1-9]|[12][0-9]|3[01])([-,/](0?[1-9]|[12][0-9]|3[01]))*",
-    " ([*]|0?[1-9]|1[0-2]|[A-Z]{3})([-,/](0?[1-9]|1[0-2]|[A-Z]{3}))*",
-    " ([*]|[0-7]|[A-Z]{3})([-,/]([0-7]|[A-Z]{3}))*$",
-);
 /// Pattern for a name of the time zone database.
 pub(crate) const TIME_ZONE_FORM: &str = "^[A-Za-z][A-Za-z0-9_+-]*(/[A-Za-z0-9_+-]+)*$";
 
@@ -29,7 +21,7 @@ pub enum Reconcile {
     /// The operator carries out all changes.
     #[default]
     Active,
-    /// The operator changes nothing of the cluster, but still updates its status.
+    /// The operator only updates the status, and passes on additions to `auth.deny`.
     Paused,
     /// Like Paused, and `status.pending` lists the changes that the operator would make.
     DryRun,
@@ -54,6 +46,11 @@ pub struct Update {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub max_feature_level: Option<u32>,
+    /// Each change of this text, usually the present time, restarts the brokers one by one. It does
+    /// not schedule the restart. At most 64 characters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 64))]
+    pub restart_at: Option<String>,
 }
 
 /// Whether the operator or you restart brokers after a change.
@@ -72,12 +69,9 @@ pub enum UpdateStrategy {
 #[serde(rename_all = "camelCase")]
 pub struct Window {
     /// When the window opens, as in a CronJob: minute, hour, day of the month, month, day of the
-    /// week. `0 2 * * 6` is two o'clock on Saturdays.
-    #[schemars(length(min = 9, max = 100))]
-    #[x_kube(validation = form(
-        SCHEDULE_FORM,
-        "must be five fields as in a CronJob, like `0 2 * * 6` for Saturdays at two",
-    ))]
+    /// week. `0 2 * * sat` is two o'clock on Saturdays.
+    #[schemars(length(min = 6, max = 100))]
+    #[x_kube(validation = cron_schedule())]
     pub schedule: String,
     /// How long the window stays open, as a duration. 10m to 168h.
     #[x_kube(validation = between("10m", "168h"))]
@@ -90,6 +84,28 @@ pub struct Window {
         "must be a name of the time zone database like Europe/Berlin",
     ))]
     pub time_zone: String,
+}
+
+/// Rule: the schedule of a CronJob, with each number in its range. The operator checks whether the
+/// combination has a meaning.
+pub(crate) fn cron_schedule() -> Rule {
+    let field = |values: &str| {
+        let item = format!("([*?]|{values})(-({values}))?(/0*[1-9][0-9]{{0,3}})?");
+        format!(",*{item}(,+{item})*,*")
+    };
+    let fields = [
+        "0*[0-5]?[0-9]",
+        "0*(1?[0-9]|2[0-3])",
+        "0*([1-9]|[12][0-9]|3[01])",
+        "0*([1-9]|1[0-2])|[A-Za-z]{3}",
+        "0*[0-7]|[A-Za-z]{3}",
+    ];
+    let fields = fields.map(field).join("[[:space:]]+");
+    let words = "yearly|annually|monthly|weekly|daily|midnight|hourly|every ([0-9.]+(h|m|s|ms))+";
+    form(
+        &format!("^([[:space:]]*{fields}[[:space:]]*|@({words}))$"),
+        "must be five fields as in a CronJob, like `0 2 * * sat`, or a word like `@daily`",
+    )
 }
 
 fn utc() -> String {

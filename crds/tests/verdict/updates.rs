@@ -102,6 +102,8 @@ async fn what_cannot_be_changed_in_a_cluster_is_refused_by_name() {
     let no_class = json!({ "storage": { "storageClassName": null } });
     let fixed_class = Some("spec.storage.storageClassName");
     let shards = |shards: u32| json!({ "config": { "shards": shards } });
+    let balancer =
+        |it: &str| json!({ "service": { "type": "LoadBalancer", "loadBalancerClass": it } });
     let copies = json!({ "config": { "replication": 1 } });
     for (before, change, field) in [
         (size("10Gi"), size("20Gi"), None),
@@ -113,6 +115,17 @@ async fn what_cannot_be_changed_in_a_cluster_is_refused_by_name() {
         (shards(8), shards(4), Some("spec.config.shards")),
         (shards(4), shards(8), None),
         (json!({}), shards(24), None),
+        (
+            copies.clone(),
+            json!({ "config": { "replication": 3 } }),
+            None,
+        ),
+        (json!({}), balancer("a/a"), None),
+        (
+            balancer("a/a"),
+            balancer("a/b"),
+            Some("spec.service.loadBalancerClass"),
+        ),
         (json!({}), copies, Some("spec.config.replication")),
         (json!({}), json!({ "replicas": 3 }), None),
         (json!({}), json!({ "replicas": 10 }), Some("spec.replicas")),

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use kube::ResourceExt as _;
 
-use super::secret::KeyVerdict;
+use super::secret::{KeyVerdict, Unusable};
 use crate::context::Context;
 use crate::events::Note;
 use crate::names::ClusterKey;
@@ -118,6 +118,9 @@ fn message(cluster: &ClusterKey, (_, key): &KeyVerdict) -> String {
             "BrokerCluster {cluster} accepts the access key {} for ServiceAccount {}",
             key.id, key.service_account
         ),
+        Err(Unusable::Unfilled(why)) => {
+            format!("BrokerCluster {cluster} cannot fill this Secret: {why}")
+        }
         Err(why) => format!("BrokerCluster {cluster} refuses this access key: {why}"),
     }
 }

@@ -11,8 +11,9 @@ use kube::ResourceExt as _;
 use millrace_crds::scram::ScramVerifier;
 use sha2::Sha256;
 
-use crate::labels::{CREDENTIALS, SERVICE_ACCOUNT};
-use crate::names::{ClusterKey, PASSWORD_KEY, PREVIOUS_PASSWORD_KEY};
+use super::connection::{DERIVED_KEYS, digest};
+use crate::labels::{CREDENTIALS, GENERATE, ROTATE, ROTATED, SERVICE_ACCOUNT};
+use crate::names::{ClusterKey, NEXT_PASSWORD_KEY, PASSWORD_KEY, PREVIOUS_PASSWORD_KEY};
 
 /// Lower bound of a password. A listener on the network can try passwords against a signature
 /// without asking a broker.
@@ -63,6 +64,9 @@ pub(super) enum Unusable {
     NamespaceFull,
     #[error("the cluster has {KEYS_MAX} older access keys, which is the limit")]
     ClusterFull,
+    /// The password that the Secret has still counts.
+    #[error("{0}")]
+    Unfilled(String),
 }
 
 /// A Secret with its key, or with the reason why it has none.
@@ -140,25 +144,38 @@ pub(crate) fn reduce(secret: &mut Secret) {
     secret.metadata.managed_fields = None;
     secret.labels_mut().retain(|name, _| name == CREDENTIALS);
     let annotations = secret.annotations_mut();
-    annotations.retain(|name, value| name == SERVICE_ACCOUNT && value.len() <= KEPT_BYTES_MAX);
-    let data = secret.data.get_or_insert_default();
-    data.retain(|name, _| [PASSWORD_KEY, PREVIOUS_PASSWORD_KEY].contains(&name.as_str()));
-    for value in data.values_mut() {
+    let known = [SERVICE_ACCOUNT, GENERATE, ROTATE, ROTATED];
+    annotations.retain(|name, it| known.contains(&name.as_str()) && it.len() <= KEPT_BYTES_MAX);
+    secret.data.get_or_insert_default().retain(|name, value| {
+        if DERIVED_KEYS.contains(&name.as_str()) {
+            *value = digest(&value.0);
+            return true;
+        }
         value.0.truncate(KEPT_BYTES_MAX);
         value.0.shrink_to_fit();
-    }
+        [PASSWORD_KEY, PREVIOUS_PASSWORD_KEY, NEXT_PASSWORD_KEY].contains(&name.as_str())
+    });
 }
 
-/// The password of a Secret, and the previous one if there is one.
+/// The password of a Secret, and the next or else the previous one. Only a Secret that the operator
+/// fills may have none.
 pub(super) fn passwords(secret: &Secret) -> Result<Vec<&[u8]>, Unusable> {
-    let current = password(secret, PASSWORD_KEY)?.ok_or(Unusable::Password(PASSWORD_KEY))?;
+    let current = password(secret, PASSWORD_KEY)?;
+    let next = match secret.annotations().contains_key(GENERATE) {
+        true => password(secret, NEXT_PASSWORD_KEY)?,
+        false if current.is_none() => return Err(Unusable::Password(PASSWORD_KEY)),
+        false => None,
+    };
     let previous = password(secret, PREVIOUS_PASSWORD_KEY)?;
-    Ok([current].into_iter().chain(previous).collect())
+    Ok(current.into_iter().chain(next.or(previous)).collect())
 }
 
 /// The password under a key of the Secret, without the line feed that files end with; `None` if it
 /// is missing or empty.
-fn password<'a>(secret: &'a Secret, name: &'static str) -> Result<Option<&'a [u8]>, Unusable> {
+pub(super) fn password<'a>(
+    secret: &'a Secret,
+    name: &'static str,
+) -> Result<Option<&'a [u8]>, Unusable> {
     let value = secret.data.as_ref().and_then(|data| data.get(name));
     let value = value.map(|value| value.0.trim_ascii());
     let Some(value) = value.filter(|value| !value.is_empty()) else {
@@ -173,7 +190,7 @@ fn password<'a>(secret: &'a Secret, name: &'static str) -> Result<Option<&'a [u8
 
 /// The first step from a password to a key of Signature Version 4. It depends on the day only, so
 /// brokers can go on from it for any region.
-fn day_key(password: &[u8], now: Timestamp, day: i64) -> (String, [u8; 32]) {
+pub(super) fn day_key(password: &[u8], now: Timestamp, day: i64) -> (String, [u8; 32]) {
     let date = now + SignedDuration::from_hours(24 * day);
     let date = date.strftime("%Y%m%d").to_string();
     let mac = Hmac::<Sha256>::new_from_slice(&[b"AWS4".as_slice(), password].concat());

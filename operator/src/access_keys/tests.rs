@@ -22,6 +22,8 @@ use crate::cluster::facts::{Act, Answer, Question, Reply, Said, View};
 use crate::fakes::{self, Nobody, failure};
 use crate::{hash, labels};
 
+mod connections;
+
 /// The secret in the examples of AWS.
 const PASSWORD: &str = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY";
 const ACCOUNTS: &str = "/api/v1/namespaces/shop/serviceaccounts";

@@ -79,7 +79,20 @@ pub(super) fn status(
         },
     };
     let verdict = ready(&status, policy, hindrance);
-    status.conditions = conditions(&status.conditions, vec![verdict], generation, now);
+    let warning = |it| {
+        Verdict::new(
+            condition::WARNING,
+            Truth::True,
+            reasons::SCHEDULE_DIFFERS,
+            it,
+        )
+    };
+    let difference = policy.and_then(|it| it.schedule.as_ref()?.difference.clone());
+    let verdicts = [verdict]
+        .into_iter()
+        .chain(difference.map(warning))
+        .collect();
+    status.conditions = conditions(&status.conditions, verdicts, generation, now);
     status
 }
 

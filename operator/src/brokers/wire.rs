@@ -35,7 +35,7 @@ use crate::cluster::build::Token;
 use crate::cluster::certificates::{BrokerCertificate, Certificate, PeerEncryption};
 use crate::cluster::desired::ClusterId;
 use crate::cluster::facts::{
-    Act, Answer, Blocker, Leader, Node, Question, Reply, Room, Said, Shard, View,
+    Act, Answer, AppliedState, Blocker, Leader, Node, Question, Reply, Room, Said, Shard, View,
 };
 use crate::names;
 
@@ -160,6 +160,10 @@ impl Brokers for Wire {
                     reserve: disk.reserve_bytes,
                 }),
                 outdated: answer.outdated_shards,
+                applied: AppliedState {
+                    access_digest: answer.access_digest.to_vec(),
+                    moving_shards: answer.moving_shards,
+                },
             }),
             State::Unspecified => Err(Unanswered("the broker is in an unknown state".to_owned())),
         }
@@ -227,6 +231,13 @@ impl Brokers for Wire {
             return Ok(());
         }
         ordered.map(drop).map_err(|status| refused(&status))
+    }
+
+    async fn set_replication(&self, at: IpAddr, token: &Token, to: u32) -> Result<(), Unanswered> {
+        let request = authorized(v1::SetReplicationRequest { replication: to }, token)?;
+        let mut client = ClusterClient::new(self.channel(at, token).await?);
+        let set = client.set_replication(request).await;
+        set.map(drop).map_err(|status| refused(&status))
     }
 
     async fn set_shards(&self, at: IpAddr, token: &Token, shards: u32) -> Result<(), Unanswered> {

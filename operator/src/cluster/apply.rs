@@ -10,7 +10,6 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::{DeleteParams, DynamicObject, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Api, Client};
 use millrace_crds::{BrokerCluster, BrokerClusterStatus, FoundingStatus};
-use serde_json::json;
 
 use super::build::{self, Token};
 use super::certificates;
@@ -28,8 +27,10 @@ use crate::names::FIELD_MANAGER;
 use crate::{labels, reasons};
 
 mod claims;
+pub(super) mod patches;
 
 use claims::{Marks, Resizing};
+use patches::{annotate, annotate_pod, merge};
 
 /// HTTP status by which the API server refuses an invalid object.
 const UNPROCESSABLE: u16 = 422;
@@ -102,7 +103,13 @@ pub(crate) async fn apply(
                 let done = certificates::apply(ctx, desired, observed, &step).await;
                 done.map_err(api)?;
             }
+            Step::AmendAuthority(patch) => {
+                let name = desired.key.authority_secret();
+                let annotated = annotate::<Secret>(client, &desired.key, &name, &patch);
+                annotated.await.map_err(api)?;
+            }
             Step::Adopt { .. }
+            | Step::AmendClaim(..)
             | Step::Release { .. }
             | Step::Resize { .. }
             | Step::DeleteClaim { .. } => {
@@ -113,6 +120,7 @@ pub(crate) async fn apply(
             | Step::Recover(_)
             | Step::BeginEmpty(..)
             | Step::Resume
+            | Step::SetReplication(_)
             | Step::SetShards(_) => {
                 let done = on_brokers(ctx, desired, observed, &step).await;
                 if let Some(record) = done.map_err(unanswered(&what))? {
@@ -280,6 +288,12 @@ async fn on_brokers(
             resumed.map_err(|refusal| Unanswered(refusal.to_string()))?;
             tracing::info!(cluster = %desired.key, "hold has ended");
         }
+        Step::SetReplication(copies) => {
+            let token = control_token(ctx, desired).await?;
+            let all = addresses(&observed.pods);
+            first(&all, |at| ctx.brokers.set_replication(at, &token, *copies)).await?;
+            return Ok(Some(Record::Replication(*copies)));
+        }
         Step::SetShards(shards) => {
             let token = control_token(ctx, desired).await?;
             let all = addresses(&observed.pods);
@@ -383,6 +397,9 @@ async fn on_claim(
             let marks = Marks { id, node_id, heir };
             claims::adopt(ctx, desired, claim, marks).await
         }
+        Step::AmendClaim(claim, patch) => {
+            merge::<PersistentVolumeClaim>(&ctx.client, &desired.key, claim, patch).await
+        }
         Step::Release { claim, id } => {
             let (node_id, heir) = (None, None);
             let marks = Marks { id, node_id, heir };
@@ -428,7 +445,7 @@ async fn on_pod(
         } => {
             annotate_pod(
                 &ctx.client,
-                desired,
+                &desired.key,
                 (pod, uid),
                 (labels::VOLUME_ID, volume_id),
             )
@@ -440,14 +457,14 @@ async fn on_pod(
             access_hash,
         } => {
             let note = (labels::ACCESS_HASH, access_hash.as_str());
-            annotate_pod(&ctx.client, desired, (pod, uid), note).await
+            annotate_pod(&ctx.client, &desired.key, (pod, uid), note).await
         }
         Step::Annotate {
             pod,
             uid,
             key,
             value,
-        } => annotate_pod(&ctx.client, desired, (pod, uid), (key, value)).await,
+        } => annotate_pod(&ctx.client, &desired.key, (pod, uid), (key, value)).await,
         Step::RestartPod { name, uid, message } => {
             let pod = pod_ref(&desired.key.namespace, name, uid);
             restart(ctx, cluster, pod, message).await
@@ -495,35 +512,6 @@ async fn delete_claim(
     tracing::info!(namespace, claim, "claim is deleted");
     match api.delete(claim, &parameters).await {
         Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(()),
-        other => other.map(drop),
-    }
-}
-
-/// Annotates a pod. Succeeds also if the pod is gone or has another uid. Also succeeds if the
-/// operator has no right to do so, because its Role may be from an earlier version. Without the
-/// annotation, brokers start after a while without the id of their volume, and get changed settings
-/// later.
-async fn annotate_pod(
-    client: &Client,
-    desired: &Desired,
-    (pod, uid): (&str, &str),
-    (annotation, value): (&str, &str),
-) -> kube::Result<()> {
-    let body = json!({
-        "metadata": { "uid": uid, "annotations": { annotation: value } },
-    });
-    let parameters = PatchParams {
-        field_manager: Some(FIELD_MANAGER.to_owned()),
-        ..PatchParams::default()
-    };
-    let api: Api<KubePod> = Api::namespaced(client.clone(), &desired.key.namespace);
-    match api.patch(pod, &parameters, &Patch::Merge(&body)).await {
-        Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(()),
-        Err(kube::Error::Api(status)) if status.is_forbidden() => {
-            let error = status.message;
-            tracing::warn!(cluster = %desired.key, pod, annotation, error, "pod is not annotated");
-            Ok(())
-        }
         other => other.map(drop),
     }
 }

@@ -22,6 +22,8 @@ pub(super) use observe::observe;
 pub struct Certificates {
     /// State of the Secret with the authority. Read only if a broker can have a certificate.
     pub authority: AuthorityState,
+    /// Result of [`crate::labels::missing_prune_guards`] for that Secret.
+    pub missing_guards: BTreeMap<String, String>,
     /// The authorities that clients trust, as in the ConfigMap for them.
     pub trusted: Vec<Certificate>,
     /// The brokers by the names of their pods. A pod without an address has no entry.

@@ -1,6 +1,8 @@
 //! What the operator knows about a PersistentVolumeClaim: to which cluster and node its data
 //! belongs, and how large its volume is. Pure.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use millrace_crds::Quantity as Amount;
@@ -28,6 +30,14 @@ pub struct Claim {
     pub leaving: bool,
     /// Requested and present size of the volume.
     pub volume: Volume,
+    /// All labels.
+    pub labels: BTreeMap<String, String>,
+    /// All annotations.
+    pub annotations: BTreeMap<String, String>,
+    /// Result of [`labels::missing_prune_guards`].
+    pub missing_guards: BTreeMap<String, String>,
+    /// The VolumeAttributesClass that the claim asks for.
+    pub attributes_class: Option<String>,
 }
 
 /// The volume of a claim.
@@ -62,6 +72,13 @@ impl Claim {
             heir: annotation(labels::DELETE_WITH),
             leaving: meta.deletion_timestamp.is_some(),
             volume: Volume::read(claim),
+            labels: meta.labels.clone().unwrap_or_default(),
+            annotations: annotations.cloned().unwrap_or_default(),
+            missing_guards: labels::missing_prune_guards(meta),
+            attributes_class: claim
+                .spec
+                .as_ref()
+                .and_then(|it| it.volume_attributes_class_name.clone()),
         }
     }
 }

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{
-    Affinity, EnvVar, LocalObjectReference, PodSecurityContext, ResourceRequirements, Toleration,
-    TopologySpreadConstraint, Volume, VolumeMount,
+    Affinity, LocalObjectReference, ResourceRequirements, Toleration, TopologySpreadConstraint,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
+use millrace_crds::listeners::TlsMode;
 use millrace_crds::{
     ClientService, Keeping, Listeners, NetworkRules, NodeCertificates, Reconcile, Recover, Restore,
     Size, Spread, UpdateStrategy,
@@ -17,6 +17,7 @@ use millrace_crds::{
 
 use super::admission::Admission;
 use super::facts::Platform;
+use super::image::ImageOrigin;
 use super::restore::Beginning;
 use super::windows::Windows;
 use crate::names::ClusterKey;
@@ -62,6 +63,12 @@ pub struct Disk {
     pub when_deleted: Keeping,
     /// Whether a broker's claim is deleted when the cluster is scaled down.
     pub when_scaled: Keeping,
+    /// Additional labels of the claims.
+    pub labels: BTreeMap<String, String>,
+    /// Additional annotations of the claims.
+    pub annotations: BTreeMap<String, String>,
+    /// VolumeAttributesClass; `None` leaves that of each claim as it is.
+    pub attributes_class: Option<String>,
 }
 
 /// Rule by which disks grow automatically.
@@ -80,6 +87,8 @@ pub struct Expansion {
 pub struct Image {
     /// Reference with tag or digest.
     pub name: String,
+    /// Why the cluster has this image.
+    pub origin: ImageOrigin,
     /// `IfNotPresent`, `Always` or `Never`.
     pub pull_policy: &'static str,
     /// Secrets with credentials for the image's registry.
@@ -122,6 +131,8 @@ pub struct Desired {
     pub listeners: Listeners,
     /// Name of the Secret with certificate and key for the client port; `None` disables TLS.
     pub tls_secret: Option<String>,
+    /// Whether clients of gRPC have to use TLS; `None` leaves it to the broker.
+    pub grpc_tls: Option<TlsMode>,
     /// Names and IP addresses outside the Kubernetes cluster at which clients reach the brokers.
     pub extra_hosts: Vec<String>,
     /// Whether the brokers have certificates of the cluster's own authority.
@@ -140,20 +151,8 @@ pub struct Desired {
     pub spread: Spread,
     /// PriorityClass of the pods; `None` selects the default of the Kubernetes cluster.
     pub priority_class: Option<String>,
-    /// Additional labels of the pods.
-    pub pod_labels: BTreeMap<String, String>,
-    /// Additional annotations of the pods.
-    pub pod_annotations: BTreeMap<String, String>,
-    /// Additional environment variables of the broker container.
-    pub env: Vec<EnvVar>,
-    /// Additional volumes of the pods.
-    pub volumes: Vec<Volume>,
-    /// Where the broker container mounts the additional volumes.
-    pub volume_mounts: Vec<VolumeMount>,
-    /// Overrides for the pods' security context, such as user and groups.
-    pub security_context: PodSecurityContext,
-    /// ServiceAccount of the pods; `None` selects the one that the operator creates.
-    pub service_account: Option<String>,
+    /// Additions to the pods, which the schema has checked.
+    pub pod: millrace_crds::Pod,
     /// Additional affinity rules of the pods.
     pub affinity: Affinity,
     /// Additional topology spread constraints of the pods.

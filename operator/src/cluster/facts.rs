@@ -159,7 +159,18 @@ pub enum Said {
         /// Numbers of the shards whose replica on the broker does not vote, because the disk is
         /// older than what the replica had stored.
         outdated: Vec<u32>,
+        /// How far changes have taken effect.
+        applied: AppliedState,
     },
+}
+
+/// How far changes have taken effect on a broker. Empty before version 0.4.0.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AppliedState {
+    /// SHA-256 of the access file in use.
+    pub access_digest: Vec<u8>,
+    /// Numbers of the shards whose replicas move, or are due to.
+    pub moving_shards: Vec<u32>,
 }
 
 /// Space on a broker's disk.

@@ -105,6 +105,7 @@ fn requires_tls(desired: &Desired, (kind, listener): &ListenerRow) -> bool {
 /// `observed` is `None` if the cluster's objects could not be read.
 pub(super) fn warnings(desired: &Desired, observed: Option<&Observed>) -> Vec<Warning> {
     let missing = observed.and_then(|observed| missing(desired, observed));
+    let missing = missing.or_else(|| plain_grpc(desired, observed?));
     let all = missing.into_iter().chain(of_certificates(desired));
     let all = all.chain(observed.and_then(|observed| pending(desired, observed)));
     let all = all.chain(of_policy(desired));
@@ -143,6 +144,17 @@ fn missing(desired: &Desired, observed: &Observed) -> Option<Warning> {
             (old > 0).then_some((reasons::LISTENER_MISSING, message))
         })
     })
+}
+
+/// Warns of brokers that are too old to require TLS for gRPC.
+fn plain_grpc(desired: &Desired, observed: &Observed) -> Option<Warning> {
+    desired.grpc_tls?;
+    let mut nodes = observed.view.as_ref()?.nodes.values();
+    let old = &nodes
+        .find(|it| is_before(&it.version, SETTINGS_SINCE))?
+        .version;
+    let message = format!("spec.tls.grpc has no effect on version {old}: upgrade spec.image");
+    Some((reasons::LISTENER_MISSING, message))
 }
 
 /// False for a version that cannot be read.

@@ -100,7 +100,9 @@ impl Object {
         const FIXED: &str = "/spec/volumeClaimTemplates";
         let there = observed.pointer(FIXED).unwrap_or(&Value::Null);
         let wanted = self.body.pointer(FIXED);
-        wanted.is_none_or(|wanted| contains(there, wanted))
+        // Only the hash reveals a label or annotation that was removed.
+        let hash = |it: &Value| it[0]["metadata"]["annotations"][labels::METADATA_HASH].clone();
+        wanted.is_none_or(|wanted| contains(there, wanted) && hash(there) == hash(wanted))
     }
 
     /// Paths of the first fields in which `observed` differs, for messages.

@@ -18,6 +18,7 @@ use super::object::{Holder, Kind, Object, holder};
 use super::size::size;
 use crate::reasons;
 
+mod amendments;
 mod certificates;
 mod encryption;
 mod evictions;
@@ -46,6 +47,7 @@ pub(in crate::cluster) use founding::{adoption, is_founded};
 pub use hold::HELD;
 pub(in crate::cluster) use recover::objection;
 pub use recover::{RECOVER, replied, state as recovery_state};
+pub(in crate::cluster) use refresh::access_hash;
 pub use replace::REPLACE_NODE;
 pub(in crate::cluster) use shards::obstacle as shards_obstacle;
 pub(in crate::cluster) use shrink::leaving as leaving_broker;
@@ -83,6 +85,10 @@ pub enum Step {
         /// Value of `labels::DELETE_WITH`; `None` if the claim is to be retained.
         heir: Option<String>,
     },
+    /// Sends a merge patch to the claim with this name.
+    AmendClaim(String, Value),
+    /// Sends a merge patch to the Secret with the cluster's CA.
+    AmendAuthority(Value),
     /// Requests a larger volume, or takes such a request back.
     Resize {
         /// Reason of the event.
@@ -173,6 +179,8 @@ pub enum Step {
     Resume,
     /// Raises the number of data shards to this one.
     SetShards(u32),
+    /// Raises the number of replicas of each data shard to this one.
+    SetReplication(u32),
     /// Deletes an object that the cluster should not have any more.
     Delete {
         /// Kind of the object.
@@ -239,6 +247,8 @@ pub enum Record {
     },
     /// The founding record, before any founder gets it.
     Founding(FoundingStatus),
+    /// The brokers have accepted this replication.
+    Replication(u32),
     /// The founding is complete.
     Founded,
     /// The restart of a pod begins.
@@ -370,6 +380,7 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
         .extend(certificates::certificates(desired, observed));
     plan.steps.extend(restore::resume(desired, observed));
     plan.steps.extend(shards::raise(desired, observed));
+    plan.steps.extend(shards::replicate(desired, observed));
     let mut plan = hold::consent(desired, observed, plan);
     // These steps change nothing of the cluster, so they are also done while the cluster is paused.
     // A starting broker waits for the id of its volume.
@@ -377,6 +388,8 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
     plan.steps.extend(refresh::refresh(desired, observed));
     plan.steps
         .extend(whereabouts::whereabouts(desired, observed));
+    // Last, so that a refused one holds up nothing else.
+    plan.steps.extend(amendments::amendments(desired, observed));
     plan
 }
 

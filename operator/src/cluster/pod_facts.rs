@@ -1,6 +1,6 @@
 //! Extracts the facts about a pod from the API server's object. Pure.
 
-use k8s_openapi::api::core::v1::{Pod as KubePod, PodStatus};
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod as KubePod, PodStatus};
 use kube::ResourceExt as _;
 use millrace_crds::listeners::{LISTENERS, ListenerKind};
 
@@ -72,9 +72,6 @@ fn given_up(name: &str, status: &PodStatus) -> PodTrouble {
 }
 
 fn trouble(pod: &KubePod) -> Option<PodTrouble> {
-    /// Number of restarts from which on a failing container is reported. Fewer may be harmless,
-    /// because something that the pod needs can appear a moment later.
-    const RESTARTS_MIN: i32 = 2;
     let status = pod.status.as_ref()?;
     let name = pod.metadata.name.as_deref().unwrap_or_default();
     let unscheduled = status.conditions.as_ref().and_then(|conditions| {
@@ -90,11 +87,25 @@ fn trouble(pod: &KubePod) -> Option<PodTrouble> {
     if status.phase.as_deref() == Some("Failed") {
         return Some(given_up(name, status));
     }
-    let containers = status.container_statuses.as_ref()?;
-    let broker = containers
-        .iter()
-        .find(|c| c.name == names::BROKER_CONTAINER)?;
-    let waiting = broker
+    let mut containers = status.container_statuses.iter().flatten();
+    let broker = containers.find(|c| c.name == names::BROKER_CONTAINER);
+    let others = status.init_container_statuses.iter().flatten();
+    broker
+        .into_iter()
+        .chain(others)
+        .find_map(|it| container_trouble(name, it))
+}
+
+fn container_trouble(pod: &str, container: &ContainerStatus) -> Option<PodTrouble> {
+    /// Number of restarts from which on a failing container is reported. Fewer may be harmless,
+    /// because something that the pod needs can appear a moment later.
+    const RESTARTS_MIN: i32 = 2;
+    let is_broker = container.name == names::BROKER_CONTAINER;
+    let name = match is_broker {
+        true => pod.to_owned(),
+        false => format!("{pod} (container {})", container.name),
+    };
+    let waiting = container
         .state
         .as_ref()
         .and_then(|state| state.waiting.as_ref());
@@ -108,7 +119,7 @@ fn trouble(pod: &KubePod) -> Option<PodTrouble> {
         "ErrImagePull" | "ImagePullBackOff" | "InvalidImageName" | "ErrImageNeverPull" => {
             Some(PodTrouble {
                 reason: reasons::IMAGE_UNAVAILABLE,
-                message: format!("{}: {reason}: {said}", broker.image),
+                message: format!("{}: {reason}: {said}", container.image),
             })
         }
         "CreateContainerConfigError" | "CreateContainerError" | "RunContainerError" => {
@@ -117,8 +128,8 @@ fn trouble(pod: &KubePod) -> Option<PodTrouble> {
                 message: format!("pod {name} cannot start: {reason}: {said}"),
             })
         }
-        _ if broker.restart_count >= RESTARTS_MIN && !broker.ready => {
-            let last = broker
+        _ if container.restart_count >= RESTARTS_MIN && !container.ready => {
+            let last = container
                 .last_state
                 .as_ref()
                 .and_then(|s| s.terminated.as_ref());
@@ -127,10 +138,11 @@ fn trouble(pod: &KubePod) -> Option<PodTrouble> {
             let mut lines = said.unwrap_or_default().trim_end().lines().rev();
             let copied = lines.clone().find(|line| line.contains(COPIED));
             let said = copied.or(lines.next()).unwrap_or_default();
-            let restarts = broker.restart_count;
+            let restarts = container.restart_count;
             let message =
                 format!("pod {name} exited {restarts} times, last with code {code}: {said}");
             let reason = match code {
+                _ if !is_broker => reasons::POD_CRASHING,
                 _ if copied.is_some() => reasons::DISK_COPIED,
                 FOREIGN_DISK => reasons::WRONG_CLUSTER,
                 _ => reasons::POD_CRASHING,

@@ -9,15 +9,17 @@ use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
 use kube::core::dynamic::ParseDynamicObjectError;
 use kube::runtime::controller::Action;
 use kube::{Resource, ResourceExt};
-use millrace_crds::{BrokerCluster, BrokerClusterStatus};
+use millrace_crds::{BrokerCluster, BrokerClusterStatus, Reconcile};
 use serde_json::json;
 
+use super::access_order::AccessOrder;
 use super::apply::{ApplyError, apply};
 use super::client_objects::lists_tenants;
 use super::dereference::{DereferenceError, dereference};
 use super::desired::Desired;
 use super::facts::Observed;
 use super::machines;
+use super::object::Kind;
 use super::observe::observe;
 use super::plan::{HELD, Waiting, plan};
 use super::restore;
@@ -55,6 +57,8 @@ pub(crate) enum ReconcileError {
     Observe(#[source] kube::Error),
     #[error(transparent)]
     Apply(#[from] ApplyError),
+    #[error("cannot change the access file")]
+    Access(#[source] kube::Error),
     #[error("cannot write status")]
     Status(#[source] kube::Error),
 }
@@ -84,6 +88,8 @@ struct Course {
     desired: Option<Desired>,
     observed: Option<Observed>,
     adopted: bool,
+    /// `None` once the plan has seen to access.
+    access: Option<AccessOrder>,
 }
 
 /// Reconciles a cluster.
@@ -209,8 +215,46 @@ async fn leave(ctx: &Context, cluster: &BrokerCluster, other: &str) {
     ctx.events.normal(cluster, note).await;
 }
 
-/// Runs the pipeline from `dereference` to `apply`.
+/// Runs the pipeline, and changes access by itself if the pipeline did not get that far.
 async fn steps(
+    ctx: &Context,
+    cluster: &BrokerCluster,
+    course: &mut Course,
+    recorded: &mut BrokerClusterStatus,
+) -> Result<Outcome, ReconcileError> {
+    course.access = Some(AccessOrder::denying(cluster.spec.auth.deny.clone()));
+    let outcome = pipeline(ctx, cluster, course, recorded).await;
+    let Some(order) = &course.access else {
+        return outcome;
+    };
+    let changed = change_access(ctx, cluster, order).await;
+    outcome.and_then(|outcome| changed.map(|()| outcome))
+}
+
+async fn change_access(
+    ctx: &Context,
+    cluster: &BrokerCluster,
+    order: &AccessOrder,
+) -> Result<(), ReconcileError> {
+    let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let uid = cluster.uid().unwrap_or_default();
+    order
+        .carry_out(ctx, &key, &uid)
+        .await
+        .map_err(ReconcileError::Access)
+}
+
+/// Whether the ConfigMap had the settings that brokers read while they run.
+fn has_live_settings(desired: &Desired, observed: &Observed) -> bool {
+    let there = observed
+        .objects
+        .get(&(Kind::ConfigMap, desired.key.config_map()));
+    let mut files = desired.live_settings.iter();
+    there.is_some_and(|there| files.all(|(name, text)| there["data"][name] == *text))
+}
+
+/// Runs the pipeline from `dereference` to `apply`.
+async fn pipeline(
     ctx: &Context,
     cluster: &BrokerCluster,
     course: &mut Course,
@@ -230,6 +274,7 @@ async fn steps(
         references.undecided = ctx.stores.namespaces.unread(&ctx.stores.scope);
         references.tenants = ctx.stores.tenants(cluster);
     }
+    course.access = Some(AccessOrder::of(cluster, &key, &references));
     let has_claims = references
         .claims
         .iter()
@@ -243,20 +288,31 @@ async fn steps(
         .await
         .map_err(ReconcileError::Observe)?;
     let observed = course.observed.insert(observed);
+    if let Some(view) = &observed.view {
+        desired.image.heed_level(recorded, view.feature_level);
+    }
     if ctx.stores.scope == Scope::All {
         let machines = machines::read(&ctx.client, desired, &observed.pods).await;
         observed.machines = machines.map_err(ReconcileError::Observe)?;
     }
     let restore = restore::observe(&ctx.client, &*ctx.backups, desired, observed).await;
     observed.restore = restore.map_err(ReconcileError::Observe)?;
-    ctx.access.attend(desired, &observed.pods);
+    let is_written = has_live_settings(desired, observed);
+    if is_written || desired.reconcile == Reconcile::Active {
+        ctx.access
+            .attend(&key, desired.admission.mode, &observed.pods);
+    }
     if size(desired, observed) > desired.replicas {
         observed.asked = declared(ctx, &desired.key).most_copies();
     }
     observed.refused = ctx.refusals.of(&desired.key, Instant::now());
     let plan = plan(desired, observed);
     let outcome = Outcome::done(&plan);
+    let is_complete = plan.waiting.is_none();
     apply(ctx, cluster, desired, observed, plan, recorded).await?;
+    if is_written || is_complete {
+        course.access = None;
+    }
     observed.refused = ctx.refusals.of(&desired.key, Instant::now());
     Ok(outcome)
 }
@@ -310,6 +366,11 @@ fn next(outcome: &Outcome, after: &BrokerClusterStatus, opening: Option<Duration
         .restore
         .as_ref()
         .is_some_and(|it| it.held == Some(true));
+    if find(&after.conditions, condition::STABLE)
+        .is_some_and(|it| it.reason == reasons::ACCESS_PENDING)
+    {
+        return SOON;
+    }
     match (*changed, is_waiting) {
         (false, false) if stable && !changes_authority && !is_held => RESYNC,
         (false, false) => UNSTABLE,
@@ -347,6 +408,9 @@ async fn unreadable(
     if previous != after {
         report_status(ctx, &cluster, &after).await?;
     }
+    let denied = serde_json::from_value(live.data["spec"]["auth"]["deny"].clone());
+    let order = AccessOrder::denying(denied.unwrap_or_default());
+    change_access(ctx, &cluster, &order).await?;
     // Perhaps only the old status could not be parsed: the reconciliation after the write will
     // tell.
     Ok(Action::requeue(RESYNC))
@@ -361,6 +425,7 @@ fn previous(live: &DynamicObject) -> BrokerClusterStatus {
     serde_json::from_value(status.clone()).unwrap_or_else(|_| BrokerClusterStatus {
         cluster_id: pinned("clusterID"),
         image: pinned("image"),
+        default_image: serde_json::from_value(status["defaultImage"].clone()).ok(),
         auth_mode: serde_json::from_value(status["authMode"].clone()).ok(),
         operator: pinned("operator"),
         founding: serde_json::from_value(status["founding"].clone()).ok(),

@@ -23,6 +23,7 @@ mod nodes;
 mod orphans;
 mod restore;
 mod storage;
+mod unapplied;
 mod verdicts;
 
 pub(in crate::cluster) use certificates::expiring;
@@ -118,6 +119,9 @@ pub fn status(inputs: Inputs<'_>, now: Timestamp) -> BrokerClusterStatus {
         let shards = observed.view.as_ref().and_then(|view| view.ordinary_shards);
         status.shards = shards.and_then(|it| it.try_into().ok()).or(status.shards);
     }
+    if let Some(desired) = inputs.desired {
+        status.default_image = desired.image.as_default(&status);
+    }
     status.restore = restore::restore(inputs);
     if let (Some(founding), Some(shards)) = (&mut status.founding, restore::shards(inputs)) {
         founding.shards = shards;
@@ -183,6 +187,7 @@ pub fn recorded(
             }
         }
         Record::Authority(authority) => status.authority = Some(authority.clone()),
+        Record::Replication(copies) => status.replication = i32::try_from(*copies).ok(),
         Record::Finished => status.operation = None,
         Record::Restart {
             pod,

@@ -19,10 +19,11 @@ use super::admission::{access_file, admission};
 use super::client_objects;
 use super::desired::{ClusterId, Desired, Disk, Expansion, Image, NODES_MAX};
 use super::facts::{References, Running};
+use super::image::{ImageOrigin, unnamed};
 use super::restore::Beginning;
 use super::windows::Windows;
 use crate::names::{CLUSTER_NAME_BYTES_MAX, ClusterKey};
-use crate::{names, reasons};
+use crate::{labels, names, reasons};
 
 /// Environment variable with the number of data shards.
 pub(super) const SHARDS_VARIABLE: &str = "MILLRACE_SHARDS";
@@ -80,7 +81,7 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
     let spec = &cluster.spec;
     let owner = owner(cluster)?;
     let (status, tls) = (cluster.status.as_ref(), spec.tls.as_ref());
-    let pinned = status.and_then(|status| status.image.clone());
+    let pinned = status.and_then(|status| unnamed(status, None));
     let image = image(spec, pinned, references.default_image.clone());
     let running = references.running.as_ref();
     let running = running.filter(|running| running.image == image.name);
@@ -96,7 +97,7 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
         replication: spec.config.replication,
         shards: shards(cluster, &references),
         shards_asked: spec.config.shards,
-        disk: disk(&spec.storage)?,
+        disk: disk(&spec.storage, &key)?,
         resources: resources(&with_defaults(&spec.resources, running)?)?,
         settings: settings(spec, &references)?,
         live_settings: live_settings(spec, &key.namespace, &references, access),
@@ -112,24 +113,18 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
         listeners: super::listeners::checked(&spec.listeners)
             .map_err(|problem| field("spec.listeners", problem))?,
         tls_secret: tls.and_then(|tls| tls.secret_name.clone()),
+        grpc_tls: tls.and_then(|tls| tls.grpc),
         extra_hosts: super::listeners::extra_hosts(spec),
         node_certificates: tls.and_then(|tls| tls.nodes).unwrap_or_default(),
         network: spec.network_policy.clone(),
         operator_namespace: status.and_then(operator_namespace),
         priority_class: spec.scheduling.priority_class_name.clone(),
-        pod_labels: spec.pod.labels.clone(),
-        pod_annotations: spec.pod.annotations.clone(),
-        env: spec.pod.env.clone(),
-        volumes: spec.pod.volumes.clone(),
-        volume_mounts: spec.pod.volume_mounts.clone(),
-        security_context: spec.pod.security_context.clone().unwrap_or_default(),
-        service_account: spec.pod.service_account_name.clone(),
+        pod: pod(spec),
         affinity: spec.scheduling.affinity.clone().unwrap_or_default(),
         topology_spread: spec.scheduling.topology_spread_constraints.clone(),
         service: spec.service.clone(),
         strategy: spec.update.strategy,
-        windows: Windows::parse(&spec.update.windows)
-            .map_err(|problem| field("spec.update.windows", problem))?,
+        windows: Windows::parse(&spec.update.windows),
         replace_nodes: spec.replace_nodes.clone(),
         recover: spec.recover.clone(),
         restore: spec.restore.clone(),
@@ -216,9 +211,24 @@ fn identity(cluster: &BrokerCluster, references: &References) -> Result<ClusterI
     }
 }
 
-fn image(spec: &BrokerClusterSpec, pinned: Option<String>, default: String) -> Image {
+fn pod(spec: &BrokerClusterSpec) -> millrace_crds::Pod {
+    let mut pod = spec.pod.clone();
+    let restart = spec.update.restart_at.clone();
+    pod.annotations
+        .extend(restart.map(|it| (labels::RESTART_AT.to_owned(), it)));
+    pod
+}
+
+fn image(
+    spec: &BrokerClusterSpec,
+    pinned: Option<(String, ImageOrigin)>,
+    default: String,
+) -> Image {
+    let named = spec.image.clone().map(|it| (it, ImageOrigin::Spec));
+    let (name, origin) = named.or(pinned).unwrap_or((default, ImageOrigin::Default));
     Image {
-        name: spec.image.clone().or(pinned).unwrap_or(default),
+        name,
+        origin,
         pull_policy: match spec.image_pull_policy {
             ImagePullPolicy::IfNotPresent => "IfNotPresent",
             ImagePullPolicy::Always => "Always",
@@ -255,7 +265,7 @@ fn settings(
     Ok(settings)
 }
 
-fn disk(storage: &Storage) -> Result<Disk, Invalid> {
+fn disk(storage: &Storage, key: &ClusterKey) -> Result<Disk, Invalid> {
     let expansion = storage.auto_expand.as_ref().map(expansion);
     Ok(Disk {
         bytes: bytes("spec.storage.size", &storage.size)?,
@@ -264,6 +274,9 @@ fn disk(storage: &Storage) -> Result<Disk, Invalid> {
         expansion: expansion.transpose()?,
         when_deleted: storage.retention.when_deleted,
         when_scaled: storage.retention.when_scaled,
+        labels: labels::without_own(&storage.labels, key),
+        annotations: labels::without_own(&storage.annotations, key),
+        attributes_class: storage.volume_attributes_class_name.clone(),
     })
 }
 

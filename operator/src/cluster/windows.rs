@@ -4,11 +4,12 @@
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use millrace_crds::Window;
 
+use crate::reasons;
 use crate::schedule::Schedule;
 
 /// The maintenance windows of a cluster. Without any, disruptions are always allowed.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Windows(Vec<Recurring>);
+pub struct Windows(Vec<Result<Recurring, String>>);
 
 /// A window that opens by a cron schedule and stays open for `duration`.
 #[derive(Clone, Debug, PartialEq)]
@@ -30,26 +31,32 @@ impl Recurring {
 }
 
 impl Windows {
-    /// Parses the windows of a spec.
-    ///
-    /// # Errors
-    /// The text names the window whose schedule or time zone is invalid, or that never opens.
-    pub fn parse(written: &[Window]) -> Result<Self, String> {
-        written
-            .iter()
-            .map(parse)
-            .collect::<Result<_, _>>()
-            .map(Self)
+    /// Parses the windows of a spec. One that is invalid never opens.
+    #[must_use]
+    pub fn parse(written: &[Window]) -> Self {
+        Self(written.iter().map(parse).collect())
     }
 
-    /// When the next window opens; `None` if disruptions are allowed now.
+    /// When the next window opens, or `Timestamp::MAX`; `None` if disruptions are allowed now.
     #[must_use]
     pub fn wait(&self, now: Timestamp) -> Option<Timestamp> {
-        if self.0.is_empty() || self.0.iter().any(|window| window.is_open(now)) {
+        let valid = self.0.iter().flatten();
+        if self.0.is_empty() || valid.clone().any(|window| window.is_open(now)) {
             return None;
         }
-        let next = self.0.iter().filter_map(|window| window.begins(now)).min();
+        let next = valid.filter_map(|window| window.begins(now)).min();
         Some(next.unwrap_or(Timestamp::MAX))
+    }
+
+    /// Reasons and messages for the condition `Warning`.
+    pub(super) fn warnings(&self) -> impl Iterator<Item = (&'static str, String)> {
+        self.0.iter().enumerate().filter_map(|(at, window)| {
+            let (reason, what) = match window {
+                Ok(it) => (reasons::SCHEDULE_DIFFERS, it.schedule.difference.clone()?),
+                Err(problem) => (reasons::WINDOW_INVALID, format!("stays closed: {problem}")),
+            };
+            Some((reason, format!("spec.update.windows[{at}] {what}")))
+        })
     }
 }
 
@@ -88,7 +95,7 @@ mod tests {
     #[test]
     fn a_window_is_open_from_its_beginning_for_its_duration_in_its_time_zone() {
         let saturdays = window("0 2 * * 6", "3h", "Europe/Berlin");
-        let windows = Windows::parse(&[saturdays]).unwrap();
+        let windows = Windows::parse(&[saturdays]);
 
         // In winter Berlin is an hour ahead of UTC, in summer two.
         for (now, wait) in [
@@ -107,7 +114,7 @@ mod tests {
     fn of_several_windows_the_first_counts_and_without_any_it_is_always_time() {
         let nights = window("0 22 * * *", "1h", "UTC");
         let days = window("30 12 1 * *", "30m", "UTC");
-        let windows = Windows::parse(&[days, nights]).unwrap();
+        let windows = Windows::parse(&[days, nights]);
 
         let morning = at("2026-05-01T08:00:00Z");
         assert_eq!(windows.wait(morning), Some(at("2026-05-01T12:30:00Z")));
@@ -116,14 +123,16 @@ mod tests {
     }
 
     #[test]
-    fn a_window_that_means_nothing_or_never_comes_is_refused_by_name() {
+    fn a_window_that_means_nothing_or_never_comes_stays_closed() {
         for (schedule, time_zone) in [
             ("0 2 * *", "UTC"),
             ("5-1 2 * * *", "UTC"),
             ("0 2 * * *", "Mars/Olympus"),
             ("0 2 30 2 *", "UTC"),
         ] {
-            let error = Windows::parse(&[window(schedule, "1h", time_zone)]).unwrap_err();
+            let windows = Windows::parse(&[window(schedule, "1h", time_zone)]);
+            assert_eq!(windows.wait(Timestamp::UNIX_EPOCH), Some(Timestamp::MAX));
+            let (_, error) = windows.warnings().next().unwrap();
             assert!(error.contains(schedule), "{error}");
         }
     }

@@ -49,6 +49,7 @@ fn carry_out(observed: &mut Observed, plan: &Plan, steps: usize) {
                     cluster_id: three().cluster_id.as_str().to_owned(),
                     room: None,
                     outdated: Vec::new(),
+                    applied: Default::default(),
                 };
                 observed.brokers.insert(pod.clone(), joined);
             }

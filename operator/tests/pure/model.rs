@@ -286,6 +286,7 @@ impl World {
                     cluster_id,
                     room: None,
                     outdated: Vec::new(),
+                    applied: Default::default(),
                 }
             } else {
                 Said::Empty { node_id }

@@ -75,6 +75,7 @@ fn its_claim_goes_and_then_its_pod_and_it_is_done_when_the_new_one_has_caught_up
         cluster_id: id,
         room: None,
         outdated: Vec::new(),
+        applied: Default::default(),
     };
     observed.brokers.insert("orders-2".to_owned(), new);
     let caught_up = Question::CaughtUp("new".to_owned());

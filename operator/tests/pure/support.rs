@@ -179,6 +179,7 @@ pub(crate) fn member(ordinal: u32, cluster_id: &str) -> Said {
         cluster_id: cluster_id.to_owned(),
         room: None,
         outdated: Vec::new(),
+        applied: Default::default(),
     }
 }
 
@@ -262,6 +263,8 @@ pub(crate) fn words(plan: &Plan) -> Vec<String> {
             format!("resize {claim} to {}", Size::of_bytes(*bytes).as_str())
         }
         Step::Remake { object, .. } => format!("remake {} {}", object.kind.name(), object.name),
+        Step::AmendClaim(claim, _) => format!("amend {claim}"),
+        Step::AmendAuthority(_) => "amend authority".to_owned(),
         Step::Adopt { claim, .. } => format!("adopt {claim}"),
         Step::Bootstrap { pod, .. } => format!("bootstrap {pod}"),
         Step::Record(Record::Recovering { .. }) => "record recovering".to_owned(),
@@ -274,6 +277,8 @@ pub(crate) fn words(plan: &Plan) -> Vec<String> {
         Step::Refresh { pod, .. } => format!("refresh {pod}"),
         Step::Recover(Some(source)) => format!("recover {} {}", source.pod, source.node_id),
         Step::Recover(None) => "restore".to_owned(),
+        Step::SetReplication(copies) => format!("replication {copies}"),
+        Step::Record(Record::Replication(_)) => "record replication".to_owned(),
         Step::SetShards(shards) => format!("shards {shards}"),
         Step::BeginEmpty(host, shards) => format!("empty {shards:?} on {}", host.pod),
         Step::Record(Record::LossConfirmed { .. }) => "record loss".to_owned(),

@@ -7,10 +7,15 @@ In a pod, with the files token and ca.crt in DIRECTORY:
 Afterwards from outside, with an access key of the same namespace and its password in $PASSWORD:
 
     python3 kubernetes_clients.py outside DIRECTORY HOST:PORT KEY_ID
+
+In a pod, with the keys of Secrets that the operator has filled, until their passwords are rotated:
+
+    python3 kubernetes_clients.py bound DIRECTORY
 """
 
 import os
 import ssl
+import subprocess
 import sys
 import time
 from pathlib import Path
@@ -111,11 +116,62 @@ def kafka_outside(directory: Path, address: str, key_id: str) -> None:
     consume(settings("SCRAM-SHA-512"), b"from outside")
 
 
+def celery_task(directory: Path) -> None:
+    """Has a worker run one of Celery's own tasks."""
+    Path("/celeryconfig.py").write_text(
+        f"broker_url = {(directory / 'uri').read_text()!r}\n"
+        f"broker_use_ssl = dict(ca_certs='{directory}/ca.crt', cert_reqs={ssl.CERT_REQUIRED:d})\n"
+        "result_backend = 'rpc://'\n"
+    )
+    python = [sys.executable, "-B"]
+    work = "-m celery --config celeryconfig worker --pool solo"
+    call = (
+        "import celery; app = celery.Celery(config_source='celeryconfig');"
+        f"assert app.send_task('celery.accumulate', [1, 2]).get({SECONDS}) == [1, 2]"
+    )
+    with subprocess.Popen([*python, *work.split()], cwd="/") as worker:
+        try:
+            subprocess.run([*python, "-c", call], cwd="/", check=True)
+        finally:
+            worker.kill()
+
+
+def bound(directory: Path) -> None:
+    def read(key: str) -> str:
+        return (directory / key).read_text()
+
+    def kafka() -> dict[str, Any]:
+        return kafka_settings(directory, read("bootstrap-servers"), read("sasl.mechanism")) | {
+            "security.protocol": read("security.protocol"),
+            "sasl.username": read("username"),
+            "sasl.password": read("password"),
+        }
+
+    def log_in(uri: str) -> None:
+        parameters = pika.URLParameters(uri)
+        context = ssl.create_default_context(cafile=directory / "ca.crt")
+        parameters.ssl_options = pika.SSLOptions(context, parameters.host)
+        pika.BlockingConnection(parameters).close()
+
+    first_uri, first_kafka = read("uri"), kafka()
+    create_topic(first_kafka, TOPIC)
+    celery_task(directory)
+    print("ready for a rotation", flush=True)
+    while read("uri") == first_uri or kafka() == first_kafka:
+        log_in(first_uri)
+        time.sleep(0.2)
+    log_in(read("uri"))
+    produce(first_kafka, b"with the previous password")
+    consume(kafka(), b"with the previous password")
+
+
 def main(place: str, directory: str, *arguments: str) -> None:
     if place == "pod":
         host, kafka_port, amqp_port, other_namespace = arguments
         kafka_in_pod(Path(directory), f"{host}:{kafka_port}", other_namespace)
         amqp_in_pod(Path(directory), host, int(amqp_port))
+    elif place == "bound":
+        bound(Path(directory))
     else:
         kafka_outside(Path(directory), *arguments)
 

@@ -11,6 +11,7 @@ mod declare;
 mod deletion;
 mod fault;
 mod figures;
+mod gitops;
 mod helm;
 mod install;
 mod issuers;
@@ -55,6 +56,7 @@ pub(crate) const MAIN: &[&[Case]] = &[
     access::LATER,
     protocols::CASES,
     teams::CASES,
+    gitops::CASES,
     subscriptions::CASES,
     certificates::CASES,
     stream::CASES,

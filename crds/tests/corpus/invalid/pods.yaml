@@ -206,3 +206,39 @@ spec:
     affinity:
       nodeAffinity:
         requiredDuringSchedulingIgnoredDuringExecution: { nodeSelectorTerms: [] }
+---
+# error: spec.pod.sidecars
+apiVersion: millrace.dev/v1alpha1
+kind: BrokerCluster
+metadata:
+  name: a
+spec:
+  pod:
+    sidecars: [{ name: a, image: "a:1", volumeMounts: [{ name: data, mountPath: /a }] }]
+---
+# error: spec.pod.sidecars
+apiVersion: millrace.dev/v1alpha1
+kind: BrokerCluster
+metadata:
+  name: a
+spec:
+  pod:
+    sidecars: [{ name: a, image: "a:1" }]
+    initContainers: [{ name: a, image: "a:1" }]
+---
+# error: spec.pod.initContainers[0].name
+apiVersion: millrace.dev/v1alpha1
+kind: BrokerCluster
+metadata:
+  name: a
+spec:
+  pod:
+    initContainers: [{ name: broker, image: "a:1" }]
+---
+# error: spec.tls.grpc
+apiVersion: millrace.dev/v1alpha1
+kind: BrokerCluster
+metadata:
+  name: a
+spec:
+  tls: { grpc: Required, nodes: None }

@@ -99,3 +99,36 @@ spec:
       brokers: [{ ordinal: 0, advertisedHost: kafka-0.example, annotations: { a: b } }]
   tls: { extraHosts: [queues.example, 192.0.2.7] }
   tenancy: { clientObjects: { max: 0 } }
+---
+apiVersion: millrace.dev/v1alpha1
+kind: BrokerCluster
+metadata:
+  name: overridden
+spec:
+  tls: { grpc: RequiredInEnforce }
+  update:
+    restartAt: "2027-01-01T00:00:00Z"
+    windows:
+      - { schedule: "@daily", duration: 1h }
+      - { schedule: "0 0/6 ? * sat", duration: 1h }
+  storage: { labels: { team: shop }, annotations: { a: b }, volumeAttributesClassName: fast }
+  service:
+    type: LoadBalancer
+    labels: { team: shop }
+    loadBalancerClass: service.k8s.aws/nlb
+    ipFamilyPolicy: PreferDualStack
+    trafficDistribution: PreferClose
+  pod:
+    volumes: [{ name: shared, emptyDir: {} }]
+    initContainers: [{ name: first, image: "tools:1", command: [prepare] }]
+    sidecars:
+      - name: logs
+        image: "tools:1"
+        env: [{ name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }]
+        resources: { limits: { cpu: 100m, memory: 64Mi } }
+        volumeMounts: [{ name: shared, mountPath: /tmp }]
+    envFrom: [{ secretRef: { name: proxy } }]
+    dnsConfig: { options: [{ name: ndots, value: "4" }] }
+    hostAliases: [{ ip: 192.0.2.1, hostnames: [bucket] }]
+    runtimeClassName: gvisor
+    schedulerName: other

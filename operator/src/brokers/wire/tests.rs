@@ -196,6 +196,7 @@ async fn an_empty_broker_is_founded_once_and_says_so() {
                 reserve: 6
             }),
             outdated: vec![0, 3],
+            applied: Default::default(),
         })
     );
     let recorded = fake.founding.lock().unwrap().clone().unwrap();

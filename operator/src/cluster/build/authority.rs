@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use super::meta;
 use crate::cluster::certificates::{Authority, Certificate};
 use crate::cluster::desired::Desired;
-use crate::names;
+use crate::{labels, names};
 
 /// Has no owner: like the claims, the authority outlives the cluster, because the brokers' disks
 /// have certificates of it.
@@ -16,6 +16,7 @@ pub(super) fn secret(desired: &Desired, authority: &Authority) -> Secret {
     Secret {
         metadata: ObjectMeta {
             owner_references: None,
+            annotations: Some(labels::missing_prune_guards(&ObjectMeta::default())),
             ..meta(desired, desired.key.authority_secret())
         },
         type_: Some("kubernetes.io/tls".to_owned()),

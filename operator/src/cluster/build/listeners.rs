@@ -3,7 +3,7 @@
 
 use k8s_openapi::api::core::v1::{ContainerPort, EnvVar, ServicePort};
 use millrace_crds::Listener;
-use millrace_crds::listeners::{Addressing, ListenerOption};
+use millrace_crds::listeners::{Addressing, GRPC, ListenerOption};
 
 use super::{pod, services};
 use crate::cluster::desired::Desired;
@@ -13,6 +13,10 @@ use crate::cluster::listeners::single_address;
 /// broker image older than this operator ignores unknown variables.
 pub(super) fn variables(desired: &Desired) -> Vec<EnvVar> {
     let mut variables = Vec::new();
+    if let Some(mode) = desired.grpc_tls {
+        let name = GRPC.variable(ListenerOption::Tls);
+        variables.push(pod::variable(&name, mode.word().to_owned()));
+    }
     for (kind, listener) in &desired.listeners.0 {
         let connections = listener.max_connections.map(|most| most.to_string());
         let advertised = match kind.addressing {

@@ -86,14 +86,14 @@ pub fn template_hash(desired: &Desired) -> String {
 }
 
 fn unhashed(desired: &Desired) -> PodTemplateSpec {
-    let mut pod_labels = desired.pod_labels.clone();
+    let mut pod_labels = desired.pod.labels.clone();
     pod_labels.extend(labels::common(&desired.key));
-    let service_account = desired.service_account.clone();
+    let service_account = desired.pod.service_account_name.clone();
     let service_account = service_account.unwrap_or_else(|| desired.key.service_account());
     PodTemplateSpec {
         metadata: Some(ObjectMeta {
             labels: Some(pod_labels),
-            annotations: some_map(&desired.pod_annotations),
+            annotations: some_map(&desired.pod.annotations),
             ..ObjectMeta::default()
         }),
         spec: Some(PodSpec {
@@ -113,6 +113,11 @@ fn unhashed(desired: &Desired) -> PodTemplateSpec {
             node_selector: some_map(&desired.node_selector),
             tolerations: some_list(&desired.tolerations),
             priority_class_name: desired.priority_class.clone(),
+            runtime_class_name: desired.pod.runtime_class_name.clone(),
+            scheduler_name: desired.pod.scheduler_name.clone(),
+            dns_config: desired.pod.dns_config.clone(),
+            host_aliases: some_list(&desired.pod.host_aliases),
+            init_containers: some_list(&init_containers(desired)),
             containers: vec![broker(desired)],
             volumes: Some(volumes(desired)),
             ..PodSpec::default()
@@ -135,13 +140,7 @@ fn broker(desired: &Desired) -> Container {
         command: Some(vec![BROKER_PATH.to_owned()]),
         args: Some(arguments(desired)),
         env: Some(variables(desired)),
-        env_from: Some(vec![EnvFromSource {
-            config_map_ref: Some(ConfigMapEnvSource {
-                name: desired.key.config_map(),
-                optional: None,
-            }),
-            ..EnvFromSource::default()
-        }]),
+        env_from: Some(variable_sources(desired)),
         ports: Some(ports),
         resources: desired.resources.clone(),
         // Shows the end of the log in the pod's status when a broker exits with an error.
@@ -185,7 +184,7 @@ fn variables(desired: &Desired) -> Vec<EnvVar> {
     }
     variables.extend(listeners::variables(desired));
     // Last, because a variable can refer only to those before it.
-    variables.extend(desired.env.iter().cloned());
+    variables.extend(desired.pod.env.iter().cloned());
     variables
 }
 
@@ -199,11 +198,44 @@ fn mounts(desired: &Desired) -> Vec<VolumeMount> {
     if desired.tls_secret.is_some() {
         mounts.push(mount(TLS_VOLUME, TLS_PATH, Some(true)));
     }
-    mounts.extend(desired.volume_mounts.iter().map(|mount| VolumeMount {
+    mounts.extend(desired.pod.volume_mounts.iter().map(as_stored));
+    mounts
+}
+
+fn as_stored(mount: &VolumeMount) -> VolumeMount {
+    VolumeMount {
         read_only: unless_false(mount.read_only),
         ..mount.clone()
-    }));
-    mounts
+    }
+}
+
+/// Sidecars are init containers that keep running, so that they outlast the drain of the broker.
+fn init_containers(desired: &Desired) -> Vec<Container> {
+    let once = desired.pod.init_containers.iter().map(|it| (it, None));
+    let sidecars = desired.pod.sidecars.iter().map(|it| (it, Some("Always")));
+    let container = |(given, policy): (&Container, Option<&str>)| Container {
+        restart_policy: policy.map(str::to_owned),
+        security_context: Some(container_security()),
+        volume_mounts: given
+            .volume_mounts
+            .as_ref()
+            .map(|it| it.iter().map(as_stored).collect()),
+        ..given.clone()
+    };
+    once.chain(sidecars).map(container).collect()
+}
+
+/// The operator's settings come last, because the last source of a variable wins.
+fn variable_sources(desired: &Desired) -> Vec<EnvFromSource> {
+    let mut sources = desired.pod.env_from.clone();
+    sources.push(EnvFromSource {
+        config_map_ref: Some(ConfigMapEnvSource {
+            name: desired.key.config_map(),
+            optional: None,
+        }),
+        ..EnvFromSource::default()
+    });
+    sources
 }
 
 /// Stands for the pod's name in arguments and variables.
@@ -245,7 +277,7 @@ fn volumes(desired: &Desired) -> Vec<Volume> {
         let files = TLS_FILES.map(|(file, _)| file);
         volumes.push(secret(TLS_VOLUME, name.clone(), &files));
     }
-    volumes.extend(desired.volumes.iter().cloned().map(|mut volume| {
+    volumes.extend(desired.pod.volumes.iter().cloned().map(|mut volume| {
         if let Some(claim) = &mut volume.persistent_volume_claim {
             claim.read_only = unless_false(claim.read_only);
         }
@@ -398,7 +430,7 @@ fn pod_security(desired: &Desired) -> PodSecurityContext {
         seccomp_profile: Some(runtime_default()),
         ..PodSecurityContext::default()
     };
-    security.merge_from(desired.security_context.clone());
+    security.merge_from(desired.pod.security_context.clone().unwrap_or_default());
     security
 }
 

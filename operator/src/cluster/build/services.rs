@@ -72,14 +72,21 @@ fn exposed(
         TrafficPolicy::Local => "Local".to_owned(),
     });
     let ranges = &service.load_balancer_source_ranges;
+    let class = service.load_balancer_class.clone();
+    let mut all_labels = labels::without_own(&service.labels, &desired.key);
+    all_labels.extend(labels::common(&desired.key));
     Service {
         metadata: ObjectMeta {
+            labels: Some(all_labels),
             annotations: (!service.annotations.is_empty()).then(|| service.annotations.clone()),
             ..meta(desired, name)
         },
         spec: Some(ServiceSpec {
             type_,
             external_traffic_policy,
+            load_balancer_class: class.filter(|_| service.type_ == ServiceType::LoadBalancer),
+            ip_family_policy: service.ip_family_policy.clone(),
+            traffic_distribution: service.traffic_distribution.clone(),
             load_balancer_source_ranges: (!ranges.is_empty()).then(|| ranges.clone()),
             selector: Some(labels::selector(&desired.key)),
             ports: Some(ports),

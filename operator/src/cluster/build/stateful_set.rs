@@ -14,7 +14,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use super::{meta, pod};
 use crate::cluster::claim::STORAGE;
 use crate::cluster::desired::Desired;
-use crate::{labels, names};
+use crate::{hash, labels, names};
 
 /// Number of old revisions that Kubernetes keeps. The operator never rolls back to one.
 const REVISIONS_KEPT: i32 = 2;
@@ -57,11 +57,21 @@ pub(super) fn stateful_set(desired: &Desired) -> StatefulSet {
 /// deleting the StatefulSet and creating it again.
 fn claim(desired: &Desired) -> PersistentVolumeClaim {
     let id = desired.cluster_id.as_str().to_owned();
+    let (mut all_labels, mut annotations) = (
+        desired.disk.labels.clone(),
+        desired.disk.annotations.clone(),
+    );
+    if !all_labels.is_empty() || !annotations.is_empty() {
+        let hash = hash::of_json(&(&all_labels, &annotations));
+        annotations.insert(labels::METADATA_HASH.to_owned(), hash);
+    }
+    all_labels.extend(labels::common(&desired.key));
+    annotations.insert(labels::CLUSTER_ID.to_owned(), id);
     PersistentVolumeClaim {
         metadata: ObjectMeta {
             name: Some(names::DATA_VOLUME.to_owned()),
-            labels: Some(labels::common(&desired.key)),
-            annotations: Some(BTreeMap::from([(labels::CLUSTER_ID.to_owned(), id)])),
+            labels: Some(all_labels),
+            annotations: Some(annotations),
             ..ObjectMeta::default()
         },
         spec: Some(PersistentVolumeClaimSpec {

@@ -15,7 +15,7 @@ use crate::cluster::desired::Desired;
 use crate::cluster::facts::Observed;
 use crate::cluster::object::{Holder, Kind, holder};
 use crate::cluster::plan::encryption_required;
-use crate::names;
+use crate::{labels, names};
 
 /// Adds the certificates of the brokers to what was observed. Reads no object of a cluster whose
 /// brokers cannot have certificates.
@@ -45,6 +45,9 @@ pub(in crate::cluster) async fn observe(
     let pem = trusted.as_ref().and_then(|it| it.data.as_ref());
     let pem = pem.and_then(|data| data.get(names::AUTHORITIES_KEY));
     let known = &mut observed.certificates;
+    if let Some(secret) = &secret {
+        known.missing_guards = labels::missing_prune_guards(&secret.metadata);
+    }
     known.authority = secret.map_or(AuthorityState::Missing, |it| state(&it, desired));
     known.trusted = pem.map_or_else(Vec::new, |pem| Certificate::all_in(pem));
     if let Some(trusted) = trusted {

@@ -3,6 +3,7 @@
 //! Promises: maintenance windows and update strategy delay neither an operation that has begun nor
 //! the repair of a broker that does not serve. `spec.reconcile` prevents every step.
 
+use k8s_openapi::jiff::Timestamp;
 use millrace_crds::{Reconcile, UpdateStrategy};
 
 use super::pending::pending;
@@ -37,7 +38,10 @@ pub(super) fn window(desired: &Desired, observed: &Observed, what: &str) -> Opti
     let opens = desired.windows.wait(observed.now)?;
     Some(Waiting {
         reason: reasons::AWAITING_WINDOW,
-        message: format!("the next maintenance window opens at {opens}; {what}"),
+        message: match opens == Timestamp::MAX {
+            true => format!("no maintenance window is valid, see the condition Warning; {what}"),
+            false => format!("the next maintenance window opens at {opens}; {what}"),
+        },
     })
 }
 

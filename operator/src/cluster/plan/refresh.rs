@@ -16,16 +16,14 @@ pub(super) fn refresh(desired: &Desired, observed: &Observed) -> Vec<Step> {
     let config_map = (Kind::ConfigMap, desired.key.config_map());
     let config_map = observed.objects.get(&config_map);
     let wanted = |file: &str| desired.live_settings.get(file).map(String::as_str);
-    let is_written =
-        |file: &str| wanted(file) == config_map.and_then(|it| it["data"][file].as_str());
+    let is_written = |file: &str| {
+        wanted(file).is_none_or(|text| config_map.is_some_and(|it| it["data"][file] == text))
+    };
     let (access, namespaces) = (names::ACCESS_FILE, names::CLIENT_OBJECTS_FILE);
     if !desired.admission.is_mounted || !is_written(access) || !is_written(namespaces) {
         return Vec::new();
     }
-    let latest = match wanted(namespaces) {
-        Some(namespaces) => hash::of_json(&(wanted(access), namespaces)),
-        None => hash::of_json(&wanted(access)),
-    };
+    let latest = access_hash(wanted);
     let is_open = desired.admission.is_open();
     let pods = observed.pods.iter().filter(|pod| !pod.leaving);
     let old = pods.filter(|pod| match &pod.access_hash {
@@ -38,4 +36,13 @@ pub(super) fn refresh(desired: &Desired, observed: &Observed) -> Vec<Step> {
         access_hash: latest.clone(),
     });
     step.collect()
+}
+
+/// The value of `labels::ACCESS_HASH` for the settings files with these contents.
+pub(in crate::cluster) fn access_hash<'a>(file: impl Fn(&str) -> Option<&'a str>) -> String {
+    let access = file(names::ACCESS_FILE);
+    match file(names::CLIENT_OBJECTS_FILE) {
+        Some(namespaces) => hash::of_json(&(access, namespaces)),
+        None => hash::of_json(&access),
+    }
 }

@@ -1,4 +1,4 @@
-//! Raises the number of data shards to `spec.config.shards`. Pure.
+//! Raises the number of data shards and of their replicas to those in `spec.config`. Pure.
 //!
 //! Promises: no pod restarts for it. A spec without a number changes nothing. The brokers are not
 //! asked for what they would refuse; status says why instead.
@@ -17,6 +17,16 @@ pub(super) fn raise(desired: &Desired, observed: &Observed) -> Option<Step> {
         && view.shards.get(&0)?.leader != Leader::Nobody
         && obstacle(desired, observed).is_none();
     is_due.then_some(Step::SetShards(asked))
+}
+
+/// The step that raises the replication, if it is due and the catalogue has a leader.
+pub(super) fn replicate(desired: &Desired, observed: &Observed) -> Option<Step> {
+    let status = observed.status.as_ref()?;
+    let founding = status.founding.as_ref().filter(|it| it.done)?;
+    let present = status.replication.unwrap_or(founding.replication);
+    let is_due = desired.replication > present.unsigned_abs()
+        && observed.view.as_ref()?.shards.get(&0)?.leader != Leader::Nobody;
+    is_due.then_some(Step::SetReplication(desired.replication))
 }
 
 /// Why the cluster does not get the number of shards in its spec; `None` if it has or will get it.

@@ -15,6 +15,8 @@ impl Step {
             }
             Self::Resize { claim, message, .. } => format!("resize claim {claim} {message}"),
             Self::Adopt { claim, .. } => format!("annotate claim {claim}"),
+            Self::AmendClaim(claim, _) => format!("patch claim {claim}"),
+            Self::AmendAuthority(_) => "annotate the Secret of the CA".to_owned(),
             Self::Release { claim, .. } => format!("take the node off claim {claim}"),
             Self::DeleteClaim { claim, .. } => format!("delete claim {claim}"),
             Self::Bootstrap { pod, .. } => format!("tell pod {pod} to found the cluster"),
@@ -26,6 +28,7 @@ impl Step {
             Self::Recover(None) => "go on from the latest copies".to_owned(),
             Self::BeginEmpty(_, shards) => format!("begin shards {shards:?} empty"),
             Self::SetShards(shards) => format!("raise the number of shards to {shards}"),
+            Self::SetReplication(copies) => format!("raise the replication to {copies}"),
             Self::Resume => "end the hold".to_owned(),
             Self::Delete { kind, name, .. } => format!("delete {} {name}", kind.name()),
             Self::CreateAuthority => "create the cluster's authority".to_owned(),
@@ -45,6 +48,8 @@ impl Step {
             self,
             Self::TellVolume { .. }
                 | Self::Annotate { .. }
+                | Self::AmendClaim(..)
+                | Self::AmendAuthority(_)
                 | Self::Refresh { .. }
                 | Self::Certify { .. }
                 | Self::RequireEncryption { .. }

@@ -12,6 +12,8 @@ use crate::fakes::{
 };
 use crate::labels;
 
+mod access;
+
 const CLUSTER: &str = "/apis/millrace.dev/v1alpha1/namespaces/shop/brokerclusters/main";
 const SERVICE: &str = "/api/v1/namespaces/shop/services/main";
 

@@ -45,6 +45,18 @@ pub(super) fn verdict(inputs: Inputs<'_>) -> Verdict {
     verdict(Truth::False, first.reason, &messages.join("; "))
 }
 
+/// Why a disk in use is still smaller than `spec.storage.size`.
+pub(super) fn too_small(desired: &Desired, observed: &Observed) -> Option<(&'static str, String)> {
+    let is_small = |it: &&Claim| {
+        it.ordinal < desired.replicas && (1..desired.disk.bytes).contains(&it.volume.given)
+    };
+    let small = observed.claims.iter().filter(is_small);
+    let troubles = small.filter_map(|claim| growth(desired, observed, claim));
+    troubles
+        .min_by_key(|it| it.rank)
+        .map(|it| (it.reason, it.message))
+}
+
 /// A problem of one disk.
 struct DiskTrouble {
     /// Severity: the problem with the lowest rank determines the reason of the condition.

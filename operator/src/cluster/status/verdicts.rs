@@ -4,6 +4,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use millrace_crds::OperationStatus;
 
 use super::crew::{Crew, crew, remedy};
+use super::unapplied::unapplied;
 use super::{Inputs, Outcome, certificates, restore, storage};
 use crate::cluster::facts::PodTrouble;
 use crate::cluster::listeners;
@@ -223,6 +224,9 @@ fn stable(
     let sized = inputs.desired.map(|desired| desired.with_replicas(brokers));
     let thin = sized.map_or_else(Vec::new, |sized| view.thin(&sized));
     if thin.is_empty() {
+        if let Some((reason, what)) = unapplied(inputs) {
+            return verdict(Truth::False, reason, &what);
+        }
         let message = "every broker serves, and every shard has all its replicas";
         return verdict(Truth::True, reasons::SETTLED, message);
     }
@@ -304,6 +308,8 @@ fn warnings(inputs: Inputs<'_>) -> Vec<(&'static str, String)> {
         warnings.extend(obstacle.map(|why| (reasons::SHARDS_UNCHANGED, why)));
     }
     warnings.extend(restore::warning(inputs));
+    warnings.extend(desired.image.warning().map(|it| (reasons::IMAGE_KEPT, it)));
+    warnings.extend(desired.windows.warnings());
     warnings.extend(certificates::warnings(inputs, desired));
     warnings.extend(desired.admission.warnings());
     let observed = inputs.observed;

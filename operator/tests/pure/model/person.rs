@@ -71,6 +71,11 @@ impl World {
             true => assert_eq!(self.says("Stable"), ("False", reasons::DATA_LOST)),
             false => assert_eq!(self.says("Stable"), ("True", reasons::SETTLED)),
         }
+        let has = |type_| self.status().conditions.iter().any(|it| it.type_ == type_);
+        assert_eq!(
+            (has("Stalled"), has("Reconciling")),
+            (self.has_lost_data(), false)
+        );
         if self.brokers.view().is_none() {
             return assert_eq!(self.says("Ready"), ("False", reasons::DATA_LOST));
         }

@@ -50,11 +50,18 @@ pub(super) const CASES: &[Case] = &[
     },
 ];
 
-pub(super) const PLATFORMS: &[Case] = &[Case {
-    name: "the chart names no user where OpenShift assigns one",
-    need: Need::None,
-    run: on_openshift,
-}];
+pub(super) const PLATFORMS: &[Case] = &[
+    Case {
+        name: "the chart names no user where OpenShift assigns one",
+        need: Need::None,
+        run: on_openshift,
+    },
+    Case {
+        name: "kstatus, Argo CD's Lua and the parser of CronJobs agree with the operator",
+        need: Need::None,
+        run: oracles,
+    },
+];
 
 /// Invalid values, each with a word that the error must contain.
 const REFUSED: [(&str, &str); 12] = [
@@ -134,6 +141,13 @@ fn namespaced(world: &mut World) -> Result<Verdict> {
     Ok(Verdict::Holds)
 }
 
+fn oracles(_: &mut World) -> Result<Verdict> {
+    let mut go = Command::new("go");
+    go.current_dir(millrace_cluster_tests::cache::source("tests/kube/oracles"));
+    shell::run(go.args(["test", "-count=1", "."]))?;
+    Ok(Verdict::Holds)
+}
+
 fn definitions_kept(world: &mut World) -> Result<Verdict> {
     let objects = operator(world, &[])?;
     let definitions: Vec<&Value> = objects
@@ -146,6 +160,13 @@ fn definitions_kept(world: &mut World) -> Result<Verdict> {
         ensure!(
             metadata["annotations"]["helm.sh/resource-policy"] == "keep",
             "{metadata}"
+        );
+    }
+    for metadata in objects.iter().map(|it| &it["metadata"]) {
+        let has = |key| metadata["annotations"].get(key).is_some();
+        ensure!(
+            has("helm.sh/resource-policy") == has("argocd.argoproj.io/sync-options"),
+            "Argo CD prunes what Helm keeps: {metadata}"
         );
     }
     let without = operator(world, &["crds.enabled=false"])?;

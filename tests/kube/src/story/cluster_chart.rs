@@ -21,6 +21,11 @@ pub(super) const CASES: &[Case] = &[
         run: unowned,
     },
     Case {
+        name: "both charts take the value by which a parent chart enables them",
+        need: Need::None,
+        run: as_subcharts,
+    },
+    Case {
         name: "the charts render what is committed",
         need: Need::None,
         run: golden,
@@ -65,6 +70,13 @@ fn refuses(world: &mut World) -> Result<Verdict> {
                 ensure!(said.contains(reason), "--set {value}: {said}");
             }
         }
+    }
+    Ok(Verdict::Holds)
+}
+
+fn as_subcharts(world: &mut World) -> Result<Verdict> {
+    for chart in [world.options.chart.clone(), world.options.cluster_chart()] {
+        ensure!(render(world, &chart, &["enabled=true"])? == render(world, &chart, &[])?);
     }
     Ok(Verdict::Holds)
 }

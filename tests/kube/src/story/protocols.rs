@@ -28,7 +28,8 @@ const INFRA: &str = "millrace-test-infra";
 /// Namespace of the clients.
 const TEAM: &str = "millrace-test-team";
 const PROGRAM: &str = "tests/cluster/python/kubernetes_clients.py";
-const MOUNTED: &str = "/var/run/secrets/millrace.dev";
+pub(super) const POD: &str = "clients";
+pub(super) const MOUNTED: &str = "/var/run/secrets/millrace.dev";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 const ZONE: &str = "east";
 /// Name of the Secret with the access key.
@@ -137,13 +138,26 @@ fn directories(python: &Path) -> Result<Vec<PathBuf>> {
 }
 
 fn in_pod(world: &World, python: &Path) -> Result<()> {
-    const POD: &str = "clients";
     let sources = json!([
         { "serviceAccountToken": {
             "path": "token", "audience": format!("millrace.dev/{INFRA}/{CLUSTER}"),
         } },
         { "configMap": { "name": format!("{INFRA}.{CLUSTER}-ca") } },
     ]);
+    let host = format!("{CLUSTER}.{INFRA}.svc");
+    let arguments = ["pod", MOUNTED, &host, "9092", "5671", INFRA];
+    start_clients(world, TEAM, python, &sources, &arguments)?;
+    clients_succeed(world, TEAM)
+}
+
+/// Starts a pod with the program. `sources` are projected to [`MOUNTED`].
+pub(super) fn start_clients(
+    world: &World,
+    namespace: &str,
+    python: &Path,
+    sources: &Value,
+    arguments: &[&str],
+) -> Result<()> {
     let mut volumes = vec![json!({ "name": "millrace", "projected": { "sources": sources } })];
     let mut mounts: Vec<Value> = vec![json!({ "name": "millrace", "mountPath": MOUNTED })];
     for (number, path) in directories(python)?.into_iter().enumerate() {
@@ -151,7 +165,6 @@ fn in_pod(world: &World, python: &Path) -> Result<()> {
         volumes.push(json!({ "name": name, "hostPath": { "path": path } }));
         mounts.push(json!({ "name": name, "mountPath": path, "readOnly": true }));
     }
-    let (program, host) = (cache::source(PROGRAM), format!("{CLUSTER}.{INFRA}.svc"));
     let pod = json!({
         "apiVersion": "v1",
         "kind": "Pod",
@@ -163,15 +176,20 @@ fn in_pod(world: &World, python: &Path) -> Result<()> {
             "containers": [{
                 "name": POD,
                 "image": world.options.image,
-                "command": [python, program, "pod", MOUNTED, host, "9092", "5671", INFRA],
+                "command": [python, cache::source(PROGRAM)],
+                "args": arguments,
                 "volumeMounts": mounts,
             }],
             "volumes": volumes,
         },
     });
-    world.shell.apply(TEAM, &pod.to_string())?;
-    let phase = ended_in(world, TEAM, POD, LIMIT)?;
-    let log = world.shell.kubectl(&["logs", "-n", TEAM, POD])?;
+    world.shell.apply(namespace, &pod.to_string())?;
+    Ok(())
+}
+
+pub(super) fn clients_succeed(world: &World, namespace: &str) -> Result<()> {
+    let phase = ended_in(world, namespace, POD, LIMIT)?;
+    let log = world.shell.kubectl(&["logs", "-n", namespace, POD])?;
     ensure!(phase == "Succeeded", "{log}");
     Ok(())
 }

@@ -86,6 +86,11 @@ pub(super) const GROWTH: &[Case] = &[
         need: Need::None,
         run: first_deleted,
     },
+    Case {
+        name: "one broker with one copy becomes three with three under load",
+        need: Need::None,
+        run: replicated,
+    },
 ];
 
 /// The queue for the load.
@@ -161,6 +166,34 @@ fn grown(world: &mut World) -> Result<Verdict> {
     went_on?;
     super::change::take_numbered(world, "before the growth", 20)?;
     Ok(Verdict::Holds)
+}
+
+fn replicated(world: &mut World) -> Result<Verdict> {
+    const HOME: &str = "millrace-test-copies";
+    let resize = |count: u32| {
+        let cluster = serde_json::json!({
+            "apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster",
+            "metadata": { "name": CLUSTER },
+            "spec": { "replicas": count, "config": { "replication": count, "shards": 4 } },
+        });
+        world.shell.apply(HOME, &cluster.to_string())?;
+        wait_stable(world, HOME)
+    };
+    let story = || {
+        world.shell.apply(HOME, LOAD)?;
+        resize(1)?;
+        world.wait_for(HOME, "queue.millrace.dev/load", "Ready", STABLE_LIMIT)?;
+        let load = Load::start(world, "copies", HOME)?;
+        let grown = resize(3).and_then(|()| status(world, HOME));
+        load.finish(world)?;
+        let nodes = &grown?["nodes"];
+        ensure!((0..3).all(|at| nodes[at]["votes"] == 5), "{nodes}");
+        Ok(Verdict::Holds)
+    };
+    world.shell.kubectl(&["create", "namespace", HOME])?;
+    let verdict = story();
+    super::remove::delete_namespace(world, HOME)?;
+    verdict
 }
 
 pub(super) fn pods_deleted(world: &mut World) -> Result<Verdict> {

@@ -223,7 +223,12 @@ fn refused(world: &mut World) -> Result<Verdict> {
     set_storage(world, SECOND, r#"{"size": "2Gi"}"#)?;
     wait_storage(world, SECOND, "GrowthRefused", "allowVolumeExpansion")?;
     // This problem must not delay other changes.
-    wait_stable(world, SECOND)?;
+    world.wait_for(
+        SECOND,
+        &object(),
+        "Progressing=False",
+        Duration::from_secs(60),
+    )?;
     remove(world, 1)?;
 
     let quota = "--hard=requests.storage=1500Mi";

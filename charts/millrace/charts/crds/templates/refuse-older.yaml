@@ -10,6 +10,7 @@ metadata:
   name: refuse-older-definitions.millrace.dev
   annotations:
     helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
   labels:
     {{- include "crds.labels" . | nindent 4 }}
 spec:
@@ -45,6 +46,7 @@ metadata:
   name: refuse-older-definitions.millrace.dev
   annotations:
     helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
   labels:
     {{- include "crds.labels" . | nindent 4 }}
 spec:

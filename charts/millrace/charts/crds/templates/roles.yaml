@@ -16,6 +16,7 @@ metadata:
   name: {{ $name }}
   annotations:
     helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
   labels:
     {{- include "crds.labels" $ | nindent 4 }}
 rules:
@@ -31,6 +32,7 @@ metadata:
   name: millrace-guest
   annotations:
     helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
   labels:
     {{- include "crds.labels" $ | nindent 4 }}
 rules:
@@ -55,6 +57,7 @@ metadata:
   name: backup-authors.millrace.dev
   annotations:
     helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
   labels:
     {{- include "crds.labels" $ | nindent 4 }}
 spec:
@@ -90,6 +93,7 @@ metadata:
   name: backup-authors.millrace.dev
   annotations:
     helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
   labels:
     {{- include "crds.labels" $ | nindent 4 }}
 spec:

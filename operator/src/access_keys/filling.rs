@@ -1,0 +1,120 @@
+//! Fills the Secrets that ask for it with all that a client needs to connect.
+//!
+//! Promises: only a Secret that would be accepted with a password of its author is written, so
+//! asking gives no right. A Secret that cannot be written holds up no other.
+
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use kube::api::{Patch, PatchParams};
+use kube::{Api, ResourceExt as _};
+use millrace_crds::{BrokerCluster, NodeCertificates};
+use serde_json::Value;
+
+use super::connection::ConnectionDetails;
+use super::secret::{KeyVerdict, Unusable};
+use crate::cluster::certificates::Certificate;
+use crate::context::Context;
+use crate::hash;
+use crate::labels::GENERATE;
+use crate::names::{AUTHORITIES_KEY, ClusterKey, FIELD_MANAGER};
+
+/// Random bytes of a password: 192 bits cannot be guessed.
+const PASSWORD_BYTES: usize = 24;
+/// Upper bound for the writes of one reconciliation, so that they do not delay the next keys.
+const WRITES_MAX: usize = 20;
+
+/// Takes the next step for each Secret; the brokers must have the keys of `verdicts`. Removes the
+/// verdicts of Secrets that are not complete yet, and returns whether there were any.
+pub(super) async fn fill(
+    ctx: &Context,
+    cluster: &BrokerCluster,
+    verdicts: &mut Vec<KeyVerdict>,
+) -> kube::Result<bool> {
+    let asks = |(it, key): &mut KeyVerdict| key.is_ok() && it.annotations().contains_key(GENERATE);
+    let asking: Vec<KeyVerdict> = verdicts.extract_if(.., asks).collect();
+    if asking.is_empty() {
+        return Ok(false);
+    }
+    let (ca, mut writes) = (ca(ctx, cluster).await?, 0);
+    let all = verdicts.len() + asking.len();
+    for (secret, key) in asking
+        .into_iter()
+        .filter_map(|(it, key)| Some((it, key.ok()?)))
+    {
+        let name = &secret.annotations()[GENERATE];
+        let mut kinds = cluster.spec.listeners.0.iter().map(|(kind, _)| kind);
+        let Some(kind) = kinds.find(|it| it.name == name && !it.is_for_page()) else {
+            let why = format!("{GENERATE} must name one of its spec.listeners, other than ui");
+            verdicts.push((secret, Err(Unusable::Unfilled(why))));
+            continue;
+        };
+        let mut listeners = cluster.status.iter().flat_map(|it| &it.listeners);
+        let Some(listener) = listeners.find(|it| it.name == *name) else {
+            continue;
+        };
+        let Some(ca) = ca.as_deref().or((!listener.tls_required).then_some("")) else {
+            continue;
+        };
+        let mut random = [0; PASSWORD_BYTES];
+        getrandom::fill(&mut random).map_err(|error| kube::Error::Service(Box::new(error)))?;
+        let details = ConnectionDetails {
+            protocol: kind.protocol,
+            listener,
+            key: &key,
+            ca,
+        };
+        match details.patch(&secret, &hash::hex(&random)) {
+            None => verdicts.push((secret, Ok(key))),
+            Some(_) if writes == WRITES_MAX => {}
+            Some(patch) => match write(ctx, &secret, &patch).await? {
+                None => writes += 1,
+                Some(why) => verdicts.push((secret, Err(Unusable::Unfilled(why)))),
+            },
+        }
+    }
+    Ok(verdicts.len() < all)
+}
+
+/// Returns why the API server refuses the patch, if it does.
+async fn write(ctx: &Context, secret: &Secret, patch: &Value) -> kube::Result<Option<String>> {
+    if secret.immutable == Some(true) {
+        return Ok(Some("it is immutable".to_owned()));
+    }
+    let namespace = secret.namespace().unwrap_or_default();
+    let api: Api<Secret> = Api::namespaced(ctx.client.clone(), &namespace);
+    let (name, parameters) = (secret.name_any(), PatchParams::apply(FIELD_MANAGER));
+    match api.patch(&name, &parameters, &Patch::Merge(patch)).await {
+        Ok(_) => ctx.metrics.wrote(),
+        Err(kube::Error::Api(status)) if status.is_conflict() || status.is_not_found() => {}
+        // Without the message, in which an admission webhook may quote the data.
+        Err(kube::Error::Api(status)) => {
+            let (code, reason) = (status.code, &status.reason);
+            return Ok(Some(format!("the API server answers {code} {reason}")));
+        }
+        Err(error) => return Err(error),
+    }
+    Ok(None)
+}
+
+/// The certificates by which clients verify the brokers; `None` while the cluster's own CA is due.
+async fn ca(ctx: &Context, cluster: &BrokerCluster) -> kube::Result<Option<String>> {
+    let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let tls = cluster.spec.tls.clone().unwrap_or_default();
+    let text = if let Some(name) = &tls.secret_name {
+        let api: Api<Secret> = Api::namespaced(ctx.client.clone(), &key.namespace);
+        let data = api.get_opt(name).await?.and_then(|it| it.data);
+        let pem = data.map(|mut it| it.remove(AUTHORITIES_KEY).unwrap_or_default());
+        pem.map(|it| String::from_utf8_lossy(&it.0).into_owned())
+    } else {
+        let api: Api<ConfigMap> = Api::namespaced(ctx.client.clone(), &key.namespace);
+        let own = api.get_opt(&key.authorities()).await?;
+        let own = own.and_then(|it| it.data?.remove(AUTHORITIES_KEY));
+        own.or_else(|| (tls.nodes == Some(NodeCertificates::None)).then(String::new))
+    };
+    // Nothing but certificates leaves the cluster's namespace.
+    Ok(text.map(|it| {
+        Certificate::all_in(&it)
+            .iter()
+            .map(Certificate::pem)
+            .collect()
+    }))
+}

@@ -1,0 +1,49 @@
+//! Derives `Stalled` and `Reconciling`, by which Flux and Argo CD judge a resource. Pure.
+//!
+//! These tools give up at `Stalled`. So what another manifest of the same commit may bring, such as
+//! a cluster, a Secret or a topic, never stalls a resource.
+
+use super::{Truth, Verdict};
+use crate::cluster::plan::HELD;
+use crate::reasons::{self, condition};
+
+/// Problems that brokers report of a Queue or Topic, and that only another spec ends.
+const OF_BROKERS: [&str; 4] = [
+    "DeadLetterCycle",
+    "DedupWindowNotCovered",
+    "ReplicationUnchanged",
+    "SubjectNeverMatches",
+];
+/// Work that may be the remedy for what `Ready` still reports.
+const REMEDIES: [&str; 3] = [reasons::APPLYING, reasons::GROWING, reasons::RESTARTING];
+
+/// `None` if `Ready` says all.
+pub(super) fn summary(verdicts: &[Verdict]) -> Option<Verdict> {
+    let find = |type_| verdicts.iter().find(|it| it.type_ == type_);
+    let unstable = find(condition::STABLE).filter(|it| it.truth != Truth::True);
+    let is_remedied = unstable.is_some_and(|it| REMEDIES.contains(&it.reason.as_str()));
+    let ready = find(condition::READY).filter(|_| !is_remedied);
+    let (type_, cause) = match unstable
+        .into_iter()
+        .chain(ready)
+        .find(|it| stalls(&it.reason))
+    {
+        Some(cause) => (condition::STALLED, cause),
+        None => (
+            condition::RECONCILING,
+            unstable.filter(|it| !HELD.contains(&it.reason.as_str()))?,
+        ),
+    };
+    Some(Verdict::new(
+        type_,
+        Truth::True,
+        &cause.reason,
+        &cause.message,
+    ))
+}
+
+fn stalls(reason: &str) -> bool {
+    let known = reasons::find(reason);
+    known.is_some_and(|it| it.conditions.contains(&condition::STALLED))
+        || OF_BROKERS.contains(&reason)
+}
