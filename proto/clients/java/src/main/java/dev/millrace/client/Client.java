@@ -121,6 +121,23 @@ public final class Client implements AutoCloseable {
     return new Cancellation(complete(queue, "queue"), offset).run(connection, options.timeout);
   }
 
+  /**
+   * Like {@link #cancel(String, long)}, but cannot remove another message by mistake.
+   *
+   * @throws IllegalArgumentException if the receipt is not of this queue, or has no offset
+   */
+  public boolean cancel(String queue, Receipt receipt) {
+    String whole = complete(queue, "queue");
+    if (!whole.equals(receipt.address())) {
+      throw new IllegalArgumentException(
+          "receipt of \"" + receipt.address() + "\": want one of " + whole);
+    }
+    if (receipt.offset().isEmpty()) {
+      throw new IllegalArgumentException("receipt without an offset: want one that was synced");
+    }
+    return cancel(whole, receipt.offset().getAsLong());
+  }
+
   /** Returns a publisher for many messages. Closing it waits for all of them. */
   public Publisher publisher(String address) {
     checkOpen();

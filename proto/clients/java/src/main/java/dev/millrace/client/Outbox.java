@@ -334,7 +334,8 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
                 ? OptionalLong.empty()
                 : OptionalLong.of(stored.offsets.first + place);
         receipt.complete(
-            new Receipt(stored.partition, offset, isSynced, stored.replicas, stored.duplicate));
+            new Receipt(
+                stored.partition, offset, isSynced, stored.replicas, stored.duplicate, address));
       }
     }
     free(batch.items, null);

@@ -60,13 +60,15 @@ class DelayTest {
   @Test
   void delayedMessageIsCancelledOnce() {
     Message message = Message.of("").withDelay(Duration.ofHours(1));
-    client.publish(QUEUE, message);
+    Receipt first = client.publish(QUEUE, message);
+    Receipt ofTopic = client.publish("topic/orders", message);
+    assertRefused(() -> client.cancel(QUEUE, ofTopic));
     long offset = client.publish(QUEUE, message).offset().orElseThrow();
     assertRefused(() -> client.cancel("topic/orders", offset));
     assertRefused(() -> client.cancel(QUEUE, -1));
     assertTrue(client.cancel(QUEUE, offset));
     assertFalse(client.cancel(QUEUE, offset));
-    assertTrue(client.cancel(QUEUE, 0));
+    assertTrue(client.cancel(QUEUE, first));
   }
 
   @Test
