@@ -18,14 +18,14 @@ use bytes::Bytes;
 use millrace_access::{Mode, Verb};
 use millrace_engine::command::{Settle, Window};
 use millrace_node::{ConsumerEvent, Credit, Delivered, OpenConsumer, SettleTag};
-use millrace_types::{Address, ErrorCode, Refusal, SessionId, TEXT_BYTES_MAX};
+use millrace_types::{Address, ErrorCode, IN_FLIGHT_MAX, Refusal, SessionId, TEXT_BYTES_MAX};
 
 use crate::auth::authorize::Lapse;
 use crate::base::argument::{invalid, length};
 use crate::base::caller::Caller;
 use crate::catalogue::usage::Leaving;
 use crate::consume::ConsumeLayer;
-use crate::consume::receive::{SETTLE_TAGS_MAX, check_settle};
+use crate::consume::receive::check_settle;
 use attached::{Attached, Opening};
 use following::Following;
 pub(crate) use following::in_flight;
@@ -102,8 +102,8 @@ impl ConsumeLayer {
         let caller = &self.admit(caller, Verb::Consume, object).await?;
         length("consumer", &open.consumer, TEXT_BYTES_MAX)?;
         let held = open.resume.as_ref().map_or(0, |resume| resume.held.len());
-        if held > SETTLE_TAGS_MAX {
-            let text = format!("has {held} tags; want at most {SETTLE_TAGS_MAX}");
+        if held > IN_FLIGHT_MAX as usize {
+            let text = format!("has {held} tags; want at most {IN_FLIGHT_MAX}");
             return Err(invalid("held", text));
         }
         if open
@@ -116,7 +116,7 @@ impl ConsumeLayer {
         }
         let queue = open.address.clone();
         if change == LeaderChange::GoesOn {
-            open.in_flight.messages = in_flight(open.in_flight.messages);
+            open.in_flight.messages = in_flight(self, open.in_flight.messages);
         }
         let lapse = self.lapse(caller, Some((&[Verb::Consume], object.clone())));
         let (attached, opened) = self.attach(caller, &open).await?;

@@ -73,7 +73,7 @@ impl ConsumeLayer {
             return Ok(QueueConsumer { listed, memory });
         };
         let admitted = self.admit(caller, Verb::Consume, &open.address).await?;
-        open.in_flight.messages = in_flight(open.in_flight.messages);
+        open.in_flight.messages = in_flight(self, open.in_flight.messages);
         open.credit = Credit::default();
         let memory = MemorySession {
             cluster: self.clone(),
@@ -164,7 +164,7 @@ impl QueueConsumer {
     pub fn set_window(&mut self, messages: u32) {
         match (&mut self.memory, &mut self.listed) {
             (Some(memory), _) => {
-                let (session, messages) = (memory.session, in_flight(messages));
+                let (session, messages) = (memory.session, in_flight(&memory.cluster, messages));
                 memory.open.in_flight.messages = messages;
                 let queue = &memory.queue;
                 queue.change(|state| state.set_window(session, messages));

@@ -12,7 +12,7 @@ use futures::stream::FuturesUnordered;
 use millrace_node::{
     ConsumerEvent, Credit, OpenConsumer, Pipeline, Resume, SettleResults, SettleTag,
 };
-use millrace_types::{Address, Applied, Count, ErrorCode, Refusal, SessionId};
+use millrace_types::{Address, Applied, Count, ErrorCode, IN_FLIGHT_MAX, Refusal, SessionId};
 
 use super::attached::Attached;
 use super::contact::Contact;
@@ -26,6 +26,8 @@ use crate::consume::receive::SETTLE_TAGS_MAX;
 /// Lower bound of the time for which a leader is sought. The time to live of a session begins anew
 /// at a new leader, so a short one does not limit this.
 const SEARCH_MIN: Duration = Duration::from_secs(30);
+/// Feature level from which on every leader resumes a session with `IN_FLIGHT_MAX` tags.
+const WIDE_WINDOW_LEVEL: u32 = 5;
 
 /// Attaches the session at the leader, perhaps after several attempts.
 type Attaching = Pin<Box<dyn Future<Output = Result<Attached, Refusal>> + Send>>;
@@ -58,9 +60,13 @@ type SettledAgain = (u64, Vec<(Bytes, Result<(), Refusal>)>);
 
 /// Upper bound for messages in flight: the session sends the tags of all of them when it is
 /// attached again.
-pub(crate) fn in_flight(asked: Count) -> Count {
-    let limit = Count::try_from(SETTLE_TAGS_MAX).unwrap_or(Count::MAX);
-    if asked == 0 { limit } else { asked.min(limit) }
+pub(crate) fn in_flight(cluster: &ConsumeLayer, asked: Count) -> Count {
+    let usual = Count::try_from(SETTLE_TAGS_MAX).unwrap_or(Count::MAX);
+    match asked {
+        0 => usual,
+        _ if cluster.broker().feature_level() < WIDE_WINDOW_LEVEL => asked.min(usual),
+        _ => asked.min(IN_FLIGHT_MAX),
+    }
 }
 
 /// Whether a refusal is temporary or leaves the outcome unknown.
@@ -118,7 +124,7 @@ impl Following {
     }
 
     pub(super) fn set_window(&mut self, messages: u32) {
-        self.open.in_flight.messages = in_flight(messages);
+        self.open.in_flight.messages = in_flight(&self.cluster, messages);
         match &self.attached {
             Some(attached) => attached.set_window(self.open.in_flight.messages),
             None => self.is_window_untold = true,

@@ -4,10 +4,9 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use millrace_cluster::{
-    ANSWER_BYTES_MAX, ConsumerOptions, Credit, FailurePolicy, OpenConsumer, Receive,
-    SETTLE_TAGS_MAX, Window,
+    ANSWER_BYTES_MAX, ConsumerOptions, Credit, FailurePolicy, OpenConsumer, Receive, Window,
 };
-use millrace_types::{ErrorCode, TEXT_BYTES_MAX};
+use millrace_types::{ErrorCode, IN_FLIGHT_MAX, TEXT_BYTES_MAX};
 use tokio::sync::oneshot;
 
 use super::holder::{Delivery, HolderId, Notice, Order, settlement};
@@ -22,6 +21,8 @@ use crate::wire::{Consume, Get, Qos, Reply, Verdict};
 
 /// Upper bound for the consumers of a channel, each of which has a task and a session.
 const CONSUMERS_MAX: usize = 10_000;
+/// The window of a consumer without acks, whose messages are accepted as they are written.
+const NO_ACK_PREFETCH: u16 = 10_000;
 
 /// The consumers of a channel that are not cancelled.
 #[derive(Debug, Default)]
@@ -84,7 +85,7 @@ impl Channel {
         let described = self.client.describe(&queue.address);
         let asked = ConsumerArguments::parse(&consume.arguments, &described)?;
         let prefetch = if consume.no_ack {
-            0
+            NO_ACK_PREFETCH
         } else {
             self.consumers.prefetch
         };
@@ -225,9 +226,8 @@ impl Channel {
 
 /// The number of messages that a consumer with this prefetch count may hold.
 fn window(prefetch: u16) -> u32 {
-    let most = u32::try_from(SETTLE_TAGS_MAX).unwrap_or(u32::MAX);
     match prefetch {
-        0 => most,
-        prefetch => most.min(prefetch.into()),
+        0 => IN_FLIGHT_MAX,
+        prefetch => prefetch.into(),
     }
 }
