@@ -80,8 +80,8 @@ pub use publish::PublishLayer;
 pub use publish::last_values::LastValues;
 pub use publish::live::{LiveOptions, LivePublisher, SubjectWatch};
 pub use publish::publisher::{Decided, Decision, Publisher};
-pub use publish::repeating::{Confirmation, RepeatingPublisher};
-pub use publish::replies::{AnswerEvent, AnswerStream};
+pub use publish::repeating::{Confirmation, CopyCount, RepeatingPublisher, Shortfall};
+pub use publish::replies::{AnswerEvent, AnswerStream, is_requester_behind};
 pub use publish::{Acknowledge, Entries, Partitioning, Publish, Published};
 
 /// Identities of callers, and what they may do.

@@ -4,6 +4,7 @@
 
 mod call;
 mod dedup;
+pub(crate) mod delay;
 mod durability;
 mod entries;
 mod fanout;

@@ -47,6 +47,7 @@ pub use leases::{Blame, LeaseId, SentLeases, Window};
 pub use manage::{Change, PurgeExtras};
 pub use part::{PUBLISH_PARTS_MAX, PublishPart};
 pub use produced::ProducedTimes;
+pub(crate) use source::dead_letter_lane;
 pub use source::{is_outbox_source, outbox_source, queue_of_source, returning_source};
 
 /// A command and the time at which it was proposed; together they are the whole header of an entry.
@@ -484,6 +485,13 @@ numbered! { enum Command {
 } }
 with_fields!(Command);
 
+impl From<OutboxChange> for Command {
+    fn from(change: OutboxChange) -> Self {
+        let outbox_change = Some(Box::new(change));
+        Self::Outbox { outbox_change }
+    }
+}
+
 impl Command {
     /// The field that needs the highest feature level; `None` if every broker knows all fields.
     #[must_use]
@@ -494,6 +502,9 @@ impl Command {
                 dedup: Some(dedup), ..
             } if dedup.id.is_ordered() => needs.max(Some(OrderedBatch::NEEDS)),
             Self::PublishMany { .. } => needs.max(Some(PublishPart::NEEDS)),
+            Self::Outbox {
+                outbox_change: Some(change),
+            } => needs.max(change.needs()),
             _ => needs,
         }
     }

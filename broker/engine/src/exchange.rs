@@ -39,6 +39,17 @@ pub enum ExchangeType {
     ConsistentHash,
 }
 
+/// How a message passes delayed exchanges.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Passage {
+    /// It asks for no delay.
+    Direct,
+    /// It waits in each delayed exchange that it reaches, which is then one of its targets.
+    Delayed,
+    /// It has waited in the first exchange, which routes it even as an orphan.
+    Due,
+}
+
 /// Declared settings of an exchange.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct DeclaredExchange {
@@ -50,7 +61,7 @@ pub struct DeclaredExchange {
     pub is_internal: bool,
     /// True if a client's exchange is deleted with the last of its bindings.
     pub auto_delete: bool,
-    /// True if the header `x-delay` sets the due time of a message.
+    /// True if the header `x-delay` makes a message wait here before it is routed.
     pub is_delayed: bool,
     /// Upper bound of one encoded message.
     pub message_bytes_max: u32,

@@ -4,8 +4,12 @@
 //! It first waits under a number, until last values, watchers and inboxes have it. Then it joins a
 //! lane for each bound queue or partition, so a full queue delays only its own lane. Every receiver
 //! skips the numbers that it has passed, and any leader may repeat any step.
+//!
+//! The messages of delayed exchanges enter when they are due. Dead letters for a full queue join
+//! its lane directly.
 
 mod change;
+mod delays;
 mod lanes;
 #[cfg(test)]
 mod tests;
@@ -18,13 +22,17 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::chunks::Chunks;
+use crate::command::dead_letter_lane;
 use crate::held::HeldBodies;
 use crate::outcome::{Effect, Outcome};
 use crate::refusal::QUEUE_FULL_RETRY_MS;
 use crate::shard::{Changes, NUMBERS_PER_MS};
 use lanes::Lanes;
 
-pub use change::{LaneShare, LaneTarget, OutboxChange, TargetKind};
+pub use change::{
+    DelayedBatch, HandOver, LaneShare, LaneTarget, OUTBOX_LEVEL, OutboxChange, TargetKind,
+};
+pub use delays::Delays;
 pub use lanes::{LANE_BYTES_MAX, LANE_MESSAGES_MAX, LaneMessage};
 
 /// Upper bound of the messages that are not routed yet, for publishers. It leaves room beside the
@@ -75,6 +83,8 @@ enum Cause {
     Will(Wall),
     /// A publish of the session with this hash.
     Publish(u64),
+    /// A message that has waited in the delayed exchange with this hash.
+    Due(u64),
 }
 
 impl Unrouted {
@@ -83,8 +93,14 @@ impl Unrouted {
     pub const fn will_due(&self) -> Option<Wall> {
         match self.cause {
             Cause::Will(due) => Some(due),
-            Cause::Publish(_) => None,
+            Cause::Publish(_) | Cause::Due(_) => None,
         }
+    }
+
+    /// True if the message has waited in its exchange.
+    #[must_use]
+    pub const fn was_delayed(&self) -> bool {
+        matches!(self.cause, Cause::Due(_))
     }
 }
 
@@ -132,6 +148,24 @@ impl Outbox {
         self.unrouted.len() as u64 + self.lanes.messages()
     }
 
+    /// Size of the messages that wait for a queue or partition.
+    #[must_use]
+    pub fn bytes_for(&self, log: LogId) -> u64 {
+        self.lanes.bytes_of(log) + self.lanes.bytes_of(dead_letter_lane(log))
+    }
+
+    /// True if a lane has reached one of its limits.
+    #[must_use]
+    pub fn is_lane_full(&self, lane: LogId) -> bool {
+        self.lanes.is_full(lane)
+    }
+
+    /// True if half of the outbox is used. The rest is for messages that can wait nowhere else.
+    #[must_use]
+    pub fn is_crowded(&self) -> bool {
+        self.messages() >= OUTBOX_MESSAGES_MAX / 2 || self.lanes.bytes() >= OUTBOX_BYTES_MAX / 2
+    }
+
     /// Number of wills that a queue did not get, because its lane and the outbox were full.
     #[must_use]
     pub const fn wills_dropped(&self) -> u64 {
@@ -157,29 +191,53 @@ impl Outbox {
 
     /// Adds a message, and takes over one reference to its body.
     pub(crate) fn push(&mut self, message: Outgoing<'_>, stamp: Stamp, changes: &mut Changes) {
-        if self.unrouted.is_empty() {
-            changes.effects.push(Effect::OutboxDue { lane: None });
-        }
         let cause = match message.sender {
             Some(client_id) => Cause::Publish(session_hash(&message.exchange, client_id)),
             None => Cause::Will(stamp.wall),
         };
-        let number = self.next.max(number_at(stamp.wall));
-        self.next = number.saturating_add(1);
-        if message.sender.is_none() {
-            self.last_will = Some(number);
-        }
-        self.unrouted_bytes += u64::from(message.bytes);
         let message = Unrouted {
             exchange: message.exchange,
             body: message.body,
             bytes: message.bytes,
             cause,
         };
+        self.enter(message, stamp.wall, changes);
+    }
+
+    fn enter(&mut self, message: Unrouted, wall: Wall, changes: &mut Changes) {
+        if self.unrouted.is_empty() {
+            changes.effects.push(Effect::OutboxDue { lane: None });
+        }
+        let number = self.next.max(number_at(wall));
+        self.next = number.saturating_add(1);
+        if message.will_due().is_some() {
+            self.last_will = Some(number);
+        }
+        self.unrouted_bytes += u64::from(message.bytes);
         self.unrouted.insert(number, message);
     }
 
-    /// Applies `Command::Outbox`.
+    /// Stores the records of the entry, and puts them into the lanes of their targets.
+    pub(crate) fn take_over(
+        &mut self,
+        letters: &HandOver,
+        wall: Wall,
+        held: &mut HeldBodies,
+        changes: &mut Changes,
+    ) {
+        let first = held.append(letters.sizes.iter().copied(), changes);
+        for share in &letters.shares {
+            for body in share.positions.iter().map(|at| first.plus((*at).into())) {
+                if let Some(bytes) = held.size(body) {
+                    held.hold(body);
+                    (self.lanes).push(share.target, (body, bytes), number_at(wall), changes);
+                }
+            }
+        }
+        held.drop_unheld(first..held.end(), changes);
+    }
+
+    /// Applies `Routed` and `Arrived`.
     pub(crate) fn apply(
         &mut self,
         change: Option<&OutboxChange>,
@@ -194,12 +252,12 @@ impl Outbox {
             {
                 self.route(*end, shares, wall, (held, changes));
             }
-            None | Some(OutboxChange::Routed { .. }) => {}
             Some(OutboxChange::Arrived { log, end }) => {
                 for body in self.lanes.remove(*log, *end) {
                     held.release(body, changes);
                 }
             }
+            _ => {}
         }
         Outcome::Done
     }
@@ -234,7 +292,7 @@ impl Outbox {
         wall: Wall,
         (held, changes): (&mut HeldBodies, &mut Changes),
     ) {
-        let is_full = self.is_full();
+        let (is_full, is_crowded) = (self.is_full(), self.is_crowded());
         let mut routed = Vec::new();
         while let Some(number) = self.unrouted.first_key().filter(|number| *number < end) {
             routed.extend(self.unrouted.remove(&number));
@@ -253,11 +311,18 @@ impl Outbox {
                         continue;
                     }
                     (Cause::Publish(session), true) => self.lanes.hold_back(log, session),
+                    (Cause::Due(exchange), is_long) if is_long || is_crowded => {
+                        self.lanes.hold_back(log, exchange);
+                    }
                     _ => {}
                 }
                 held.hold(message.body);
-                self.lanes
-                    .push(share.target, message, number_at(wall), changes);
+                self.lanes.push(
+                    share.target,
+                    (message.body, message.bytes),
+                    number_at(wall),
+                    changes,
+                );
             }
         }
         for message in routed {

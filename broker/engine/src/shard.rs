@@ -13,6 +13,7 @@ mod hold;
 mod last_values;
 mod lives;
 mod ordered;
+mod outbox;
 mod publishing;
 mod restored;
 mod schedule;
@@ -34,7 +35,7 @@ use crate::guard::ClockGuard;
 use crate::held::HeldBodies;
 use crate::last_values::LastValueTable;
 use crate::limits::{DETACHED_MAX, EXPIRIES_MAX};
-use crate::outbox::Outbox;
+use crate::outbox::{Delays, Outbox};
 use crate::outcome::{Applied, BodyChange, Effect, Outcome};
 use crate::partition::Partition;
 use crate::pool::Pool;
@@ -80,6 +81,7 @@ pub struct Shard {
     groups: GroupTable,
     clients: ClientTable,
     outbox: Outbox,
+    delays: Delays,
     held: HeldBodies,
     last_values: LastValueTable,
     /// The ids of the latest cuts.
@@ -138,6 +140,7 @@ impl Shard {
             groups: GroupTable::new(),
             clients: ClientTable::default(),
             outbox: Outbox::default(),
+            delays: Delays::default(),
             held: HeldBodies::default(),
             last_values: LastValueTable::default(),
             cuts: Vec::new(),
@@ -167,6 +170,9 @@ impl Shard {
         self.forget();
         if self.clients.is_due(self.stamp.elapsed) {
             self.on_clients(&mut changes, ClientTable::expire);
+        }
+        if (self.delays.next_deadline(self.stamp)).is_some_and(|at| at <= self.stamp.elapsed) {
+            self.release_delayed(&mut changes);
         }
         let outcome = self.dispatch(&entry.command, &mut changes);
         self.detach_some(&mut changes);
@@ -238,9 +244,7 @@ impl Shard {
                 self.compact(*partition, step.as_deref(), changes)
             }
             Command::Outbox { outbox_change } => {
-                let change = outbox_change.as_deref();
-                self.outbox
-                    .apply(change, stamp.wall, &mut self.held, changes)
+                self.change_outbox(outbox_change.as_deref(), changes)
             }
             Command::LastValues { values } => self.change_values(values.as_deref(), changes),
             Command::Cut { cut } => self.note_cut(*cut),
@@ -567,6 +571,7 @@ impl Shard {
         let next = [self.deadlines.first(), self.forgetting.first()];
         let next = next.into_iter().flatten().map(|(deadline, _)| deadline);
         next.chain(self.next_appointment())
+            .chain(self.delays.next_deadline(self.stamp))
             .chain(self.clients.next_deadline(self.stamp.elapsed))
             .min()
     }

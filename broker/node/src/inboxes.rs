@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_engine::Needs;
+use millrace_engine::catalogue::ExchangeListener;
 use millrace_engine::client_sessions::{ClientCommand, ClientOutcome, OFFERS_MAX, Offer};
 use millrace_engine::command::Command;
 use millrace_engine::outcome::Outcome;
@@ -42,7 +43,9 @@ pub struct ClientFigures {
     pub inbox_messages: u64,
     /// Bytes of these messages.
     pub inbox_bytes: u64,
-    /// Wills and messages with QoS 2 that are on their way to subscribers and queues.
+    /// Messages that wait in delayed exchanges.
+    pub delayed_messages: u64,
+    /// Messages of the outbox, which are on their way to subscribers and queues.
     pub outbox_messages: u64,
     /// Messages that inboxes have dropped for lack of room.
     pub dropped_full: u64,
@@ -59,6 +62,21 @@ pub struct ClientFigures {
 }
 
 impl Broker {
+    /// Refuses a message for exchanges with lasting sessions while this node's disk is full. Once
+    /// watchers have the message, it cannot be sent again for the inboxes alone.
+    ///
+    /// # Errors
+    /// `DISK_FULL`.
+    pub fn check_inboxes(&self, exchanges: &[&Address]) -> Result<(), Refusal> {
+        let view = self.node.catalogue.view.borrow().clone();
+        let topology = view.topology()?;
+        let mut listeners = exchanges.iter().flat_map(|it| topology.listeners(it));
+        match listeners.any(|it| it == ExchangeListener::Sessions) && self.node.is_disk_short() {
+            true => self.node.check_room_of(ShardId::METADATA),
+            false => Ok(()),
+        }
+    }
+
     /// Figures of the shards that this node leads. One that does not answer is missing.
     pub async fn client_figures(&self) -> Vec<ClientFigures> {
         let node = &self.node;
@@ -217,6 +235,7 @@ fn figures(state: &millrace_engine::Shard) -> ClientFigures {
         subscriptions: usage.subscriptions,
         inbox_messages: usage.inbox_messages,
         inbox_bytes: usage.inbox_bytes,
+        delayed_messages: state.delays().messages(),
         outbox_messages: state.outbox().messages(),
         dropped_full: counts.dropped_full,
         dropped_expired: counts.dropped_expired,

@@ -98,7 +98,7 @@ impl Node {
     ///
     /// # Errors
     /// `SHARD_UNAVAILABLE` while this node does not know it.
-    fn ordinary_shards(&self) -> Result<u32, Refusal> {
+    pub(crate) fn ordinary_shards(&self) -> Result<u32, Refusal> {
         match self.disk.data_dir.data_shards() {
             0 => Err(unavailable("this node does not know its cluster yet")),
             shards => Ok(shards),
@@ -107,7 +107,7 @@ impl Node {
 }
 
 /// The shard with the last value of a subject. Stored values depend on this function.
-fn shard_of(subject: &str, shards: u32) -> ShardId {
+pub(crate) fn shard_of(subject: &str, shards: u32) -> ShardId {
     // A checksum alone is linear, so subjects of one layout could all have the same remainder.
     let hash = crc32c::crc32c(subject.as_bytes()).wrapping_mul(0x9e37_79b1);
     let place = (u64::from(hash) * u64::from(shards)) >> 32;

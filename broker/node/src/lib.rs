@@ -90,7 +90,7 @@ pub use broker::{
 pub use catalogue::convert::encoded_binding;
 pub use catalogue::placement::standing::{Blocker, BlockerReason, MemberStanding, ShardStanding};
 pub use catalogue::restored::cluster_held;
-pub use catalogue::routing::{MessageRoutes, header_value};
+pub use catalogue::routing::{MessageRoutes, asked_delay_ms, header_value};
 pub use catalogue::view::{Capacity, CatalogueView, Object, ObjectKind};
 pub use client_sessions::api::{
     ClientConfirm, ClientEvent, ClientWill, ConnectClient, SessionEnd, StoredDelivery, Want,
@@ -140,5 +140,6 @@ pub use node::options::{
 };
 pub use peers::calls::usage::{ClientUsage, NodeUsage};
 pub use peers::network::{Alone, Network, Unreachable};
+pub use pumps::delayed::delayed_record;
 pub use pumps::has_header;
 pub use worker::bereft::{RecoveredShard, Recovery};

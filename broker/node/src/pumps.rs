@@ -6,6 +6,7 @@
 pub(crate) mod compact;
 mod dead;
 mod death_counts;
+pub(crate) mod delayed;
 mod forget;
 mod message;
 mod numbered;
@@ -151,6 +152,8 @@ struct PumpTable {
     /// The shards that this node leads. Pumps run only for these.
     led: BTreeSet<ShardId>,
     running: BTreeMap<Job, RunningPump>,
+    /// The queues whose next pump hands over the dead letters that have to wait.
+    evacuating: BTreeSet<LogId>,
     /// Why pumps cannot continue.
     blocked: BTreeMap<Job, Problem>,
     /// By shard: the first number in its outbox when a connect last began to wait for it in vain.
@@ -229,6 +232,12 @@ impl Pumps {
     pub(super) fn wake(node: &Arc<Node>, job: Job) {
         node.pumps.lock(job.shard()).blocked.remove(&job);
         Self::again(node, job);
+    }
+
+    /// Starts the pump for the dead letters of a queue that is about to be deleted.
+    pub(super) fn evacuate(node: &Arc<Node>, shard: ShardId, queue: LogId) {
+        node.pumps.lock(shard).evacuating.insert(queue);
+        Self::again(node, Job::Dead { shard, queue });
     }
 
     /// Like `wake`, but the reason of a blocked pump stays visible until it makes progress.

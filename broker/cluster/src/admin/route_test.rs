@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use millrace_engine::catalogue::{BindingStart, TopicBinding, Topology};
-use millrace_engine::exchange::{Envelope, ExchangeBinding, ExchangeType, HeaderValue, Selector};
+use millrace_engine::exchange::{
+    Envelope, ExchangeBinding, ExchangeType, HeaderValue, Passage, Selector,
+};
 use millrace_engine::routing::Matcher;
 use millrace_node::{has_header, header_value};
 use millrace_proto::v1;
@@ -123,7 +125,7 @@ fn through_exchanges<'a>(
         keys: &[message.subject.as_str()],
         headers: &values,
     };
-    let (targets, passed) = topology.trace(start, envelope);
+    let (targets, passed) = topology.trace(start, envelope, Passage::Direct);
     let (index, mut steps) = (topology.exchange_bindings(), Vec::new());
     for source in passed {
         let Some(exchange) = topology.exchange(source) else {

@@ -20,6 +20,7 @@ use crate::catalogue::owner::FindEnded;
 use crate::catalogue::usage::{LeaveQueue, UseQueue};
 use crate::consume::groups::{CallCoordinator, FetchCursors, ForgetCursors};
 use crate::forward::operation::{Operation, OperationCall, serve};
+use crate::publish::delay::PublishDelayed;
 use crate::publish::repeating::PublishRound;
 
 impl Cluster {
@@ -51,6 +52,7 @@ impl Cluster {
             ReportVitals::NAME => serve::<ReportVitals>(self, caller, call).await,
             SelectObjects::NAME => serve::<SelectObjects>(self, caller, call).await,
             PublishRound::NAME => serve::<PublishRound>(self, caller, call).await,
+            PublishDelayed::NAME => serve::<PublishDelayed>(self, caller, call).await,
             ProbeWork::NAME => serve::<ProbeWork>(self, caller, call).await,
             UseQueue::NAME => serve::<UseQueue>(self, caller, call).await,
             LeaveQueue::NAME => serve::<LeaveQueue>(self, caller, call).await,

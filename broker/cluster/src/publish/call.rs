@@ -90,11 +90,13 @@ impl PublishLayer {
         let mut done = Vec::new();
         for Copies {
             target,
+            is_delayed,
             publish,
             entries,
         } in all
         {
             let results = match publish {
+                Ok(copies) if is_delayed => Box::pin(self.delay(caller, copies)).await,
                 Ok(copies) => self.store(caller, self.plan_copies(copies)).await,
                 Err(refusal) => vec![Err(refusal); entries.len()],
             };

@@ -44,6 +44,8 @@ pub(crate) struct Fanout {
 /// A publish to one target.
 pub(crate) struct Copies {
     pub(crate) target: Address,
+    /// True if the target is a delayed exchange, in which the messages wait.
+    pub(crate) is_delayed: bool,
     /// Refused if a message has no room for the address of the exchange.
     pub(crate) publish: Result<Publish, Refusal>,
     /// For each of its batches, the entry that each message came from.
@@ -240,7 +242,9 @@ impl Fanout {
                     (is_same_entry || self.batches.is_empty())
                         && !is_alone(earlier)
                         && !is_alone(message)
-                        && (target.is_queue() || earlier.key_bytes() == message.key_bytes())
+                        && (target.is_queue()
+                            || object.is_exchange()
+                            || earlier.key_bytes() == message.key_bytes())
                         && (piece.entries.len() as u64) < messages_max
                         && (piece.records.len() + framed) as u64 <= bytes_max
                 });
@@ -286,6 +290,7 @@ impl Fanout {
         });
         Copies {
             target: target.clone(),
+            is_delayed: self.view.is_exchange(target),
             publish,
             entries,
         }

@@ -13,6 +13,7 @@ mod held_back;
 mod lane;
 mod round;
 mod sending;
+mod shortfall;
 mod single;
 mod to_memory;
 
@@ -41,6 +42,7 @@ use to_memory::MemoryLanes;
 
 pub use confirmation::Confirmation;
 pub(crate) use round::PublishRound;
+pub use shortfall::{CopyCount, Shortfall};
 pub(super) use single::{Destinations, LiveTarget, Sending};
 
 /// Upper bound of the messages in one buffer of a publisher, in bytes. A larger one goes alone.
@@ -145,6 +147,21 @@ impl RepeatingPublisher {
         self.dispatch(prepared.await).await
     }
 
+    /// Repeats `send_routed` for the targets in [`Shortfall::missing`], as far as the message still
+    /// goes to them. Other targets and subscribers do not get it again.
+    #[crate::boxed]
+    pub async fn send_rest(
+        &self,
+        exchange: &Address,
+        mut message: v1::Message,
+        more_keys: &[String],
+        missing: &[Address],
+    ) -> Confirmation {
+        let sending = Sending::Rest(more_keys, missing);
+        let prepared = self.prepare(exchange, &mut message, sending, Payment::Paid);
+        self.dispatch(prepared.await).await
+    }
+
     /// Replaces the client's credentials. Messages that were taken before are not checked again.
     pub fn renew(&self, caller: &Caller) {
         *lock(&self.0.rights) = Arc::new(PublishRights::new(caller.clone(), ADDRESSES_MAX));
@@ -169,7 +186,9 @@ impl RepeatingPublisher {
         let (cluster, rights) = (&self.0.cluster, Arc::clone(&lock(&self.0.rights)));
         let entrance = &mut match sending {
             Sending::Live(..) => Entrance::Live(&rights),
-            Sending::Keys(_) | Sending::Memory(_) => Entrance::Repeating(&rights),
+            Sending::Keys(_) | Sending::Rest(..) | Sending::Memory(_) => {
+                Entrance::Repeating(&rights)
+            }
         };
         let single = SingleMessage {
             address,
@@ -228,7 +247,7 @@ impl RepeatingPublisher {
         let (cluster, bytes) = (&self.0.cluster, all.memory_bytes().max(MESSAGE_BYTES_MIN));
         let own = self.0.memory.reserve(bytes).await;
         let memory = [own, cluster.gathering().memory.reserve(bytes).await];
-        let receipt = Receipt::new(all.copies.len(), all.refusal.map(|it| *it), result, memory);
+        let receipt = Receipt::new(all.copies.len(), all.refusal, result, memory);
         for copy in all.copies {
             let waiting = WaitingCopy {
                 record: copy.record,

@@ -8,6 +8,7 @@
 
 mod forwarding;
 mod mailboxes;
+mod patience;
 
 use std::fmt;
 use std::time::Duration;
@@ -31,6 +32,7 @@ use forwarding::RemoteAnswers;
 use mailboxes::{MailboxKey, NextAnswer, Owner};
 
 pub(crate) use mailboxes::Mailboxes;
+pub use patience::is_requester_behind;
 
 /// Feature level from which on every node forwards answers.
 const ANSWERS_LEVEL: u32 = 3;

@@ -27,5 +27,11 @@ pub const fn is_outbox_source(source: LogId) -> bool {
     source.get() & OUTBOX != 0
 }
 
+/// Marks the id of a lane, or the source of an outbox, as that of dead letters.
+pub(crate) const fn dead_letter_lane(log: LogId) -> LogId {
+    LogId::new(log.get() | DEAD_LETTERS)
+}
+
 const RETURNING: u64 = 1 << 63;
 const OUTBOX: u64 = 1 << 62;
+const DEAD_LETTERS: u64 = 1 << 61;

@@ -2,8 +2,14 @@
 
 use alloc::vec::Vec;
 
-use millrace_types::{LogId, ShardId};
+use millrace_types::{Address, LogId, ShardId, Wall};
 use serde::{Deserialize, Serialize};
+
+use crate::codec::fields::Needs;
+use crate::command::{Dedup, dead_letter_lane, outbox_source};
+
+/// Feature level from which on outboxes take dead letters and the messages of delayed exchanges.
+pub const OUTBOX_LEVEL: u32 = 5;
 
 /// A step of the outbox's messages. It can be repeated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,11 +26,61 @@ pub enum OutboxChange {
     },
     /// Removes messages from a lane.
     Arrived {
-        /// The queue or partition that has them, or that was removed.
+        /// The lane, whose target has them or was removed.
         log: LogId,
         /// One past the lane's number for the last message.
         end: u64,
     },
+    /// Removes dead letters from their queue, and keeps the copies that full queues still lack.
+    HandOver(HandOver),
+    /// Keeps messages of a delayed exchange until they are due.
+    Delay(DelayedBatch),
+    /// Drops some delayed messages of a deleted exchange. The outcome says how many.
+    ForgetDelayed(Address),
+    /// Makes the leader hand over the dead letters of a queue that is about to be deleted.
+    Evacuate(LogId),
+}
+
+impl OutboxChange {
+    pub(crate) const fn needs(&self) -> Option<Needs> {
+        let field = match self {
+            Self::Routed { .. } | Self::Arrived { .. } => return None,
+            Self::HandOver(_) | Self::Evacuate(_) => "dead letters in the outbox",
+            Self::Delay(_) | Self::ForgetDelayed(_) => "delayed messages of an exchange",
+        };
+        let level = OUTBOX_LEVEL;
+        Some(Needs { level, field })
+    }
+}
+
+/// The first dead letters of a queue. Ignored unless they still begin with `first`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HandOver {
+    /// The queue in which the messages died.
+    pub queue: LogId,
+    /// Number of the first letter.
+    pub first: u64,
+    /// One past the number of the last letter.
+    pub end: u64,
+    /// The numbers of the letters without a target, in order.
+    pub dropped: Vec<u64>,
+    /// The size of each record in the entry's data.
+    pub sizes: Vec<u32>,
+    /// The records that each target lacks. `RecallDead` has made it refuse them from the queue.
+    pub shares: Vec<LaneShare>,
+}
+
+/// Messages that a delayed exchange has taken. Their records are the entry's data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DelayedBatch {
+    /// The exchange that routes them when they are due.
+    pub exchange: Address,
+    /// Due time and size of each record.
+    pub messages: Vec<(Wall, u32)>,
+    /// Recognises a retry of this batch.
+    pub dedup: Option<Dedup>,
+    /// Lower bound of the time for which the exchange remembers dedup ids.
+    pub dedup_ms: u64,
 }
 
 /// The messages of one step that a target gets.
@@ -32,7 +88,7 @@ pub enum OutboxChange {
 pub struct LaneShare {
     /// The queue or partition.
     pub target: LaneTarget,
-    /// Indexes among the messages of the step, in ascending order.
+    /// Indexes among the messages of the step, in the order in which the target gets them.
     pub positions: Vec<u16>,
 }
 
@@ -47,6 +103,24 @@ pub struct LaneTarget {
     pub kind: TargetKind,
 }
 
+impl LaneTarget {
+    /// The id of the target's lane. A queue has a second lane for dead letters.
+    #[must_use]
+    pub const fn lane(self) -> LogId {
+        match self.kind {
+            TargetKind::Queue | TargetKind::Partition => self.log,
+            TargetKind::DeadLetters => dead_letter_lane(self.log),
+        }
+    }
+
+    /// The source under which the outbox of a shard numbers the messages of this lane.
+    #[must_use]
+    pub const fn source(self, shard: ShardId) -> LogId {
+        let log = outbox_source(shard);
+        Self { log, ..self }.lane()
+    }
+}
+
 /// What kind of log a target is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum TargetKind {
@@ -54,4 +128,6 @@ pub enum TargetKind {
     Queue,
     /// A partition of a stored topic.
     Partition,
+    /// A queue that gets the messages as dead letters.
+    DeadLetters,
 }

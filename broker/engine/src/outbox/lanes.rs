@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use millrace_types::{LogId, Offset};
 use serde::{Deserialize, Serialize};
 
-use super::{LaneTarget, Unrouted};
+use super::LaneTarget;
 use crate::chunks::{ChunkSet, Chunks};
 use crate::outcome::Effect;
 use crate::shard::Changes;
@@ -70,6 +70,10 @@ impl Lanes {
         Some((target, self.of(log).take(max).collect()))
     }
 
+    pub(super) fn bytes_of(&self, log: LogId) -> u64 {
+        self.lanes.get(&log).map_or(0, |lane| lane.bytes)
+    }
+
     pub(super) fn is_full(&self, log: LogId) -> bool {
         let lane = self.lanes.get(&log);
         lane.is_some_and(|it| it.messages >= LANE_MESSAGES_MAX || it.bytes >= LANE_BYTES_MAX)
@@ -97,11 +101,11 @@ impl Lanes {
     pub(super) fn push(
         &mut self,
         target: LaneTarget,
-        message: &Unrouted,
+        (body, bytes): (Offset, u32),
         floor: u64,
         changes: &mut Changes,
     ) {
-        let log = target.log;
+        let log = target.lane();
         let mut lane = self.lanes.get(&log).copied().unwrap_or_else(|| {
             changes.effects.push(Effect::OutboxDue { lane: Some(log) });
             TargetLane {
@@ -112,11 +116,11 @@ impl Lanes {
             }
         });
         let place = (log, lane.next);
-        self.messages.insert(place, (message.body, message.bytes));
+        self.messages.insert(place, (body, bytes));
         lane.next = lane.next.saturating_add(1);
         lane.messages += 1;
-        lane.bytes += u64::from(message.bytes);
-        self.bytes += u64::from(message.bytes);
+        lane.bytes += u64::from(bytes);
+        self.bytes += u64::from(bytes);
         self.end = self.end.max(lane.next);
         self.lanes.insert(log, lane);
     }

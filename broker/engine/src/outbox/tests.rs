@@ -167,3 +167,31 @@ fn numbers_after_a_restore_are_above_those_that_were_lost() {
     bench.route(&[(FULL, &[0])]);
     assert_eq!(bench.lane(FULL), [(0, kept), (5_000, new)]);
 }
+
+#[test]
+fn a_full_lane_holds_back_the_due_messages_of_its_exchange_without_a_timer() {
+    let (mut bench, mut delays) = (Bench::default(), Delays::default());
+    let at = |millis| Stamp {
+        wall: Wall::from_millis(millis),
+        elapsed: Elapsed::from_millis(millis),
+    };
+    let large = u32::try_from(LANE_BYTES_MAX).unwrap();
+    let batch = DelayedBatch {
+        exchange: exchange(),
+        messages: vec![(at(9).wall, 1), (at(5).wall, large), (at(5).wall, 1)],
+        dedup: None,
+        dedup_ms: 0,
+    };
+    delays.push(&batch, at(0).elapsed, &mut bench.held, &mut bench.changes);
+    let mut left = |bench: &mut Bench, now| {
+        delays.release(&mut bench.outbox, at(now), &mut bench.changes);
+        (delays.messages(), delays.next_deadline(at(now)))
+    };
+
+    assert_eq!(left(&mut bench, 4), (3, Some(at(5).elapsed)));
+    assert_eq!(left(&mut bench, 5), (1, Some(at(9).elapsed)));
+    bench.route(&[(FULL, &[0, 1])]);
+    assert_eq!(left(&mut bench, 9), (1, None));
+    bench.empty(FULL);
+    assert_eq!(left(&mut bench, 9), (0, None));
+}

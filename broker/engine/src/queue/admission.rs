@@ -5,7 +5,7 @@
 use millrace_types::{LogId, Refusal, Stamp, Wall};
 
 use super::Queue;
-use crate::command::{BatchHeader, is_outbox_source, queue_of_source};
+use crate::command::{BatchHeader, dead_letter_lane, is_outbox_source, queue_of_source};
 use crate::limits::{LEAVING_BYTES_MAX, LEAVING_MAX};
 use crate::log::check_batch;
 use crate::outcome::{DeathCause, Room};
@@ -31,7 +31,7 @@ impl Way {
     #[must_use]
     pub fn of_source(source: LogId) -> Self {
         match queue_of_source(source) == source {
-            true if is_outbox_source(source) => Self::Copy,
+            true if is_outbox_source(source) && dead_letter_lane(source) != source => Self::Copy,
             true => Self::DeadLetter,
             false => Self::Redrive,
         }

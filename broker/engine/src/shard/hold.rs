@@ -51,6 +51,7 @@ impl Shard {
         let now = self.stamp.elapsed;
         self.on_all_queues(changes, |queue| queue.change_hold(stage, now));
         self.clients.set_hold(stage);
+        self.release_delayed(changes);
         if was_on_hold {
             self.groups.end_hold(now);
             self.on_clients(changes, ClientTable::end_hold);

@@ -21,7 +21,7 @@ use crate::group::{GroupMap, GroupTable};
 use crate::guard::ClockGuard;
 use crate::held::HeldBodies;
 use crate::last_values::LastValueTable;
-use crate::outbox::Outbox;
+use crate::outbox::{Delays, OUTBOX_LEVEL, Outbox};
 use crate::partition::Partition;
 use crate::producers::OrderedProducers;
 use crate::queue::{Arrivals, Queue};
@@ -59,6 +59,8 @@ pub struct FrozenShard {
     #[serde(skip)]
     pub(super) outbox: Outbox,
     #[serde(skip)]
+    pub(super) delays: Delays,
+    #[serde(skip)]
     pub(super) clients: StoredClients,
     #[serde(skip)]
     pub(super) cuts: Vec<u64>,
@@ -82,6 +84,7 @@ numbered! { struct FrozenShard {
     260: cuts since BACKUP_LEVEL,
     270: hold since BACKUP_LEVEL,
     340: first_offset since EMPTY_SHARD_LEVEL,
+    400: delays since OUTBOX_LEVEL,
 } }
 
 impl FrozenShard {
@@ -117,6 +120,7 @@ impl FrozenShard {
         shard.semantics = self.semantics;
         shard.departed = self.departed;
         shard.outbox = self.outbox;
+        shard.delays = self.delays.thaw()?;
         shard.cuts = self.cuts;
         shard.first_offset = self.first_offset;
         self.producers.check()?;

@@ -185,6 +185,7 @@ impl Shard {
             groups: self.groups.freeze(),
             clients: self.clients.freeze(),
             outbox: self.outbox.clone(),
+            delays: self.delays.clone(),
             semantics: self.semantics,
             hold: self.hold,
             held: self.held.clone(),

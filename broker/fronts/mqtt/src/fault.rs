@@ -128,7 +128,16 @@ pub(crate) fn lasting_reason(refusal: &Refusal) -> Option<ReasonCode> {
             | ErrorCode::Internal
     );
     // Others may have what one queue refuses, and would get it again with each attempt.
-    let is_of_queue = matches!(refusal.code, ErrorCode::QueueFull | ErrorCode::Paused);
+    let is_of_queue = matches!(
+        refusal.code,
+        ErrorCode::QueueFull
+            | ErrorCode::Paused
+            | ErrorCode::MessageTooLarge
+            | ErrorCode::DiskFull
+            | ErrorCode::LimitReached
+            | ErrorCode::InvalidArgument
+            | ErrorCode::Orphaned
+    );
     match reason_of(refusal) {
         _ if is_connection_over || (refusal.applied == Applied::Unknown && !is_of_queue) => None,
         ReasonCode::ServerBusy | ReasonCode::ServerShuttingDown | ReasonCode::SessionTakenOver => {

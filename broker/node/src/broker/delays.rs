@@ -1,16 +1,21 @@
-//! Refuses delayed messages while the node has no memory for more of them. Their due times are
-//! part of the shards' state, which is in memory as a whole.
+//! Takes the messages of delayed exchanges, and refuses any delayed message while the node has no
+//! memory for more. Due times are part of the shards' state, which is in memory as a whole.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
+use millrace_engine::catalogue::Role;
+use millrace_engine::outcome::Outcome;
 use millrace_proto::v1;
-use millrace_types::{Address, ErrorCode, Refusal};
+use millrace_types::{Address, ErrorCode, Refusal, ShardId};
 use prost::Message as _;
 
-use super::Broker;
-use super::api::Batch;
+use super::api::{Acknowledged, Batch, Taken};
+use super::{Broker, PublishFuture};
 use crate::catalogue::view::Object;
+use crate::last_values::shard_of;
 use crate::marks;
+use crate::node::unanswered;
 
 impl Broker {
     /// Approximate memory for the state of this node's replicas, as of their last checkpoints: due
@@ -27,6 +32,59 @@ impl Broker {
         refused_at.store(limit.unwrap_or(0), Ordering::Relaxed);
     }
 
+    /// The shard that keeps what clients publish to a delayed exchange.
+    ///
+    /// # Errors
+    /// `SHARD_UNAVAILABLE` while this node does not know its cluster.
+    pub fn delay_shard(&self, exchange: &Address) -> Result<ShardId, Refusal> {
+        Ok(shard_of(
+            &exchange.to_string(),
+            self.node.ordinary_shards()?,
+        ))
+    }
+
+    /// As `publish`, at the leader of `delay_shard`, for records that wait in a delayed exchange.
+    pub fn publish_delayed(&self, exchange: &Address, batches: Vec<Batch>) -> PublishFuture {
+        let node = self.node.clone();
+        let send = |batch: Batch| {
+            let shard = self.delay_shard(exchange)?;
+            self.check_delay_memory(exchange)?;
+            let permit = node.admit(shard, batch.records.len() as u64)?;
+            Ok((
+                node.delay(shard, exchange, batch.records, batch.dedup)?,
+                permit,
+            ))
+        };
+        let sent: Vec<Result<_, Refusal>> = batches.into_iter().map(send).collect();
+        let view = node.catalogue.view.borrow().clone();
+        let shard = self
+            .delay_shard(exchange)
+            .ok()
+            .and_then(|it| view.roster().shard(it));
+        let members = shard.into_iter().flat_map(|it| it.actual().members());
+        let replicas = members
+            .map(|it| u32::from(it.role == Role::Voter))
+            .sum::<u32>()
+            .max(1);
+        let answers = sent.into_iter().map(|sent| {
+            let node = node.clone();
+            async move {
+                let (pending, _permit) = sent?;
+                let taken = match node.in_time(Duration::ZERO, pending.answer()).await? {
+                    Outcome::Appended(offsets) => Taken::Stored(offsets),
+                    Outcome::Repeated(offsets) => Taken::Repeated(offsets),
+                    _ => return Err(unanswered()),
+                };
+                Ok(Acknowledged {
+                    partition: 0,
+                    taken,
+                    replicas,
+                })
+            }
+        });
+        PublishFuture(Box::pin(futures::future::join_all(answers)))
+    }
+
     /// Checks that a batch delays nothing, or that there is memory for it.
     pub(super) fn check_delays(
         &self,
@@ -39,6 +97,14 @@ impl Broker {
             return Ok(());
         }
         if !delays_all(object) && !marks::has_due_time(&batch.records) {
+            return Ok(());
+        }
+        self.check_delay_memory(address)
+    }
+
+    fn check_delay_memory(&self, address: &Address) -> Result<(), Refusal> {
+        let limit = self.node.clients.delays_refused_at.load(Ordering::Relaxed);
+        if limit == 0 {
             return Ok(());
         }
         let text = format!(

@@ -338,6 +338,8 @@ pub struct Stats {
     pub compaction_passes: u64,
     /// Messages that arrived in a dead-letter queue.
     pub dead_lettered_messages: u64,
+    /// Delayed messages that had no route when they were due, or whose exchange was deleted.
+    pub delayed_dropped: u64,
     /// Messages that were trimmed from a partition before a binding had read them.
     pub missed_messages: u64,
     /// Missed messages by queue; only queues that missed any.

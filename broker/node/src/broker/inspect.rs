@@ -407,6 +407,7 @@ impl Broker {
             compacted_messages: figures.compacted_messages.get(),
             compaction_passes: figures.compaction_passes.get(),
             dead_lettered_messages: figures.dead_lettered_messages.get(),
+            delayed_dropped: figures.delayed_dropped.get(),
             missed_messages: figures.missed_messages.get(),
             missed_by_queue: figures.missed.by_queue(),
             snapshots_sent: figures.snapshots_sent.get(),

@@ -29,7 +29,7 @@ use crate::worker::reply::{Pending, Reply};
 type PublishResults = Vec<Result<Acknowledged, Refusal>>;
 
 /// Resolves to one result for each batch, in the order of the batches.
-pub struct PublishFuture(Pin<Box<dyn Future<Output = PublishResults> + Send>>);
+pub struct PublishFuture(pub(super) Pin<Box<dyn Future<Output = PublishResults> + Send>>);
 
 impl Future for PublishFuture {
     type Output = PublishResults;

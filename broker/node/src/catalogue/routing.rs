@@ -1,6 +1,7 @@
 //! Routes messages of the protocol by a view of the catalogue.
 
-use millrace_engine::exchange::{Envelope, HeaderValue};
+use millrace_engine::exchange::{Envelope, HeaderValue, Passage};
+use millrace_engine::outbox::OUTBOX_LEVEL;
 use millrace_proto::v1::header::Value;
 use millrace_proto::v1::{Header, Message};
 use millrace_types::{Address, Refusal, Wall};
@@ -12,7 +13,7 @@ use crate::pumps::has_header;
 /// Where a message goes that is sent to an exchange.
 #[derive(Debug, Default)]
 pub struct MessageRoutes<'a> {
-    /// The queues and stored topics, in order of their addresses.
+    /// The queues, stored topics and delayed exchanges, in order of their addresses.
     pub targets: Vec<&'a Address>,
     /// The exchanges that it passes and that have watchers or lasting sessions.
     pub listened: Vec<&'a Address>,
@@ -47,7 +48,24 @@ impl CatalogueView {
         keys: &[&str],
         headers: &[Header],
     ) -> Result<Vec<&'a Address>, Refusal> {
-        Ok(self.routes(exchange, keys, headers)?.targets)
+        Ok(self
+            .routes(exchange, keys, headers, Passage::Direct)?
+            .targets)
+    }
+
+    /// How a message passes delayed exchanges. One that has a due time is not delayed again.
+    #[must_use]
+    pub fn passage(&self, message: &Message) -> Passage {
+        match asked_delay_ms(message) {
+            Some(_) if self.roster().feature_level() >= OUTBOX_LEVEL => Passage::Delayed,
+            _ => Passage::Direct,
+        }
+    }
+
+    /// True if a target of a message is a delayed exchange, and no queue or stored topic.
+    #[must_use]
+    pub fn is_exchange(&self, target: &Address) -> bool {
+        !target.is_queue() && self.lookup(target).is_some_and(|it| it.is_exchange())
     }
 
     /// Like `route`, with the exchanges whose listeners get the message.
@@ -59,13 +77,14 @@ impl CatalogueView {
         exchange: &'a Address,
         keys: &[&str],
         headers: &[Header],
+        passage: Passage,
     ) -> Result<MessageRoutes<'a>, Refusal> {
         let values = |name: &str| -> Vec<HeaderValue> {
             let named = headers.iter().filter(|header| header.name == name);
             named.map(|it| header_value(it.value.as_ref())).collect()
         };
         let (topology, headers) = (self.topology()?, &values);
-        let (targets, passed) = topology.trace(exchange, Envelope { keys, headers });
+        let (targets, passed) = topology.trace(exchange, Envelope { keys, headers }, passage);
         let mut listened = Vec::new();
         if topology.has_listeners() {
             let passed = passed.into_iter();
@@ -73,6 +92,25 @@ impl CatalogueView {
         }
         Ok(MessageRoutes { targets, listened })
     }
+}
+
+/// The header `x-delay` of a message without a due time. As in RabbitMQ, a fraction is cut off, and
+/// a value that is no number of 1 to 2^32 - 1 counts as none.
+#[must_use]
+pub fn asked_delay_ms(message: &Message) -> Option<u32> {
+    let header = message.headers.iter().find(|it| it.name == "x-delay")?;
+    let millis: i64 = match header.value.as_ref()? {
+        Value::Integer(millis) => *millis,
+        #[expect(
+            clippy::cast_possible_truncation,
+            reason = "it saturates, and NaN is 0"
+        )]
+        Value::Decimal(millis) => *millis as i64,
+        Value::Text(text) => text.parse().ok()?,
+        _ => return None,
+    };
+    let millis = u32::try_from(millis).ok()?;
+    (millis > 0 && message.deliver_at.is_none()).then_some(millis)
 }
 
 /// The value of a header as exchanges compare it.

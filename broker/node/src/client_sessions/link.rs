@@ -109,7 +109,13 @@ impl HomeLink {
     ) -> Result<Option<OwnedSemaphorePermit>, Refusal> {
         let until = node.host.now() + PUBLISH_WAIT_MAX;
         loop {
-            let shortage = self.state().shortage.clone();
+            // A poll tells of the leader a moment later; a replica on this node knows at once.
+            let own = node
+                .hosts(self.shard)
+                .then(|| node.check_room_of(self.shard));
+            let shortage = own
+                .and_then(Result::err)
+                .or_else(|| self.state().shortage.clone());
             match shortage {
                 None => return Ok(self.reserve(bytes).await),
                 Some(it) if it.code == ErrorCode::Overloaded && node.host.now() < until => {}

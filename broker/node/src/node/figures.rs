@@ -33,6 +33,8 @@ pub(crate) struct Figures {
     pub(crate) compaction_passes: Counter,
     /// Messages that arrived in dead-letter queues.
     pub(crate) dead_lettered_messages: Counter,
+    /// Delayed messages that had no route when they were due, or whose exchange was deleted.
+    pub(crate) delayed_dropped: Counter,
     /// Messages that were trimmed before a binding had read them.
     pub(crate) missed_messages: Counter,
     /// Messages that were trimmed before a binding had read them, by queue.

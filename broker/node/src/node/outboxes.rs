@@ -1,10 +1,13 @@
 //! Delays the deletion of queues until their dead letters have left. A rejected or expired message
-//! belongs to its target, and would otherwise be deleted with the outbox.
+//! belongs to its target, and would otherwise be deleted with the outbox. Letters for a full
+//! queue are handed over to the outbox of their shard.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::join_all;
+use millrace_engine::outbox::{OUTBOX_LEVEL, OutboxChange};
 use millrace_types::{Address, LogId, ShardId};
 
 use super::Node;
@@ -12,9 +15,11 @@ use crate::broker::log_facts::LOGS_SLICE;
 use crate::catalogue::view::CatalogueView;
 
 /// The wait ends when the outboxes have not shrunk for this long, which covers several elections.
-/// Otherwise a full target would keep a queue and its name for ever.
+/// Otherwise an absent target would keep a queue and its name for ever.
 const STANDSTILL_MAX: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Interval at which a leader is told to hand over letters that still wait.
+const EVACUATE_EVERY: Duration = Duration::from_secs(1);
 
 impl Node {
     /// Waits until these queues hold no dead letters for other queues, or the letters stand still.
@@ -31,12 +36,24 @@ impl Node {
 
     async fn await_outboxes_in(&self, shard: ShardId, logs: &[LogId]) {
         let (mut fewest, mut since) = (None, self.host.now());
+        let mut evacuate_at = since + LOOK_EVERY;
         loop {
             if let Ok(facts) = self.log_facts(shard, logs.to_vec()).await {
                 let stats = facts.iter().filter_map(|(_, facts)| facts.queue());
                 let letters: u64 = stats.map(|stats| stats.dying).sum();
                 if letters == 0 {
                     return;
+                }
+                if self.host.now() >= evacuate_at && self.has_level(OUTBOX_LEVEL) {
+                    evacuate_at = self.host.now() + EVACUATE_EVERY;
+                    let mut orders = Vec::new();
+                    for (log, facts) in &facts {
+                        if facts.queue().is_some_and(|it| it.dying > 0) {
+                            let command = OutboxChange::Evacuate(*log).into();
+                            orders.push(self.soon(shard, self.order(shard, command, Bytes::new())));
+                        }
+                    }
+                    join_all(orders).await;
                 }
                 if fewest.is_none_or(|fewest| letters < fewest) {
                     (fewest, since) = (Some(letters), self.host.now());

@@ -10,6 +10,7 @@
 //! for each target. If the target is removed, the messages that have not arrived return to their
 //! queue.
 
+mod handover;
 mod routed;
 
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use millrace_engine::Way;
 use millrace_engine::command::{Change, Command, returning_source};
 use millrace_engine::outcome::{DeadLetter, Outcome, Room};
 use millrace_engine::spec::DeadLetters;
-use millrace_storage::records::{framed_bytes, push_record};
+use millrace_storage::records::{self, framed_bytes, push_record};
 use millrace_storage::{ReadError, StoredRecord};
 use millrace_types::{Address, Count, ErrorCode, LogId, MESSAGE_LEVEL, Refusal, ShardId};
 
@@ -31,6 +32,11 @@ use crate::peers::leaders::Led;
 
 /// Upper bound of the dead letters in one step. It bounds their notes, of up to 1 KiB each.
 const STEP_LETTERS_MAX: usize = 256;
+const UNLIMITED: Room = Room {
+    messages: u64::MAX,
+    bytes: u64::MAX,
+    awaited: false,
+};
 
 /// Why messages are in an outbox.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,6 +49,9 @@ enum Reason {
 
 /// An outbox of a queue at one moment.
 struct Outbox {
+    shard: ShardId,
+    /// True if the queue is about to be deleted, so that no letter may wait in it.
+    is_evacuating: bool,
     reason: Reason,
     /// The source by which the target queue distinguishes this outbox from others.
     source: LogId,
@@ -80,10 +89,14 @@ pub(super) async fn run(node: &Arc<Node>, shard: ShardId, queue: LogId) -> PumpE
 
 /// Runs until an outbox is empty.
 async fn empty(node: &Arc<Node>, shard: ShardId, queue: LogId, reason: Reason) -> PumpEnd {
-    let mut sent_to = None;
+    let (mut sent_to, mut is_evacuating) = (None, false);
     loop {
+        is_evacuating |= reason == Reason::Died && node.pumps.lock(shard).evacuating.remove(&queue);
         let outbox = match ask(node, shard, queue, reason).await {
-            Ok(Some(outbox)) => outbox,
+            Ok(Some(outbox)) => Outbox {
+                is_evacuating,
+                ..outbox
+            },
             // The outbox is empty, the queue is gone, or it has no dead-letter queue. If that
             // changes, this pump is woken again.
             Ok(None) => {
@@ -123,6 +136,8 @@ async fn ask(
         if let Reason::Sent(target) = reason {
             let letters = queue.sent_to(target, STEP_LETTERS_MAX);
             return Some(Outbox {
+                shard: shard.id(),
+                is_evacuating: false,
                 reason,
                 source: returning_source(queue.log()),
                 address: queue.address().clone(),
@@ -136,6 +151,8 @@ async fn ask(
         let first = queue.first_dead_letter();
         let letters = queue.dead_letters(first, STEP_LETTERS_MAX);
         (!letters.is_empty()).then_some(Outbox {
+            shard: shard.id(),
+            is_evacuating: false,
             reason,
             source: queue.log(),
             address: queue.address().clone(),
@@ -172,19 +189,24 @@ async fn arrived(node: &Node, outbox: &Outbox) -> Result<u64, PumpEnd> {
         _ if millrace_types::mutant!(RecallSkipped) => Some(outbox.first),
         // Nothing records which queues have routed letters, so those of one step may arrive twice.
         _ if outbox.target == DeadLetters::ROUTED => Some(outbox.first),
-        Some(home) => recall(node, home, outbox).await?,
+        Some(home) => recall(node, (home, outbox.target), outbox.source, outbox.end).await?,
         None => recall_anywhere(node, outbox).await?,
     };
     Ok(arrived.unwrap_or(outbox.first))
 }
 
-/// Makes a queue refuse further letters of this outbox. Returns one past the number of the last
-/// letter that has arrived; `None` if the shard does not know the queue, not even as a removed one.
-async fn recall(node: &Node, home: ShardId, outbox: &Outbox) -> Result<Option<u64>, PumpEnd> {
+/// Makes a queue refuse the letters of a source below `number`. Returns one past the number of the
+/// last that has arrived; `None` if the shard does not know the queue, not even as a removed one.
+async fn recall(
+    node: &Node,
+    (home, queue): (ShardId, LogId),
+    source: LogId,
+    number: u64,
+) -> Result<Option<u64>, PumpEnd> {
     let command = Command::RecallDead {
-        queue: outbox.target,
-        source: outbox.source,
-        number: outbox.end,
+        queue,
+        source,
+        number,
     };
     match node.order(home, command, Bytes::new()).await {
         Ok(Outcome::Numbered(arrived)) => Ok(Some(arrived)),
@@ -203,7 +225,9 @@ async fn recall_anywhere(node: &Node, outbox: &Outbox) -> Result<Option<u64>, Pu
         if node.led(home) == Led::Here && node.hosts(home) {
             continue;
         }
-        if let Some(arrived) = recall(node, home, outbox).await? {
+        if let Some(arrived) =
+            recall(node, (home, outbox.target), outbox.source, outbox.end).await?
+        {
             return Ok(Some(arrived));
         }
     }
@@ -262,24 +286,47 @@ async fn send(node: &Node, place: (ShardId, LogId), outbox: &Outbox) -> Result<(
         true => History::All,
         false => History::Latest,
     };
+    if outbox.is_evacuating {
+        let (records, _) = encode(outbox, bodies, UNLIMITED, history)?;
+        return hand_over(node, home, outbox, records.into()).await;
+    }
     let (records, count) = encode(outbox, bodies, room, history)?;
+    let records = Bytes::from(records.into_boxed_slice());
     let number = outbox.letters.first().map_or(0, |letter| letter.number);
     Pumps::wait_for_room(node, home).await;
     let next = accept(
         node,
         (home, target),
         outbox.source,
-        (number, count, records),
+        (number, count, records.clone()),
     )
     .await?;
     if let Reason::Sent(to) = outbox.reason {
         return manage(node, place, Change::Arrived { to, number: next }).await;
+    }
+    if next <= number {
+        // An evacuation has recalled the letters, and was interrupted.
+        return hand_over(node, home, outbox, records).await;
     }
     let command = Command::ConfirmDead {
         queue,
         number: next,
     };
     order(node, shard, command).await.map(|_| ())
+}
+
+/// Removes the first dead letters from their queue, even if the dead-letter queue is full.
+async fn hand_over(
+    node: &Node,
+    home: ShardId,
+    outbox: &Outbox,
+    records: Bytes,
+) -> Result<(), PumpEnd> {
+    let letters = Vec::from_iter((outbox.first..).zip(records::split(records).flatten()));
+    let end = outbox.first + letters.len() as u64;
+    let lacking = handover::offer(node, (home, outbox.target), outbox, letters).await;
+    let lacking = Vec::from_iter(lacking.map_err(|(_, why)| why)?);
+    handover::confirm(node, outbox, end, Vec::new(), lacking).await
 }
 
 async fn manage(node: &Node, place: (ShardId, LogId), change: Change) -> Result<(), PumpEnd> {

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use millrace_engine::Way;
-use millrace_engine::command::{BatchHeader, Command};
+use millrace_engine::command::{BatchHeader, Command, Dedup, DedupId};
 use millrace_engine::outbox::{LaneTarget, TargetKind};
 use millrace_engine::outcome::Outcome;
 use millrace_storage::records::{framed_bytes, push_record};
@@ -40,11 +40,12 @@ pub(super) async fn send(
         }
         Pumps::wait_for_room(node, target.home).await;
         let place = (target.home, target.log);
+        let records = records.into_boxed_slice().into();
         let next = accept(node, place, source, (first, count, records)).await;
         let next = next.map_err(|why| (first, why))?;
         if next <= first {
             let text = "the letters were recalled from their target".to_owned();
-            return Err((first, PumpEnd::Away(text)));
+            return Err((first, PumpEnd::Full(text)));
         }
         messages = &messages[messages.partition_point(|(number, _)| *number < next)..];
     }
@@ -56,7 +57,7 @@ pub(super) async fn accept(
     node: &Node,
     (home, target): (ShardId, LogId),
     source: LogId,
-    (number, count, records): (u64, Count, Vec<u8>),
+    (number, count, records): (u64, Count, Bytes),
 ) -> Result<u64, PumpEnd> {
     let batch = BatchHeader {
         count,
@@ -70,8 +71,7 @@ pub(super) async fn accept(
         number,
         batch,
     };
-    let body = records.into_boxed_slice().into();
-    match node.order(home, command, body).await {
+    match node.order(home, command, records).await {
         // Some messages had arrived before a restart. The next step sends the others.
         Ok(Outcome::Numbered(next)) => Ok(next),
         Ok(_) => {
@@ -88,6 +88,13 @@ pub(super) async fn accept(
             _ => PumpEnd::refused(&refusal),
         }),
     }
+}
+
+/// The dedup id of a message for a target that records no numbers. The source repeats none below
+/// `floor`. Its id is longer than a client's may be, so no client can take its numbers.
+pub(super) fn dedup(source: LogId, number: u64, floor: u64) -> Dedup {
+    let id = DedupId::of_batch(&source.get().to_be_bytes().repeat(9), number, floor);
+    Dedup { id, age_ms: 0 }
 }
 
 /// The messages and bytes that a target takes now.

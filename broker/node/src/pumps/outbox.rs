@@ -11,7 +11,6 @@ mod wills;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::command::Command;
 use millrace_engine::outbox::OutboxChange;
 use millrace_types::{LogId, Offset, Refusal, ShardId};
 
@@ -33,12 +32,23 @@ pub(super) async fn run(node: &Arc<Node>, shard: ShardId, lane: Option<LogId>) -
     }
 }
 
-/// Reads as many of these bodies, with their sizes, as fit into a step; at least one.
+/// Like `read_records`, for messages that are no dead letters.
 async fn read(
     node: &Node,
     shard: ShardId,
     bodies: impl Iterator<Item = (Offset, u32)>,
 ) -> Result<Vec<LiveMessage>, PumpEnd> {
+    let records = read_records(node, shard, bodies).await?.into_iter();
+    let messages: Option<_> = records.map(LiveMessage::decode).collect();
+    messages.ok_or_else(|| PumpEnd::Stuck("a held body cannot be decoded".into()))
+}
+
+/// Reads as many of these bodies, with their sizes, as fit into a step; at least one.
+async fn read_records(
+    node: &Node,
+    shard: ShardId,
+    bodies: impl Iterator<Item = (Offset, u32)>,
+) -> Result<Vec<Bytes>, PumpEnd> {
     let (mut offsets, mut bytes) = (Vec::new(), 0);
     for (offset, size) in bodies {
         bytes += u64::from(size);
@@ -48,18 +58,12 @@ async fn read(
         offsets.push(offset);
     }
     let records = node.read_held_records(shard, &offsets).await;
-    let decode = |(record, offset): (Option<Bytes>, &Offset)| {
-        let moved = || PumpEnd::Away("an earlier leader has moved the messages".into());
-        let damaged = || PumpEnd::Stuck(format!("the held body {offset} cannot be decoded"));
-        LiveMessage::decode(record.ok_or_else(moved)?).ok_or_else(damaged)
-    };
-    let records = records.map_err(refused)?.into_iter();
-    records.zip(&offsets).map(decode).collect()
+    let records: Option<_> = records.map_err(refused)?.into_iter().collect();
+    records.ok_or_else(|| PumpEnd::Away("an earlier leader has moved the messages".into()))
 }
 
 async fn confirm(node: &Node, shard: ShardId, change: OutboxChange) -> Result<(), PumpEnd> {
-    let outbox_change = Some(Box::new(change));
-    let started = node.start(shard, Command::Outbox { outbox_change }, Bytes::new());
+    let started = node.start(shard, change.into(), Bytes::new());
     started.answer().await.map(drop).map_err(refused)
 }
 

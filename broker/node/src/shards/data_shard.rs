@@ -29,6 +29,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use millrace_engine::command::{Command, Entry, LeaseId, Settle, Settlement};
+use millrace_engine::outbox::OutboxChange;
 use millrace_engine::outcome::{Delivery, Effect, Outcome};
 use millrace_engine::{Ahead, DecodeError, Shard};
 use millrace_types::{Elapsed, ErrorCode, LogId, Refusal, SessionId, ShardId};
@@ -222,10 +223,15 @@ impl DataShard {
         } = next;
         if caller.is_some() {
             self.work.ahead.remove(&entry.command);
-            if let Command::ConfirmDead { queue, number }
-            | Command::ConfirmRouted { queue, number, .. } = &entry.command
-            {
-                self.count_dead(*queue, *number);
+            match &entry.command {
+                Command::ConfirmDead { queue, number }
+                | Command::ConfirmRouted { queue, number, .. } => self.count_dead(*queue, *number),
+                Command::Outbox { outbox_change } => match outbox_change.as_deref() {
+                    Some(OutboxChange::HandOver(it)) => self.count_dead(it.queue, it.end),
+                    Some(OutboxChange::Evacuate(it)) => Pumps::evacuate(&self.node, self.id, *it),
+                    _ => {}
+                },
+                _ => {}
             }
         }
         let caller = caller.unwrap_or_else(|| Caller::Reply(Reply::none()));

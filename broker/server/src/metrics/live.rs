@@ -48,7 +48,7 @@ const WATCHERS: [Metric<LiveFigures>; 7] = [
     ),
 ];
 
-const SESSIONS: [Metric<ClientFigures>; 8] = [
+const SESSIONS: [Metric<ClientFigures>; 9] = [
     gauge(
         "client_session_subscriptions",
         "Subscriptions of lasting sessions",
@@ -74,8 +74,13 @@ const SESSIONS: [Metric<ClientFigures>; 8] = [
     }),
     gauge(
         "outbox_messages",
-        "Wills and messages with QoS 2 that are stored and not yet routed",
+        "Wills, messages with QoS 2, due messages and dead letters on their way to their targets",
         |it| count(it.outbox_messages),
+    ),
+    gauge(
+        "exchange_delayed_messages",
+        "Messages that wait in delayed exchanges",
+        |it| count(it.delayed_messages),
     ),
     counter("wills", "Wills that were published", |it| count(it.wills)),
     counter(

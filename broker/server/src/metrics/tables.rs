@@ -52,7 +52,7 @@ pub(super) const fn gauge<T>(
 }
 
 /// Metrics of the whole node. The name of a counter gets the suffix `_total`.
-pub(super) const NODE: [Metric<Stats>; 28] = [
+pub(super) const NODE: [Metric<Stats>; 29] = [
     counter(
         "published_messages",
         "Messages that publishers sent and this node acknowledged",
@@ -85,6 +85,11 @@ pub(super) const NODE: [Metric<Stats>; 28] = [
         "dead_lettered_messages",
         "Messages that reached a dead-letter queue",
         |s| count(s.dead_lettered_messages),
+    ),
+    counter(
+        "exchange_delayed_dropped_messages",
+        "Delayed messages that had no route when they were due, or whose exchange was deleted",
+        |s| count(s.delayed_dropped),
     ),
     counter(
         "missed_messages",

@@ -1,6 +1,7 @@
 //! Tests the AMQP front with clients that are broken, silent, slow or blocked, and its logins. The
 //! methods themselves are tested with pika, in `tests/cluster`.
 
+mod full;
 mod reply_queues;
 pub(crate) mod wire;
 

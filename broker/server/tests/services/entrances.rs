@@ -33,7 +33,7 @@ use destination::{EXCHANGE_BYTES_MAX, TARGET_BYTES_MAX, objects};
 ///
 /// Only a durable queue can be full: one in memory moves to a shard. A reply inbox belongs to no
 /// namespace, and its address is the right to it. `once` is confirmed when its session has stored
-/// it, so no bound queue can refuse it.
+/// it, so it waits for a full queue. A `delayed` exchange has stored it too, and routes a copy.
 const TABLE: &str = "
 entrance   to        right   bytes  rate      full      disk     size   copy       leader
 call       queue     denied  quota  rate      full      disk     large  large      leader
@@ -56,10 +56,15 @@ routed     watched   denied  quota  wait:sw   full?:w   disk?:w  large  large?:w
 repeating  memory    denied  quota  wait:s    ok:s      ok:s     large  ok:s       ok:s
 live       exchange  denied  quota  wait:s    full      disk     large  large      wait:s
 live       watched   denied  quota  wait:sw   full?:w   disk?:w  large  large?:w   wait:sw
-retained   exchange  denied  quota  wait:sv   full:v    disk     large  large:v    wait:sv
+retained   exchange  denied  quota  wait:sv   full?:v   disk     large  large?:v   wait:sv
 retained   watched   denied  quota  wait:swv  full?:wv  disk     large  large?:wv  wait:swv
-once       exchange  denied  quota  wait:s    ok:s      disk     large  ok:s       wait:s
-once       watched   denied  quota  wait:sw   ok:sw     disk     large  ok:sw      wait:sw
+once       exchange  denied  quota  wait:s    ok:s      disk     large  large      wait:s
+once       watched   denied  quota  wait:sw   ok:sw     disk     large  large      wait:sw
+call       delayed   denied  quota  rate      ok:s      disk     large  ok:s       leader
+stream     delayed   denied  quota  rate!     ok:s      disk     large  ok:s       leader!
+routed     delayed   denied  quota  wait:s    ok:s      disk     large  ok:s       wait:s
+live       delayed   denied  quota  wait:s    ok:s      disk     large  ok:s       wait:s
+once       delayed   denied  quota  wait:s    ok:s      disk     large  ok:s       wait:s
 reply      inbox     ok:s    ok:s   ok:s      ok:s      ok:s     large  ok:s       ok:s
 ";
 
@@ -129,15 +134,6 @@ async fn with_a_full_disk() {
     node.restart().await;
     node.has_every_feature().await;
     let mut clients = open(&node, Caller::anyone()).await;
-    // A session takes messages until a poll of its leader has told it of the full disk.
-    for client in clients.iter_mut().filter(|it| it.row.entrance == "once") {
-        poll(async || {
-            // All attempts share a packet id, which the client after the restart does not use.
-            client.sent = 100;
-            (client.send(BEFORE).await != "ok").then_some(())
-        })
-        .await;
-    }
     let results = attempt("disk", &mut clients, async {}).await;
     let mut volatile = Vec::new();
     for client in clients {

@@ -20,6 +20,7 @@ mod connections;
 mod consume;
 mod control;
 mod declare;
+mod delayed_exchanges;
 mod elsewhere;
 mod encryption;
 mod entrances;

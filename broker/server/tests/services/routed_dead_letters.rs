@@ -6,10 +6,11 @@ use millrace_proto::v1::exchange::Type;
 use millrace_proto::v1::queue_spec::DeadLetter;
 use millrace_proto::v1::settlement::Outcome;
 
+use crate::delayed_exchanges::until;
 use crate::exchanges::{A, B, X, about, binding, bound, exchange, node};
 use crate::support::*;
 
-fn to_exchange(subject: Option<&str>) -> DeadLetter {
+pub(crate) fn to_exchange(subject: Option<&str>) -> DeadLetter {
     DeadLetter {
         topic: X.to_owned(),
         subject: subject.map(str::to_owned),
@@ -41,7 +42,7 @@ fn dying(name: &str, dead_letter: DeadLetter, ttl_ms: Option<i32>) -> v1::Topolo
     })
 }
 
-async fn reject(node: &Node, deliveries: &[v1::Delivery]) {
+pub(crate) async fn reject(node: &Node, deliveries: &[v1::Delivery]) {
     let request = v1::SettleRequest {
         address: A.to_owned(),
         settlements: vec![settlement(Outcome::Reject, deliveries)],
@@ -107,4 +108,32 @@ async fn letters_wait_for_their_exchange_and_those_without_a_route_are_counted()
     node.declare(vec![exchange("x", Type::Topic)]).await;
     has_dropped(&node, A, 1).await;
     assert_eq!(payloads(&node.receive(B, 10).await), ["k.1", "k.2"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_queue_delays_only_its_own_letters_and_gets_them_in_order() {
+    let small = |messages_max| {
+        queue_with("small", |spec| {
+            spec.bindings.push(binding(X, "#"));
+            spec.limits.get_or_insert_default().max_messages = messages_max;
+        })
+    };
+    let retry = dying("a", to_exchange(None), Some(1));
+    let mut node = node(vec![
+        exchange("x", Type::Topic),
+        retry,
+        small(1),
+        bound("b", "#"),
+    ])
+    .await;
+    let sent = Vec::from_iter((0..600).map(|n| n.to_string()));
+
+    node.publish(A, sent.iter().map(|it| about(it)).collect())
+        .await;
+    assert_eq!(until(&node, B, "599").await, sent);
+
+    node.restart().await;
+    node.has_every_feature().await;
+    node.declare(vec![small(1000)]).await;
+    assert_eq!(until(&node, "queue/test/small", "599").await, sent);
 }

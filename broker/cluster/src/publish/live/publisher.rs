@@ -66,7 +66,7 @@ impl LivePublisher {
     /// and routes it afterwards.
     ///
     /// # Errors
-    /// As `send`.
+    /// As `send`. A message that is too large for a bound queue is refused for all targets.
     #[crate::boxed]
     pub async fn prepare(
         &mut self,
@@ -74,6 +74,9 @@ impl LivePublisher {
         options: LiveOptions,
     ) -> Result<LiveMessage, Refusal> {
         let (all, _) = self.prepared(&mut message, options).await?.into_parts();
+        if let Some(refusal) = all.refusal() {
+            return Err(refusal.clone());
+        }
         let live = all.live.expect("a message for subscribers has their copy");
         Ok(Arc::unwrap_or_clone(live.message))
     }

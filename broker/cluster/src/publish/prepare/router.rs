@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use millrace_engine::exchange::DeclaredExchange;
-use millrace_node::{CatalogueView, MessageRoutes};
+use millrace_engine::outbox::OUTBOX_LEVEL;
+use millrace_node::{CatalogueView, MessageRoutes, asked_delay_ms};
 use millrace_proto::v1;
-use millrace_proto::v1::header::Value;
 use millrace_types::{Address, ErrorCode, Refusal};
 use prost::Message as _;
 
@@ -17,9 +17,6 @@ use crate::base::argument::invalid;
 use crate::base::content::{self, Rules};
 use crate::publish::dedup;
 use crate::publish::routed_counts::RoutedCounts;
-
-/// The header with the delay in milliseconds, at a delayed exchange.
-const DELAY_HEADER: &str = "x-delay";
 
 /// An exchange that takes publishes of clients.
 pub(crate) struct Router<'a> {
@@ -115,6 +112,7 @@ impl<'a> Router<'a> {
         let (topology, address) = (self.view.topology()?, self.address);
         // Most exchanges of devices have no binding.
         if self.exchange.alternate.is_none()
+            && !self.exchange.is_delayed
             && topology.exchange_bindings().of(address).next().is_none()
         {
             let listened = Vec::from_iter(topology.listeners(address).next().map(|_| address));
@@ -125,10 +123,11 @@ impl<'a> Router<'a> {
         }
         let keys = once(&message.subject).chain(more_keys);
         let keys: Vec<&str> = keys.map(String::as_str).collect();
-        self.view.routes(address, &keys, &message.headers)
+        self.view
+            .routes(address, &keys, &message.headers, self.view.passage(message))
     }
 
-    /// Checks the subjects of a message, notes the exchange in it, and applies its delay.
+    /// Checks the subjects of a message, and notes the exchange in it.
     fn stamp(
         &self,
         message: &mut v1::Message,
@@ -141,22 +140,16 @@ impl<'a> Router<'a> {
             scope.check_reply(&message.reply_to)?;
         }
         message.published_to = name;
-        if self.exchange.is_delayed && message.deliver_at.is_none() {
-            message.deliver_at = delay(message).map(|delay| (SystemTime::now() + delay).into());
+        // Below this level only queues can hold a message back, so it is routed at once.
+        if self.exchange.is_delayed
+            && self.rules.feature_level < OUTBOX_LEVEL
+            && let Some(millis) = asked_delay_ms(message)
+        {
+            let due = SystemTime::now() + Duration::from_millis(millis.into());
+            message.deliver_at = Some(due.into());
         }
         Ok(())
     }
-}
-
-/// A delay that is no number of 1 to 2^32 - 1 counts as none, as in RabbitMQ.
-fn delay(message: &v1::Message) -> Option<Duration> {
-    let header = message.headers.iter().find(|it| it.name == DELAY_HEADER)?;
-    let millis: u32 = match header.value.as_ref()? {
-        Value::Integer(millis) => u32::try_from(*millis).ok()?,
-        Value::Text(text) => text.parse().ok()?,
-        _ => return None,
-    };
-    (millis > 0).then(|| Duration::from_millis(millis.into()))
 }
 
 fn not_exchange(address: &Address) -> Refusal {

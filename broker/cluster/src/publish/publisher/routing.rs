@@ -2,11 +2,12 @@
 //! each target gets the messages of the stream in order.
 
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use millrace_node::CatalogueView;
+use millrace_node::{CatalogueView, Pipeline};
 use millrace_types::Refusal;
 
 use super::{Decided, Decision, Publisher};
@@ -59,10 +60,20 @@ impl Publisher {
         let cluster = self.0.cluster.clone();
         let Copies {
             target: address,
+            is_delayed,
             publish,
             entries,
         } = copies;
-        let decision = match publish {
+        let decision: Decision = match publish {
+            Ok(copies) if is_delayed => {
+                let results = Box::pin(cluster.delay(&self.0.caller, copies)).await;
+                let mut refusals = results.iter().filter_map(|it| it.as_ref().err());
+                let broken = refusals.find(|it| Pipeline::is_broken_by(it)).cloned();
+                self.0
+                    .is_broken
+                    .fetch_or(broken.is_some(), Ordering::Relaxed);
+                Box::pin(std::future::ready(Decided { results, broken }))
+            }
             Ok(copies) => self.send_planned(cluster.plan_copies(copies)).await,
             Err(refusal) => self.refuse(refusal, entries.len()),
         };

@@ -9,16 +9,17 @@ use millrace_node::LiveConfirm;
 use millrace_types::Refusal;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
+use super::shortfall::{CopyCount, Shortfall};
 use crate::publish::unanswered;
 
 /// Takes the number of queues and topics that have stored a message.
-pub(super) type StoredSender = oneshot::Sender<Result<u32, Refusal>>;
+pub(super) type StoredSender = oneshot::Sender<CopyCount>;
 
 /// Resolves to the number of queues and topics that have stored a message, plus one if subscribers
 /// have taken it; 0 if it has no route. Dropping it does not stop the message.
 #[derive(Debug, Default)]
 pub struct Confirmation {
-    stored: Option<oneshot::Receiver<Result<u32, Refusal>>>,
+    stored: Option<oneshot::Receiver<CopyCount>>,
     subscribers: Option<LiveConfirm>,
 }
 
@@ -50,28 +51,39 @@ impl Confirmation {
             None => taken,
         }
     }
-}
 
-impl Future for Confirmation {
-    type Output = Result<u32, Refusal>;
+    /// Like the future itself, with the targets that have refused the message.
+    pub fn by_target(mut self) -> impl Future<Output = CopyCount> + Send {
+        std::future::poll_fn(move |context| self.poll_copies(context))
+    }
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+    fn poll_copies(&mut self, context: &mut Context<'_>) -> Poll<CopyCount> {
         let taken = match &mut self.subscribers {
             Some(subscribers) => ready!(subscribers.poll_unpin(context)),
             None => Ok(false),
         };
         let stored = match self.stored.as_mut().map(|it| it.poll_unpin(context)) {
-            Some(Poll::Ready(stored)) => stored.unwrap_or_else(|_| Err(unanswered())),
+            Some(Poll::Ready(stored)) => stored.unwrap_or_else(|_| Err(unanswered().into())),
             Some(Poll::Pending) => {
                 self.subscribers = Some(LiveConfirm::ready(taken));
                 return Poll::Pending;
             }
             None => Ok(0),
         };
-        Poll::Ready(match taken? {
-            true => stored.map(|copies| copies + 1).map_err(Refusal::unknown),
-            false => stored,
-        })
+        let taken = taken.map(u32::from).map_err(|it| match self.stored {
+            // Subscribers are no target that a repetition could name.
+            Some(_) => it.unknown().into(),
+            None => it.into(),
+        });
+        Poll::Ready(Shortfall::sum(taken, stored))
+    }
+}
+
+impl Future for Confirmation {
+    type Output = Result<u32, Refusal>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        self.poll_copies(context).map_err(|it| it.into_refusal())
     }
 }
 
@@ -87,23 +99,21 @@ pub(super) struct Receipt {
 #[derive(Debug)]
 struct CopyTally {
     undecided: usize,
-    routed: u32,
-    refusal: Option<Refusal>,
+    result: CopyCount,
 }
 
 impl Receipt {
-    /// `refusal` is that of a target which gets no copy.
+    /// `refusal` is that of the targets which get no copy.
     pub(super) fn new(
         copies: usize,
-        refusal: Option<Refusal>,
+        refusal: Option<Box<Shortfall>>,
         sender: StoredSender,
         memory: impl Into<Option<[OwnedSemaphorePermit; 2]>>,
     ) -> Arc<Self> {
         Arc::new(Self {
             tally: Mutex::new(CopyTally {
                 undecided: copies,
-                routed: 0,
-                refusal,
+                result: refusal.map_or(Ok(0), Err),
             }),
             sender: Some(sender),
             _memory: memory.into(),
@@ -111,26 +121,20 @@ impl Receipt {
     }
 
     /// Records the result of one copy: how many targets have stored it, which is 0 or 1.
-    pub(super) fn decide(&self, result: Result<u32, &Refusal>) {
+    pub(super) fn decide(&self, result: CopyCount) {
         // No code panics while it holds this lock.
         let mut tally = self.tally.lock().unwrap_or_else(PoisonError::into_inner);
         tally.undecided = tally.undecided.saturating_sub(1);
-        match result {
-            Ok(stored) => tally.routed += stored,
-            Err(refusal) if tally.refusal.is_none() => tally.refusal = Some(refusal.clone()),
-            Err(_) => {}
-        }
+        tally.result = Shortfall::sum(std::mem::replace(&mut tally.result, Ok(0)), result);
     }
 }
 
 impl Drop for Receipt {
     fn drop(&mut self) {
         let tally = self.tally.get_mut().unwrap_or_else(PoisonError::into_inner);
-        let routed = tally.routed;
-        let result = match tally.refusal.take() {
-            Some(refusal) => Err(refusal),
-            None if tally.undecided > 0 => Err(unanswered()),
-            None => Ok(routed),
+        let result = match tally.undecided {
+            0 => std::mem::replace(&mut tally.result, Ok(0)),
+            _ => Err(unanswered().into()),
         };
         if let Some(sender) = self.sender.take() {
             // The client may not want a confirmation.

@@ -86,13 +86,20 @@ impl RepeatingPublisher {
         all: Destinations,
         kept: Option<LastValueConfirm>,
     ) -> Result<Confirmation, Refusal> {
+        let is_kept = kept.is_some();
         if let Some(kept) = kept {
             kept.await?;
         }
         let cluster = &self.0.cluster;
         let view = cluster.patiently().run(|| cluster.broker().routing_view());
         let view = view.await.map_err(Refusal::unknown)?;
-        Ok(self.deliver(&view, all).await)
+        let routed = self.deliver(&view, all).await;
+        if !is_kept {
+            return Ok(routed);
+        }
+        // The last value is stored, whatever a queue says.
+        let taken = async { routed.into_live().await.map_err(Refusal::unknown) };
+        Ok(Confirmation::default().with_subscribers(LiveConfirm::after(taken)))
     }
 
     /// The next message; after `None`, the task has to end.

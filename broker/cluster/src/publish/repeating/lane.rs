@@ -6,7 +6,8 @@
 //! stored before one that is sent again.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use millrace_engine::command::PUBLISH_PARTS_MAX;
@@ -14,6 +15,7 @@ use millrace_node::Capacity;
 use millrace_types::{Address, BATCH_MESSAGES_MAX, LogId, Refusal};
 
 use super::confirmation::Receipt;
+use super::shortfall::Shortfall;
 use crate::base::retry::is_missing;
 
 /// A round takes no further batch, and a batch no further message, beyond this many bytes.
@@ -21,13 +23,29 @@ const ROUND_BYTES_MAX: usize = 4 << 20;
 /// Upper bound of the batches in a round, which is that of one command.
 const ROUND_BATCHES_MAX: usize = PUBLISH_PARTS_MAX;
 
-/// A queue or partition.
+/// A delayed exchange has no log. An id from this one on stands for it in lanes and rounds.
+pub(super) const DELAY_LOGS: u64 = 1 << 63;
+
+/// A queue, a partition or a delayed exchange.
 #[derive(Clone, Debug)]
 pub(super) struct TargetLog {
     pub(super) id: LogId,
     pub(super) address: Address,
     pub(super) partition: u32,
     pub(super) capacity: Capacity,
+}
+
+impl TargetLog {
+    pub(super) fn of_delayed(exchange: &Address) -> Self {
+        // The keys are random, so that no client can choose two names with the same id.
+        static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+        Self {
+            id: LogId::new(DELAY_LOGS | HASHER.hash_one(exchange)),
+            address: exchange.clone(),
+            partition: 0,
+            capacity: Capacity::default(),
+        }
+    }
 }
 
 /// An undecided copy of a message.
@@ -42,11 +60,11 @@ pub(super) struct WaitingCopy {
 }
 
 impl WaitingCopy {
-    pub(super) fn decide(self, result: Result<(), &Refusal>) {
+    pub(super) fn decide(self, target: &Address, result: Result<(), &Refusal>) {
         self.receipt.decide(match result {
             Ok(()) => Ok(1),
             Err(refusal) if self.is_routed && is_missing(refusal) => Ok(0),
-            Err(refusal) => Err(refusal),
+            Err(refusal) => Err(Shortfall::of(target, refusal.clone())),
         });
     }
 }
@@ -154,16 +172,17 @@ impl ShardLane {
         let others = others.take_while(is_no_smaller).count();
         messages.extend(backlog.messages.drain(..others));
         for message in messages {
-            message.decide(Err(refusal));
+            message.decide(&backlog.log.address, Err(refusal));
         }
         self.backlogs.retain(|_, it| !it.messages.is_empty());
     }
 
     /// Refuses all messages that wait.
     pub(super) fn refuse(&mut self, refusal: &Refusal) {
-        let backlogs = std::mem::take(&mut self.backlogs).into_values();
-        for message in backlogs.flat_map(|backlog| backlog.messages) {
-            message.decide(Err(refusal));
+        for backlog in std::mem::take(&mut self.backlogs).into_values() {
+            for message in backlog.messages {
+                message.decide(&backlog.log.address, Err(refusal));
+            }
         }
     }
 }

@@ -10,6 +10,7 @@ use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Refusal};
 use prost::Message;
 
+use super::lane::DELAY_LOGS;
 use crate::base::caller::Caller;
 use crate::base::content::ProducedTally;
 use crate::base::{argument, failed};
@@ -147,6 +148,26 @@ async fn start(
 ) -> Result<PublishFuture, Refusal> {
     let (broker, first) = (cluster.broker(), &batches[0]);
     let address = argument::address(&first.address)?;
+    let pipeline = Pipeline::default();
+    let batches = batches.iter().map(|batch| Batch {
+        partition: Some(batch.partition),
+        count: batch.count,
+        records: batch.records.clone(),
+        dedup: Some(Dedup {
+            id: match batch.dedup_id.as_str() {
+                "" => DedupId::of_batch(producer, batch.sequence, batch.sequence),
+                id => DedupId::of_message(id),
+            },
+            age_ms: batch.age_ms,
+        }),
+        pipeline: Some(pipeline.clone()),
+        produced: (!address.is_queue()).then(|| produced(batch)).flatten(),
+        is_packed: false,
+    });
+    let batches: Vec<Batch> = batches.collect();
+    if first.log >= DELAY_LOGS {
+        return Ok(broker.publish_delayed(&address, batches));
+    }
     let is_known = broker.catalogue().borrow().lookup(&address).is_some();
     if !is_known {
         if catalogue.is_none() {
@@ -166,23 +187,6 @@ async fn start(
     if log.get() != first.log {
         return Err(replaced(&address, first, log.get()));
     }
-    let pipeline = Pipeline::default();
-    let batches = batches.iter().map(|batch| Batch {
-        partition: Some(batch.partition),
-        count: batch.count,
-        records: batch.records.clone(),
-        dedup: Some(Dedup {
-            id: match batch.dedup_id.as_str() {
-                "" => DedupId::of_batch(producer, batch.sequence, batch.sequence),
-                id => DedupId::of_message(id),
-            },
-            age_ms: batch.age_ms,
-        }),
-        pipeline: Some(pipeline.clone()),
-        produced: (!address.is_queue()).then(|| produced(batch)).flatten(),
-        is_packed: false,
-    });
-    let batches: Vec<Batch> = batches.collect();
     let options = PublishOptions {
         patience: PUBLISH_WAIT_MAX.saturating_sub(began.elapsed()),
         acknowledge: Acknowledge::AsDeclared.here(&view, &address),

@@ -145,7 +145,7 @@ impl PublishLayer {
             result => result,
         };
         for message in batch.messages {
-            message.decide(result.as_ref().copied());
+            message.decide(&batch.log.address, result.as_ref().copied());
         }
     }
 

@@ -1,16 +1,19 @@
 //! Plans a single message: checks it against each of its targets, and finds all its destinations.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_node::{CatalogueView, LiveExchange, LiveMessage};
+use millrace_node::{CatalogueView, LiveExchange, LiveMessage, delayed_record};
 use millrace_proto::v1;
-use millrace_types::{Address, NodeId, Refusal, ShardId};
+use millrace_types::{Address, ErrorCode, NodeId, Refusal, ShardId};
 use prost::Message as _;
 
 use super::COPY_BYTES;
 use super::lane::TargetLog;
+use super::shortfall::Shortfall;
 use super::to_memory::MemoryCopy;
+use crate::base::argument::invalid;
 use crate::base::reply_subject::ReplySubject;
 use crate::publish::live::LiveOptions;
 use crate::publish::plan::AddressRules;
@@ -33,6 +36,8 @@ pub(super) struct SingleMessage<'a> {
 pub(crate) enum Sending<'a> {
     /// An exchange routes it by these keys as well as by its subject.
     Keys(&'a [String]),
+    /// As `Keys`, but only these targets still lack it.
+    Rest(&'a [String], &'a [Address]),
     /// Its queue may be in the memory of this node.
     Memory(NodeId),
     /// It is for the subscribers of an exchange.
@@ -78,8 +83,8 @@ pub(super) struct ShardCopies {
     pub(super) dedup_id: Option<Arc<str>>,
     /// True if an exchange has chosen the targets, so that it is no error if one is gone.
     pub(super) is_routed: bool,
-    /// The first refusal of a target that gets no copy.
-    pub(super) refusal: Option<Box<Refusal>>,
+    /// The targets that get no copy.
+    pub(super) refusal: Option<Box<Shortfall>>,
 }
 
 pub(super) struct MessageCopy {
@@ -98,7 +103,7 @@ impl Publishable for SingleMessage<'_> {
 
     fn lookup(&self) -> Lookup {
         match self.sending {
-            Sending::Keys(_) => Lookup::Catalogue(None),
+            Sending::Keys(_) | Sending::Rest(..) => Lookup::Catalogue(None),
             Sending::Memory(_) => Lookup::Memory,
             Sending::Live(target, _) if target.is_found => Lookup::Exchange,
             Sending::Live(..) => Lookup::Watchable,
@@ -131,28 +136,41 @@ impl Publishable for SingleMessage<'_> {
         router: &mut Router<'_>,
     ) -> Result<(Destinations, Amount), Refusal> {
         let (more_keys, name) = match self.sending {
-            Sending::Keys(keys) => (keys, None),
+            Sending::Keys(keys) | Sending::Rest(keys, _) => (keys, None),
             Sending::Memory(_) => (&[][..], None),
             Sending::Live(target, _) => (&[][..], Some(target.exchange.address_text())),
         };
         router.admit_message(FIELD, self.message, more_keys, name)?;
         let mut routes = router.routes(self.message, more_keys)?;
-        let (mut all, mut is_taken) = (Destinations::default(), !routes.listened.is_empty());
-        all.shards.is_routed = true;
-        let mut record = None;
-        for target in &routes.targets {
-            let record = record.get_or_insert_with(|| encode(self.message)).clone();
-            if let Err(refusal) = self.add_copy(router.view, target, record, &mut all.shards) {
-                all.shards.refusal.get_or_insert(Box::new(refusal));
-            }
+        if let Sending::Rest(_, missing) = self.sending {
+            let missing = BTreeSet::from_iter(missing);
+            routes.targets.retain(|it| missing.contains(it));
+            let shards = self.copies(cluster, router.view, &routes.targets, more_keys);
+            return Ok((
+                Destinations {
+                    shards,
+                    ..Destinations::default()
+                },
+                Amount::default(),
+            ));
         }
+        let (mut all, mut is_taken) = (Destinations::default(), !routes.listened.is_empty());
+        all.shards = self.copies(cluster, router.view, &routes.targets, more_keys);
         let bytes = all.shards.bytes(cluster, self.message);
         if let Sending::Live(target, options) = self.sending {
-            let live = target.copy(cluster, self.message, options)?;
+            let mut live = target.copy(cluster, self.message, options)?;
+            live.is_delayed |= routes.targets.contains(&self.address);
+            if live.is_delayed && live.message.retain {
+                return Err(invalid(
+                    FIELD,
+                    "has a delay, but a last value holds from its publish on",
+                ));
+            }
             routes.listened.retain(|it| *it != self.address);
             is_taken = (is_taken && !live.is_delayed) || live.message.retain;
             all.live = Some(live);
         } else if is_taken {
+            cluster.broker().check_inboxes(&routes.listened)?;
             all.message = Some(Box::new(std::mem::take(self.message)));
         }
         all.listened = routes.listened.into_iter().cloned().collect();
@@ -164,7 +182,43 @@ impl Publishable for SingleMessage<'_> {
     }
 }
 
+impl Destinations {
+    /// The refusal of a target whose limits the message exceeds.
+    pub(crate) fn refusal(&self) -> Option<&Refusal> {
+        self.shards.refusal.as_ref().map(|it| &it.refusal)
+    }
+}
+
 impl SingleMessage<'_> {
+    /// The copies for the targets that an exchange has chosen.
+    fn copies(
+        &self,
+        cluster: &PublishLayer,
+        view: &CatalogueView,
+        targets: &[&Address],
+        more_keys: &[String],
+    ) -> ShardCopies {
+        let (mut all, mut record, mut result) = (ShardCopies::default(), None, Ok(0));
+        all.is_routed = true;
+        let mut delayed = None;
+        for target in targets {
+            let added = if view.is_exchange(target) {
+                let record = delayed.get_or_insert_with(|| delayed_record(self.message, more_keys));
+                let (log, record) = (TargetLog::of_delayed(target), record.clone());
+                let shard = cluster.broker().delay_shard(target);
+                shard.map(|shard| all.push(MessageCopy { shard, log, record }, self.message))
+            } else {
+                let record = record.get_or_insert_with(|| encode(self.message)).clone();
+                self.add_copy(view, target, record, &mut all)
+            };
+            if let Err(refusal) = added {
+                result = Shortfall::sum(result, Err(Shortfall::of(target, refusal)));
+            }
+        }
+        all.refusal = result.err();
+        all
+    }
+
     /// Checks the message for one target. A routed copy loses a priority that the target forbids.
     fn add_copy(
         &self,
@@ -184,6 +238,14 @@ impl SingleMessage<'_> {
             (message, record) = (&plain, encode(&plain));
         }
         rules.check_message(FIELD, address, message)?;
+        // For these protocols, a message that exceeds the length of a queue is an overflow.
+        let bytes = record.len() as u64;
+        if let Some(limit) = rules.capacity.bytes.filter(|limit| bytes > *limit) {
+            let text = format!("{address} holds at most {limit} bytes, this message has {bytes}");
+            return Err(
+                Refusal::new(ErrorCode::QueueFull, text).with("address", address.to_string())
+            );
+        }
         let (partition, (shard, id)) = match rules.partitions {
             None => (0, view.require_queue(address)?),
             Some(count) => {
@@ -198,11 +260,7 @@ impl SingleMessage<'_> {
             partition,
             capacity: rules.capacity,
         };
-        all.copies.push(MessageCopy { shard, log, record });
-        if !message.dedup_id.is_empty() {
-            all.dedup_id
-                .get_or_insert_with(|| message.dedup_id.as_str().into());
-        }
+        all.push(MessageCopy { shard, log, record }, message);
         Ok(())
     }
 }
@@ -231,6 +289,13 @@ impl LiveTarget {
 }
 
 impl ShardCopies {
+    fn push(&mut self, copy: MessageCopy, message: &v1::Message) {
+        self.copies.push(copy);
+        if self.dedup_id.is_none() && !message.dedup_id.is_empty() {
+            self.dedup_id = Some(message.dedup_id.as_str().into());
+        }
+    }
+
     /// The memory that the copies take until they are decided.
     pub(super) fn memory_bytes(&self) -> usize {
         let body = self.copies.first().map_or(0, |copy| copy.record.len());

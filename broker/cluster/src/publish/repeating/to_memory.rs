@@ -180,7 +180,7 @@ impl RepeatingPublisher {
             Err(refusal) => Err(refusal),
         };
         // The client may not want a confirmation.
-        result.send(stored).ok();
+        result.send(stored.map_err(Into::into)).ok();
     }
 
     /// Prepares a message anew, for the queue of the same name in the catalogue.

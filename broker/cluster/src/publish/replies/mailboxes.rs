@@ -6,11 +6,13 @@
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
 use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 use bytes::Bytes;
 use millrace_types::{ErrorCode, Refusal};
 use tokio::sync::Notify;
 
+use super::patience::Patience;
 use crate::base::system::lock;
 
 /// Upper bound for the addresses of a node. A client needs only one for all its requests.
@@ -57,6 +59,7 @@ struct Mailbox {
     /// Proves that a client is the owner of the address.
     secret: u128,
     waiting: VecDeque<Bytes>,
+    patience: Patience,
     bytes: usize,
     /// Number of the stream that gets the answers. Each stream has a higher one than those before.
     reader: u64,
@@ -120,6 +123,7 @@ impl Mailboxes {
             owner,
             secret,
             waiting: VecDeque::new(),
+            patience: Patience::default(),
             bytes: 0,
             reader: 1,
             changed: Arc::default(),
@@ -144,6 +148,14 @@ impl Mailboxes {
     /// # Errors
     /// `QUEUE_FULL`, `OVERLOADED`; the error is `None` if there is no such mailbox.
     pub(super) fn put(&self, token: u128, answers: Vec<Bytes>) -> Result<(), Option<Refusal>> {
+        self.add(token, answers).map_err(|refusal| {
+            let mut shelf = lock(&self.0);
+            let patience = &mut shelf.mailboxes.get_mut(&token)?.patience;
+            Some(patience.refuse(refusal?, Instant::now()))
+        })
+    }
+
+    fn add(&self, token: u128, answers: Vec<Bytes>) -> Result<(), Option<Refusal>> {
         let mut shelf = lock(&self.0);
         let Shelf {
             mailboxes,
@@ -195,6 +207,7 @@ impl Mailboxes {
         };
         *bytes -= answer.len();
         mailbox.bytes -= answer.len();
+        mailbox.patience.read(&answer, mailbox.waiting.len());
         if let Some(share) = mailbox.owner.as_ref().and_then(|it| shares.get_mut(it)) {
             share.bytes -= answer.len();
         }

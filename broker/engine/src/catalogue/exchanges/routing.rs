@@ -9,7 +9,7 @@ use super::super::declared::{DeadRoute, DeclaredSpec};
 use super::super::placed::PlacedState;
 use super::super::topology::Topology;
 use super::exchange_at;
-use crate::exchange::Envelope;
+use crate::exchange::{Envelope, Passage};
 
 impl Topology {
     /// The queues and stored topics that get a message which is sent to `start`: each one once, in
@@ -17,7 +17,7 @@ impl Topology {
     /// exchange, it is the only target.
     #[must_use]
     pub fn route<'a>(&'a self, start: &'a Address, message: Envelope<'_>) -> Vec<&'a Address> {
-        self.trace(start, message).0
+        self.trace(start, message, Passage::Direct).0
     }
 
     /// The targets as `route` has them, and the exchanges that the message passes.
@@ -26,14 +26,17 @@ impl Topology {
         &'a self,
         start: &'a Address,
         message: Envelope<'_>,
+        passage: Passage,
     ) -> (Vec<&'a Address>, BTreeSet<&'a Address>) {
         let (mut targets, mut passed) = (Vec::new(), BTreeSet::new());
         let mut next = Vec::from([start]);
         while let Some(address) = next.pop() {
             let placed = self.objects.get(address).map(|placed| &**placed);
+            let has_waited_here = passage == Passage::Due && address == start;
             match exchange_at(address, placed) {
-                _ if self.has_lost_resource(address) => {}
+                _ if self.has_lost_resource(address) && !has_waited_here => {}
                 None => targets.extend(placed.map(|_| address)),
+                Some(it) if it.is_delayed && passage == Passage::Delayed => targets.push(address),
                 Some(exchange) if passed.insert(address) => {
                     let mut matched = self.routes.matches(address, exchange.kind, message);
                     matched.retain(|destination| !self.has_lost_resource(destination));
@@ -48,6 +51,18 @@ impl Topology {
         targets.sort_unstable();
         targets.dedup();
         (targets, passed)
+    }
+
+    /// The longest dedup window of the queues and stored topics that are bound to an exchange.
+    #[must_use]
+    pub fn bound_dedup_ms(&self, exchange: &Address) -> Option<u64> {
+        let bound = self.routes.of(exchange);
+        let windows = bound.filter_map(|it| match &*self.objects.get(&it.destination)?.spec {
+            DeclaredSpec::Queue(queue) => Some(queue.dedup_ms),
+            DeclaredSpec::Topic(topic) => Some(topic.partition.dedup_ms),
+            DeclaredSpec::Exchange(_) => None,
+        });
+        windows.max()
     }
 
     /// Where a queue routes its dead letters; `None` if they go to a dead-letter queue.

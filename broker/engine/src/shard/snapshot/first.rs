@@ -47,6 +47,7 @@ pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenShard, &[u8])> {
         last_values: Default::default(),
         clients: Default::default(),
         outbox: Default::default(),
+        delays: Default::default(),
         cuts: Default::default(),
         first_offset: Default::default(),
     };

@@ -1,15 +1,18 @@
 //! Checks a publish, finds its target, and hands it to the cluster.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use millrace_cluster::argument::{Destination, destination, invalid};
-use millrace_cluster::{AnswerAddress, Entries, ReplySubject};
+use millrace_cluster::{
+    AnswerAddress, CopyCount, Entries, ReplySubject, Shortfall, is_requester_behind,
+};
 use millrace_proto::v1;
 use millrace_types::{Address, Refusal};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::Incoming;
 use crate::client::Client;
@@ -19,7 +22,10 @@ use crate::names::{self, DIRECT_REPLY};
 use crate::wire::{Properties, Value};
 
 /// The number of copies that are stored; 0 if the message has no route.
-pub(super) type Copies = BoxFuture<'static, Result<u32, Refusal>>;
+pub(super) type Copies = BoxFuture<'static, CopyCount>;
+
+/// Pause before a reply is offered again to a requester that is behind.
+const REPLY_PAUSE: Duration = Duration::from_millis(20);
 
 /// A publish that has passed the checks of the protocol.
 #[derive(Debug)]
@@ -30,6 +36,10 @@ pub(super) struct Outgoing {
     pub(super) number: u64,
     /// When the channel took the publish; in a transaction, when that was committed.
     pub(super) since: Instant,
+    /// The targets that lack the message after an earlier attempt; empty if all do.
+    pub(super) missing: Vec<Address>,
+    /// Number of targets that earlier attempts have reached.
+    pub(super) taken: u32,
     /// `None` after the first attempt.
     message: Option<Box<v1::Message>>,
 }
@@ -79,6 +89,8 @@ impl Outgoing {
             incoming,
             target,
             number: 0,
+            missing: Vec::new(),
+            taken: 0,
             since: Instant::now(),
             message: Some(Box::new(message)),
         })
@@ -93,16 +105,25 @@ impl Outgoing {
                 Err(fault) => {
                     return (
                         self,
-                        ready(Err(invalid("message", fault.to_string()))).boxed(),
+                        ready(Err(invalid("message", fault.to_string()).into())).boxed(),
                     );
                 }
             },
         };
         let copies = match &self.target {
             Target::Queue(queue) => to_queue(&client, queue, message).await,
+            Target::Exchange(exchange, keys) if !self.missing.is_empty() => {
+                let routed = client
+                    .publisher
+                    .send_rest(exchange, message, keys, &self.missing);
+                routed.await.by_target().boxed()
+            }
             Target::Exchange(exchange, more_keys) => {
                 let routed = client.publisher.send_routed(exchange, message, more_keys);
-                routed.await.boxed()
+                routed.await.by_target().boxed()
+            }
+            Target::Queues(_) if !self.missing.is_empty() => {
+                Box::pin(to_queues(&client, &self.missing, message)).await
             }
             Target::Queues(queues) => Box::pin(to_queues(&client, queues, message)).await,
             Target::Inbox(inbox) => {
@@ -165,30 +186,37 @@ async fn to_queue(client: &Client, queue: &Address, message: v1::Message) -> Cop
 async fn to_queues(client: &Client, queues: &[Address], message: v1::Message) -> Copies {
     let mut each = Vec::new();
     for queue in queues {
-        each.push(to_queue(client, queue, message.clone()).await);
+        let (copy, queue) = (
+            to_queue(client, queue, message.clone()).await,
+            queue.clone(),
+        );
+        each.push(async move { copy.await.map_err(|it| Shortfall::of(&queue, it.refusal)) });
     }
     let all = futures::future::join_all(each);
-    all.map(|copies| copies.into_iter().sum()).boxed()
+    all.map(|copies| copies.into_iter().fold(Ok(0), Shortfall::sum))
+        .boxed()
 }
 
-async fn to_inbox(
-    client: &Client,
-    inbox: AnswerAddress,
-    message: v1::Message,
-) -> Result<u32, Refusal> {
+/// Waits while the requester is behind, because most clients would not learn of a refusal.
+async fn to_inbox(client: &Client, inbox: AnswerAddress, message: v1::Message) -> CopyCount {
     let entries = Entries::new(vec![message], Vec::new())?;
-    let results = client
-        .cluster
-        .answer(&client.caller(), inbox, &entries)
-        .await;
-    unless_missing(results.into_iter().map(|it| it.map(|_| 1)).sum())
+    loop {
+        let results = client
+            .cluster
+            .answer(&client.caller(), inbox, &entries)
+            .await;
+        match results.into_iter().map(|it| it.map(|_| 1)).sum() {
+            Err(refusal) if is_requester_behind(&refusal) => sleep(REPLY_PAUSE).await,
+            result => return unless_missing(result),
+        }
+    }
 }
 
 /// The default exchange has no route to a queue that does not exist.
-fn unless_missing(copies: Result<u32, Refusal>) -> Result<u32, Refusal> {
+fn unless_missing(copies: Result<u32, Refusal>) -> CopyCount {
     match copies {
         Err(refusal) if crate::client::is_missing(&refusal) => Ok(0),
-        copies => copies,
+        copies => Ok(copies?),
     }
 }
 

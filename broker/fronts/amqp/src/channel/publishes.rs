@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
+use millrace_cluster::{CopyCount, Shortfall};
 use millrace_types::{Applied, ErrorCode, Refusal};
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, Sleep, sleep, timeout_at};
@@ -37,15 +38,7 @@ pub(super) enum PublishMode {
     Transactions,
 }
 
-/// The step at which a publish got its result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    /// No queue has seen the message.
-    Admission,
-    Storage,
-}
-
-type Decided = (Outgoing, Result<u32, Refusal>);
+type Decided = (Outgoing, CopyCount);
 
 pub(super) struct Publishes {
     client: Arc<Client>,
@@ -170,7 +163,7 @@ impl Publishes {
     /// Returns false if there is nothing to do now.
     fn step(&mut self, context: &mut Context<'_>) -> Result<bool, Fault> {
         if let Poll::Ready(Some(decided)) = self.undecided.poll_next_unpin(context) {
-            return self.decide(decided, Stage::Storage).map(|()| true);
+            return self.decide(decided).map(|()| true);
         }
         if let Some(admitting) = &mut self.admitting {
             let Poll::Ready((outgoing, mut copies)) = admitting.poll_unpin(context) else {
@@ -179,7 +172,7 @@ impl Publishes {
             self.admitting = None;
             // A refusal that is there has to be seen now, also at the end of the task's turn.
             match unconstrained(&mut copies).poll_unpin(context) {
-                Poll::Ready(copies) => self.decide((outgoing, copies), Stage::Admission)?,
+                Poll::Ready(copies) => self.decide((outgoing, copies))?,
                 Poll::Pending => self.undecided.push(copies.map(|it| (outgoing, it)).boxed()),
             }
             return Ok(true);
@@ -205,8 +198,8 @@ impl Publishes {
         Ok(self.admitting.is_some())
     }
 
-    fn decide(&mut self, (outgoing, copies): Decided, stage: Stage) -> Result<(), Fault> {
-        match copies {
+    fn decide(&mut self, (mut outgoing, copies): Decided) -> Result<(), Fault> {
+        match Shortfall::sum(Ok(outgoing.taken), copies) {
             Ok(copies) => {
                 self.client.link.count_published(1, outgoing.since);
                 if copies == 0 && outgoing.incoming.publish.mandatory {
@@ -216,12 +209,15 @@ impl Publishes {
                     self.confirms.store(outgoing.number);
                 }
             }
-            Err(refusal) if self.is_repeated(&outgoing.target, &refusal, stage) => {
-                let block = || self.client.block(&refusal.message);
+            Err(short) if self.is_repeated(&outgoing.target, &short.refusal) => {
+                let block = || self.client.block(&short.refusal.message);
                 self.block.get_or_insert_with(block);
+                if !short.missing.is_empty() {
+                    (outgoing.missing, outgoing.taken) = (short.missing, short.taken);
+                }
                 self.refused.push(outgoing);
             }
-            Err(refusal) => self.refuse(&outgoing, &refusal)?,
+            Err(short) => self.refuse(&outgoing, &short)?,
         }
         if self.refused.is_empty() {
             self.block = None;
@@ -229,16 +225,10 @@ impl Publishes {
         Ok(())
     }
 
-    /// True if the client is blocked until the message is stored. One that some of its queues may
-    /// have is not sent again.
-    fn is_repeated(&self, target: &Target, refusal: &Refusal, stage: Stage) -> bool {
-        let is_nowhere = refusal.applied == Applied::No
-            && match target {
-                Target::Queue(_) => true,
-                Target::Exchange(..) => stage == Stage::Admission,
-                Target::Queues(_) | Target::Inbox(_) => false,
-            };
-        is_nowhere
+    /// True if the client is blocked until the targets that lack the message have stored it.
+    fn is_repeated(&self, target: &Target, refusal: &Refusal) -> bool {
+        refusal.applied == Applied::No
+            && !matches!(target, Target::Inbox(_))
             && match refusal.code {
                 ErrorCode::DiskFull | ErrorCode::Overloaded => true,
                 ErrorCode::QuotaExceeded | ErrorCode::Paused => self.mode != PublishMode::Confirms,
@@ -246,11 +236,16 @@ impl Publishes {
             }
     }
 
-    fn refuse(&mut self, outgoing: &Outgoing, refusal: &Refusal) -> Result<(), Fault> {
+    fn refuse(&mut self, outgoing: &Outgoing, short: &Shortfall) -> Result<(), Fault> {
+        let refusal = &short.refusal;
         // A reply is lost with its client, and must not end the channel of the worker.
         let is_reply = matches!(outgoing.target, Target::Inbox(_));
-        let is_dropped =
-            refusal.code == ErrorCode::QueueFull || is_reply && refusal.code.is_retryable();
+        let is_dropped = match refusal.code {
+            ErrorCode::QueueFull => true,
+            // The limit of one subscriber must not cost the others their publisher.
+            ErrorCode::MessageTooLarge => short.taken > 0,
+            code => is_reply && code.is_retryable(),
+        };
         let lacks_room = matches!(
             refusal.code,
             ErrorCode::DiskFull

@@ -149,10 +149,12 @@ fn logs_by_shard(view: &CatalogueView) -> (Vec<&str>, BTreeMap<ShardId, Vec<Log>
     (names, logs)
 }
 
-/// Size of the last values of each namespace that has some.
+/// Size of the last values of each namespace, and of the messages in each of its delayed exchanges.
 fn value_sizes(shard: &Shard) -> Vec<(String, u64)> {
     let namespaces = shard.last_values().namespaces();
-    Vec::from_iter(namespaces.map(|(name, used)| (name.to_owned(), used.bytes)))
+    let values = namespaces.map(|(name, used)| (name.to_owned(), used.bytes));
+    let delayed = shard.delays().exchanges();
+    Vec::from_iter(values.chain(delayed.map(|(it, bytes)| (it.namespace().to_owned(), bytes))))
 }
 
 fn sizes_of(shard: &Shard, logs: &[Log]) -> BTreeMap<usize, u64> {
@@ -160,7 +162,8 @@ fn sizes_of(shard: &Shard, logs: &[Log]) -> BTreeMap<usize, u64> {
     for (log, namespace) in logs {
         let queue = shard.queue(*log).map(|queue| queue.stats().bytes);
         let bytes = queue.or_else(|| Some(shard.partition(*log)?.bytes()));
-        *sizes.entry(*namespace).or_default() += bytes.unwrap_or(0);
+        *sizes.entry(*namespace).or_default() +=
+            bytes.unwrap_or(0) + shard.outbox().bytes_for(*log);
     }
     sizes
 }

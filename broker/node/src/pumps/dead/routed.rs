@@ -2,9 +2,9 @@
 //!
 //! Every target queue gets its letters under their outbox numbers and in order, and refuses numbers
 //! that it has passed. So a step can be repeated by any leader, and no queue gets a letter twice. A
-//! letter leaves the outbox when all of its targets have it. Stored topics recognise a repeated
-//! letter only within their dedup window, so they get it after the queues. Watchers and inboxes
-//! recognise no repeated letter, and come last.
+//! letter leaves the outbox when each of its targets has it, or is full and has it in its lane.
+//! Stored topics and delayed exchanges recognise a repeated letter only within their dedup window,
+//! so they get it after the queues. Watchers and inboxes recognise none, and come last.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,18 +12,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::join_all;
 use millrace_engine::catalogue::DeadRoute;
-use millrace_engine::command::{BatchHeader, Command, Dedup, DedupId};
-use millrace_engine::outbox::{LaneTarget, TargetKind};
+use millrace_engine::command::{BatchHeader, Command};
 use millrace_proto::v1::Message;
 use millrace_proto::v1::header::Value;
 use millrace_storage::records::push_record;
-use millrace_types::{Address, ErrorCode, LogId, Refusal, ShardId};
+use millrace_types::{Address, ErrorCode, LogId, MESSAGE_BYTES_MAX, Refusal, ShardId};
 use prost::Message as _;
 
 use super::super::death_counts::{is_cycle, routing_headers};
+use super::super::delayed::delayed_record;
 use super::super::numbered::{self, Halt};
 use super::super::{Job, PumpEnd, Pumps, STEP_BYTES_MAX, message};
-use super::{Outbox, order};
+use super::{Outbox, handover};
 use crate::catalogue::view::{CatalogueView, Object};
 use crate::node::Node;
 
@@ -36,6 +36,8 @@ const MORE_KEYS: &str = "CC";
 struct Letter {
     number: u64,
     record: Bytes,
+    /// The record for delayed exchanges; empty if none is among the targets.
+    delayed: Bytes,
     key: Option<Vec<u8>>,
     targets: Vec<Address>,
     /// The exchanges whose watchers and inboxes get the letter.
@@ -68,38 +70,45 @@ pub(super) async fn send(
             by_target.entry(target).or_default().push(letter);
         }
     }
-    let (mut queues, mut topics) = (Vec::new(), Vec::new());
+    let (mut queues, mut topics, mut lacking) = (Vec::new(), Vec::new(), Vec::new());
     for (target, letters) in &by_target {
         let object = view.require(target).map_err(refused)?;
         match object.queue() {
             Some(home) => queues.push((home, letters)),
-            None => topics.push((object, letters)),
+            None => topics.push((*target, object, letters)),
         }
     }
     for some in queues.chunks(QUEUES_AT_ONCE) {
         let mut sending = Vec::new();
         for (home, letters) in some {
             node.pumps.expect_room(home.1, Job::Dead { shard, queue });
-            sending.push(to_queue(node, *home, outbox, letters));
+            let letters = letters.iter().map(|it| (it.number, it.record.clone()));
+            sending.push(handover::offer(node, *home, outbox, letters.collect()));
         }
-        for (number, why) in join_all(sending).await.into_iter().filter_map(Result::err) {
-            (end, ended) = (end.min(number), Some(why));
+        for offered in join_all(sending).await {
+            match offered {
+                Ok(rest) => lacking.extend(rest),
+                Err((number, why)) => (end, ended) = (end.min(number), Some(why)),
+            }
         }
     }
-    for (topic, letters) in topics {
-        for letter in letters {
-            if letter.number < end
-                && let Err(why) = to_topic(node, &topic, outbox, letter).await
-            {
-                (end, ended) = (letter.number, Some(why));
-            }
+    for (address, topic, letters) in topics {
+        let letters = &letters[..letters.partition_point(|it| it.number < end)];
+        let sent = match topic.is_exchange() {
+            true => to_delay(node, address, outbox, letters).await,
+            false => all_to_topic(node, &topic, outbox, letters).await,
+        };
+        if let Err((number, why)) = sent {
+            (end, ended) = (number, Some(why));
         }
     }
     if let Err((number, why)) = to_listeners(node, &view, &mut letters, end).await {
         (end, ended) = (number, Some(why));
     }
     if end > outbox.first {
-        order(node, shard, confirmation(queue, &letters, end)).await?;
+        letters.retain(|it| it.targets.is_empty() && !it.is_heard);
+        let dropped = letters.iter().map(|letter| letter.number).collect();
+        handover::confirm(node, outbox, end, dropped, lacking).await?;
     }
     ended.map_or(Ok(()), Err)
 }
@@ -150,6 +159,10 @@ async fn letters(
         letters.push(Letter {
             number: dead.number,
             record,
+            delayed: match targets.iter().any(|it| view.is_exchange(it)) {
+                true => for_delay(&route, &decoded),
+                false => Bytes::new(),
+            },
             key: decoded.key_bytes().map(<[u8]>::to_vec),
             targets,
             listened,
@@ -174,13 +187,8 @@ fn by_subject(route: &DeadRoute, letter: &Message) -> Address {
     }
 }
 
-/// The queues and stored topics that get a letter, and the exchanges whose listeners do.
-fn targets(
-    view: &CatalogueView,
-    route: &DeadRoute,
-    letter: &Message,
-) -> Result<(Vec<Address>, Vec<Address>), Refusal> {
-    let named = by_subject(route, letter);
+/// The keys by which a letter is routed, with its subject first.
+fn keys<'a>(route: &DeadRoute, letter: &'a Message) -> Vec<&'a str> {
     let mut keys = vec![letter.subject.as_str()];
     for header in letter.headers.iter().filter(|it| it.name == MORE_KEYS) {
         if let (Some(Value::List(list)), None) = (&header.value, &route.subject) {
@@ -190,12 +198,35 @@ fn targets(
             }));
         }
     }
+    keys
+}
+
+/// A letter leaves a delayed exchange as a copy, so it must not have its time to live any more.
+fn for_delay(route: &DeadRoute, letter: &Message) -> Bytes {
+    let more_keys = Vec::from_iter(keys(route, letter).into_iter().skip(1).map(str::to_owned));
+    let mut letter = letter.clone();
+    letter.ttl = None;
+    // The history may have taken all the room of a record.
+    if letter.encoded_len() > MESSAGE_BYTES_MAX as usize {
+        letter.earlier_deaths.clear();
+    }
+    delayed_record(&letter, &more_keys)
+}
+
+/// The queues and stored topics that get a letter, and the exchanges whose listeners do.
+fn targets(
+    view: &CatalogueView,
+    route: &DeadRoute,
+    letter: &Message,
+) -> Result<(Vec<Address>, Vec<Address>), Refusal> {
+    let named = by_subject(route, letter);
+    let keys = keys(route, letter);
     let start = if route.to.is_queue() {
         &named
     } else {
         &route.to
     };
-    let routes = view.routes(start, &keys, &routing_headers(letter))?;
+    let routes = view.routes(start, &keys, &routing_headers(letter), view.passage(letter))?;
     let mut targets = routes.targets;
     targets.retain(|target| !is_cycle(&letter.death_counts, &target.to_string()));
     let owned = |all: Vec<&Address>| all.into_iter().cloned().collect();
@@ -226,21 +257,38 @@ async fn to_listeners(
     Ok(())
 }
 
-async fn to_queue(
+/// Puts letters into a delayed exchange.
+async fn to_delay(
     node: &Node,
-    (home, log): (ShardId, LogId),
+    exchange: &Address,
     outbox: &Outbox,
     letters: &[&Letter],
 ) -> Result<(), Halt> {
-    let numbered = letters.iter().map(|it| (it.number, it.record.clone()));
-    let (letters, kind) = (Vec::from_iter(numbered), TargetKind::Queue);
-    numbered::send(
-        node,
-        LaneTarget { log, home, kind },
-        outbox.source,
-        &letters,
-    )
-    .await
+    Pumps::wait_for_room(node, outbox.shard).await;
+    let mut started = Vec::new();
+    for letter in letters {
+        let dedup = Some(numbered::dedup(outbox.source, letter.number, outbox.first));
+        let one = node.delay(outbox.shard, exchange, letter.delayed.clone(), dedup);
+        started.push((letter.number, one));
+    }
+    for (number, one) in started {
+        let stored = async { one?.answer().await }.await;
+        stored.map_err(|it| (number, refused(it)))?;
+    }
+    Ok(())
+}
+
+async fn all_to_topic(
+    node: &Node,
+    topic: &Object<'_>,
+    outbox: &Outbox,
+    letters: &[&Letter],
+) -> Result<(), Halt> {
+    for letter in letters {
+        let sent = to_topic(node, topic, outbox, letter).await;
+        sent.map_err(|why| (letter.number, why))?;
+    }
+    Ok(())
 }
 
 /// Publishes a letter to a stored topic, with the queue as the producer.
@@ -265,9 +313,7 @@ async fn to_topic(
         bytes: records.len() as u64,
         ..BatchHeader::default()
     };
-    // The id is longer than a client's may be, so no client can take its numbers.
-    let id = DedupId::of_batch(&producer.repeat(9), letter.number, outbox.first);
-    let dedup = Some(Dedup { id, age_ms: 0 });
+    let dedup = Some(numbered::dedup(outbox.source, letter.number, outbox.first));
     Pumps::wait_for_room(node, home).await;
     let command = Command::Publish { log, batch, dedup };
     match node.order(home, command, records.into()).await {
@@ -278,22 +324,6 @@ async fn to_topic(
             }
             _ => refused(refusal),
         }),
-    }
-}
-
-/// The command that removes the letters below `number` from the outbox.
-fn confirmation(queue: LogId, letters: &[Letter], number: u64) -> Command {
-    let dropped = letters
-        .iter()
-        .filter(|it| it.targets.is_empty() && !it.is_heard);
-    let dropped: Vec<u64> = dropped.map(|letter| letter.number).collect();
-    match dropped.is_empty() {
-        true => Command::ConfirmDead { queue, number },
-        false => Command::ConfirmRouted {
-            queue,
-            number,
-            dropped,
-        },
     }
 }
 

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use millrace_engine::Shard;
-use millrace_engine::command::outbox_source;
-use millrace_engine::outbox::OutboxChange;
+use millrace_engine::outbox::{OutboxChange, TargetKind};
 use millrace_types::{LogId, ShardId};
 
 use super::super::{Job, PumpEnd, STEP_MESSAGES_MAX, numbered};
-use super::{confirm, read, refused};
+use super::{confirm, read, read_records, refused};
 use crate::catalogue::view::CatalogueView;
 use crate::node::Node;
 
@@ -20,16 +19,22 @@ pub(super) async fn step(node: &Arc<Node>, shard: ShardId, log: LogId) -> Result
     let (Some(first), Some(last)) = (waiting.first(), waiting.last()) else {
         return Err(PumpEnd::CaughtUp);
     };
-    if is_removed(node, log).await? {
+    if is_removed(node, target.log).await? {
         let end = last.number + 1;
         return confirm(node, shard, OutboxChange::Arrived { log, end }).await;
     }
-    let messages = read(node, shard, waiting.iter().map(|it| (it.body, it.bytes))).await?;
-    let numbers = waiting.iter().map(|it| it.number);
-    let records = Vec::from_iter(numbers.zip(messages.into_iter().map(|it| it.record)));
+    let bodies = Vec::from_iter(waiting.iter().map(|it| (it.body, it.bytes))).into_iter();
+    let records = if target.kind == TargetKind::DeadLetters {
+        read_records(node, shard, bodies).await?
+    } else {
+        let messages = read(node, shard, bodies).await?;
+        messages.into_iter().map(|it| it.record).collect()
+    };
+    let records = Vec::from_iter(waiting.iter().map(|it| it.number).zip(records));
     let lane = Some(log);
-    node.pumps.expect_room(log, Job::Outbox { shard, lane });
-    let sent = numbered::send(node, target, outbox_source(shard), &records).await;
+    node.pumps
+        .expect_room(target.log, Job::Outbox { shard, lane });
+    let sent = numbered::send(node, target, target.source(shard), &records).await;
     let end = match &sent {
         Ok(()) => records.last().map_or(0, |(number, _)| number + 1),
         Err((missing, _)) => *missing,

@@ -4,16 +4,22 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::future::try_join_all;
 use millrace_engine::Shard;
+use millrace_engine::command::outbox_source;
+use millrace_engine::exchange::Passage;
 use millrace_engine::outbox::{LaneShare, LaneTarget, OutboxChange, TargetKind, Unrouted};
-use millrace_types::{Address, LiveSource, Refusal, ShardId};
+use millrace_proto::v1::Message;
+use millrace_types::{Address, LiveSource, Refusal, ShardId, Wall};
 
-use super::super::{PumpEnd, STEP_MESSAGES_MAX};
+use super::super::death_counts::{is_cycle, routing_headers};
+use super::super::delayed::{self, delayed_record};
+use super::super::{PumpEnd, STEP_MESSAGES_MAX, numbered};
 use super::{confirm, read, refused};
-use crate::LiveMessage;
 use crate::catalogue::view::{CatalogueView, Object};
 use crate::node::Node;
+use crate::{LiveMessage, MessageRoutes};
 
 /// A step ends with the message that brings it to this many copies for queues and partitions. That
 /// bounds the size of its command, and the time to apply it.
@@ -28,6 +34,11 @@ struct Routes<'a> {
     retained: ByExchange<'a>,
     live: ByExchange<'a>,
     lanes: BTreeMap<LaneTarget, Vec<u16>>,
+    /// The number and the record of each message that has to wait in a delayed exchange.
+    delayed: Vec<(&'a Address, u64, Bytes)>,
+    /// Number of due messages without a route.
+    dropped: u64,
+    now: Wall,
     copies: usize,
     /// One past the number of the last message.
     end: u64,
@@ -46,7 +57,10 @@ pub(super) async fn step(node: &Arc<Node>, shard: ShardId) -> Result<(), PumpEnd
     let view = node.routing_view().await.map_err(refused)?;
     // Without a catalogue, every exchange would seem to be removed.
     view.topology().map_err(refused)?;
-    let mut routes = Routes::default();
+    let mut routes = Routes {
+        now: node.system_time(),
+        ..Routes::default()
+    };
     for ((position, (number, entry)), message) in (0..).zip(&waiting).zip(messages) {
         if routes.copies < STEP_COPIES_MAX {
             let added = routes.add(&view, (position, *number), entry, message);
@@ -64,9 +78,21 @@ pub(super) async fn step(node: &Arc<Node>, shard: ShardId) -> Result<(), PumpEnd
     try_join_all(keeping).await.map_err(refused)?;
     let delivering = Vec::from_iter(routes.live.into_iter().map(deliver));
     try_join_all(delivering).await.map_err(refused)?;
+    let mut delaying = Vec::new();
+    for (exchange, number, record) in routes.delayed {
+        let dedup = Some(numbered::dedup(outbox_source(shard), number, first));
+        delaying.push(
+            node.delay(shard, exchange, record, dedup)
+                .map_err(refused)?
+                .answer(),
+        );
+    }
+    try_join_all(delaying).await.map_err(refused)?;
     let share = |(target, positions)| LaneShare { target, positions };
     let (end, shares) = (routes.end, routes.lanes.into_iter().map(share).collect());
-    confirm(node, shard, OutboxChange::Routed { first, end, shares }).await
+    confirm(node, shard, OutboxChange::Routed { first, end, shares }).await?;
+    node.figures.delayed_dropped.add(routes.dropped);
+    Ok(())
 }
 
 impl<'a> Routes<'a> {
@@ -81,23 +107,44 @@ impl<'a> Routes<'a> {
         let exchange = &entry.exchange;
         if !view.require(exchange).is_ok_and(|it| it.is_exchange()) {
             // It was removed, and its bindings and last values with it.
+            self.dropped += u64::from(entry.was_delayed());
             return Ok(());
         }
         // The time to live of a will begins when it is sent, and not at the connect.
         message.published_at = entry.will_due().unwrap_or(message.published_at);
+        let more_keys = match entry.was_delayed() {
+            true => delayed::wake(&mut message, self.now)?,
+            false => Vec::new(),
+        };
         let (decoded, message) = (message.message()?, Arc::new(message));
-        let routes = view.routes(exchange, &[&message.subject], &decoded.headers)?;
+        let routes = match entry.was_delayed() {
+            true => due_routes(view, exchange, &decoded, &more_keys)?,
+            false => view.routes(
+                exchange,
+                &[&message.subject],
+                &decoded.headers,
+                view.passage(&decoded),
+            )?,
+        };
+        let is_unroutable = routes.targets.is_empty() && routes.listened.is_empty();
+        self.dropped += u64::from(entry.was_delayed() && is_unroutable);
+        for target in routes.targets.iter().filter(|it| view.is_exchange(it)) {
+            self.delayed
+                .push((target, number, delayed_record(&decoded, &[])));
+        }
+        let passes = !routes.targets.contains(&exchange);
         // Without a key, a client's messages still stay in one partition, and so in order.
         let sender = message.sender.as_ref().unwrap_or(&message.subject);
         let key = decoded.key_bytes().unwrap_or(sender.as_bytes());
         let objects = routes.targets.into_iter().filter_map(|it| view.lookup(it));
+        let objects = objects.filter(|it| !it.is_exchange());
         for target in objects.filter_map(|object| lane_target(&object, key)) {
             self.lanes.entry(target).or_default().push(position);
             self.copies += 1;
         }
         // The exchange itself may get its first subscriber before the last value is committed.
         let further = routes.listened.into_iter().filter(|it| *it != exchange);
-        for exchange in further.chain([exchange]) {
+        for exchange in further.chain(passes.then_some(exchange)) {
             let messages = self.live.entry(exchange).or_default();
             messages.push((number, Arc::clone(&message)));
         }
@@ -107,6 +154,23 @@ impl<'a> Routes<'a> {
         }
         Ok(())
     }
+}
+
+/// Where a message goes that has waited in an exchange. It may be a dead letter.
+fn due_routes<'a>(
+    view: &'a CatalogueView,
+    exchange: &'a Address,
+    message: &Message,
+    more_keys: &[String],
+) -> Result<MessageRoutes<'a>, Refusal> {
+    let keys = std::iter::once(&message.subject).chain(more_keys);
+    let keys = Vec::from_iter(keys.map(String::as_str));
+    if message.death.is_none() {
+        return view.routes(exchange, &keys, &message.headers, Passage::Due);
+    }
+    let mut routes = view.routes(exchange, &keys, &routing_headers(message), Passage::Due)?;
+    (routes.targets).retain(|target| !is_cycle(&message.death_counts, &target.to_string()));
+    Ok(routes)
 }
 
 fn lane_target(object: &Object<'_>, key: &[u8]) -> Option<LaneTarget> {

@@ -1,7 +1,8 @@
 //! Counts what the commands of a leader do to each queue and partition, for samples. Runs once for
 //! each command, not for each message.
 
-use millrace_engine::command::{Command, Settle, Settlement, is_outbox_source};
+use millrace_engine::Way;
+use millrace_engine::command::{Command, Settle, Settlement};
 use millrace_engine::outcome::Outcome;
 use millrace_types::{ErrorCode, LogId, Refusal};
 use tokio::sync::oneshot;
@@ -53,7 +54,7 @@ impl DataShard {
                 *tally.copies.entry(*partition).or_default() += copies;
             }
             (Command::AcceptDead { queue, source, .. }, Outcome::Appended(offsets)) => {
-                let event = match is_outbox_source(*source) {
+                let event = match Way::of_source(*source) == Way::Copy {
                     true => Counted::Published,
                     false => Counted::Arrived,
                 };

@@ -1,7 +1,8 @@
 //! Lets the leader remove what nobody needs any more: last values that have expired or whose
-//! exchange was deleted, and the queues of shared subscriptions that no session has.
+//! exchange was deleted, the delayed messages of such an exchange, and the queues of shared
+//! subscriptions that no session has.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
@@ -10,7 +11,7 @@ use bytes::Bytes;
 use millrace_engine::command::Command;
 use millrace_engine::last_values::{ExchangeLife, LastValueChange, REMOVED_MAX};
 use millrace_engine::outcome::Outcome;
-use millrace_types::{Elapsed, LogId, Refusal, ShardId};
+use millrace_types::{Address, Elapsed, LogId, Refusal, ShardId};
 
 use super::DataShard;
 use crate::node::Node;
@@ -22,6 +23,8 @@ const CHECKED_MAX: usize = 1_024;
 /// How long the queue of a group is left alone without a consumer, so that its first member can
 /// join it, and how long the leader pauses between two rounds of these queues.
 const GROUP_PATIENCE_MS: u64 = 3_000;
+/// How long delayed messages outlast their exchange, which a client that restarts declares anew.
+const EXCHANGE_PATIENCE_MS: u64 = 60_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Tidying {
@@ -36,12 +39,16 @@ pub(super) struct Tidying {
     /// The queue that was checked last; `None` at the end of a round.
     group: Option<LogId>,
     next_round: Elapsed,
+    /// Since when exchanges with delayed messages have been missing.
+    missing: BTreeMap<Address, Elapsed>,
 }
 
 impl DataShard {
     /// Whether `tidy` may have anything to do.
     pub(super) fn has_tidying(&self) -> bool {
-        !self.shard().last_values().is_empty() || !self.work.tidying.groups.is_empty()
+        !self.shard().last_values().is_empty()
+            || !self.work.tidying.groups.is_empty()
+            || self.shard().delays().exchanges().next().is_some()
     }
 
     /// Notes whether a log that was configured or removed is the queue of a group.
@@ -58,9 +65,35 @@ impl DataShard {
             self.remove_values();
         }
         let elapsed = self.clock.elapsed(now);
+        self.remove_delayed(elapsed);
         let tidying = &self.work.tidying;
         if tidying.asking.strong_count() == 0 && tidying.next_round <= elapsed {
             self.remove_groups(elapsed);
+        }
+    }
+
+    fn remove_delayed(&mut self, now: Elapsed) {
+        let before = std::mem::take(&mut self.work.tidying.missing);
+        let (state, view) = (&self.state.shard, self.node.catalogue.view.borrow().clone());
+        if state.is_on_hold() || view.topology().is_err() {
+            return;
+        }
+        for (exchange, _) in state
+            .delays()
+            .exchanges()
+            .filter(|(it, _)| !view.is_exchange(it))
+        {
+            let (since, exchange) = (*before.get(exchange).unwrap_or(&now), exchange.clone());
+            if now < since.plus_millis(EXCHANGE_PATIENCE_MS) {
+                self.work.tidying.missing.insert(exchange, since);
+                continue;
+            }
+            let (node, shard) = (Arc::clone(&self.node), self.id);
+            Pumps::errand(&self.node, async move {
+                if let Err(refusal) = node.forget_delayed(shard, &exchange).await {
+                    tracing::debug!(%shard, %refusal, "delayed messages are removed later");
+                }
+            });
         }
     }
 

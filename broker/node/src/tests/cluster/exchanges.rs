@@ -1,13 +1,18 @@
 //! Tests of exchanges on three nodes: the lease on the view, and routed dead letters.
 
 use millrace_engine::catalogue::{DeadRoute, ExchangeCommand};
-use millrace_engine::exchange::{ExchangeBinding, Matching, Selector};
+use millrace_engine::exchange::{
+    DeclaredExchange, ExchangeBinding, ExchangeType, Matching, Selector,
+};
+use millrace_proto::v1;
 
 use super::*;
 
 const EXCHANGE: &str = "topic/test/amq.topic";
 const WORK: &str = "queue/test/work";
 const EVEN: &str = "queue/test/even";
+const SMALL: &str = "queue/test/small";
+const DELAYED: &str = "topic/test/delayed";
 const ALL: &str = "queue/test/all";
 
 impl Cluster {
@@ -17,6 +22,21 @@ impl Cluster {
             let known = view.wait_for(|view| view.roster().feature_level() > 0);
             known.await.unwrap();
         }
+    }
+
+    /// Publishes messages with these delays for `ALL`, and returns the node that leads them.
+    async fn delay(&self, delays_ms: &[i64]) -> usize {
+        self.has_exchanges().await;
+        let mut spec = DeclaredExchange::plain(ExchangeType::Fanout);
+        spec.is_delayed = true;
+        let exchange = declared(DELAYED, DeclaredSpec::Exchange(spec));
+        self.declare(vec![exchange, bound(ALL, DELAYED, "#")]).await;
+        let shard = self.broker(0).delay_shard(&address(DELAYED)).unwrap();
+        let leader = self.leader(shard, &[0, 1, 2]).await;
+        let sent = vec![batch(&Vec::from_iter(delays_ms.iter().copied().map(after)))];
+        let stored = self.broker(leader).publish_delayed(&address(DELAYED), sent);
+        stored.await.remove(0).unwrap();
+        leader
     }
 
     async fn bind_to_exchange(&self, node: usize, queue: &str) {
@@ -78,7 +98,11 @@ async fn lose_the_leader_of_dying_messages(cluster: Cluster, pause: Duration) {
         queue.dead_letter.route = Some(DeadRoute { to, subject });
     });
     let (even, all) = (bound(EVEN, EXCHANGE, "0"), bound(ALL, EXCHANGE, "#"));
-    cluster.declare(vec![work, even, all]).await;
+    let small = queue_with(SMALL, |queue| {
+        queue.bindings.push(binding(EXCHANGE, "#"));
+        queue.limits.messages_max = Some(7);
+    });
+    cluster.declare(vec![work, even, all, small]).await;
     let leader = cluster.leader(cluster.shard(WORK), &[0, 1, 2]).await;
     let broker = cluster.broker(leader);
     let numbered = |n: u32| message(&n.to_string(), &(n % 2).to_string());
@@ -107,13 +131,80 @@ async fn lose_the_leader_of_dying_messages(cluster: Cluster, pause: Duration) {
         let expected: Vec<_> = (0..40).step_by(step).map(|n| n.to_string()).collect();
         assert_eq!(cluster.take(node, queue).await, expected, "{pause:?}");
     }
+    let broker = cluster.broker(cluster.leader(cluster.shard(SMALL), &alive).await);
+    let mut got = Vec::new();
+    loop {
+        let taken = broker
+            .receive(receive(SMALL, 7, Duration::from_secs(5)))
+            .await
+            .unwrap();
+        if taken.is_empty() {
+            break;
+        }
+        got.extend(texts(&taken));
+        let accepts = taken.iter().map(|it| settle_tag(it, Settle::Accept));
+        broker.settle(None, accepts.collect()).await;
+    }
+    assert_eq!(
+        got,
+        Vec::from_iter((0..40).map(|n| n.to_string())),
+        "{pause:?}"
+    );
 }
 
 #[test]
 fn routed_dead_letters_arrive_once_and_in_order_whenever_their_leader_is_lost() {
-    for millis in [0, 5, 10, 20, 40, 70] {
+    for millis in [0, 5, 10, 15, 20, 25, 30, 40, 70] {
         let pause = Duration::from_millis(millis);
         let story = |cluster| lose_the_leader_of_dying_messages(cluster, pause);
         live(70 + millis, |_| {}, story);
+    }
+}
+
+#[test]
+fn delayed_messages_arrive_once_whenever_their_leader_is_lost() {
+    for millis in [0, 1_000, 1_005, 1_010, 1_020] {
+        let story = move |cluster: Cluster| async move {
+            let leader = cluster.delay(&[1_000, 1_001]).await;
+            cluster.host.sleep(Duration::from_millis(millis)).await;
+            cluster.kill(leader);
+            cluster.host.sleep(Duration::from_secs(20)).await;
+
+            let node = cluster.leader(cluster.shard(ALL), &cluster.alive()).await;
+            assert_eq!(cluster.take(node, ALL).await, ["1000", "1001"]);
+        };
+        live(millis, |_| {}, story);
+    }
+}
+
+#[test]
+fn delayed_messages_of_a_missing_exchange_are_dropped_after_a_minute() {
+    let story = |cluster: Cluster| async move {
+        let leader = cluster.delay(&[600_000]).await;
+        let node = &cluster.broker(leader).node;
+        let (gone, records) = (address("topic/test/gone"), batch(&[after(600_000)]).records);
+        let shard = cluster
+            .broker(leader)
+            .delay_shard(&address(DELAYED))
+            .unwrap();
+        node.delay(shard, &gone, records, None)
+            .unwrap()
+            .answer()
+            .await
+            .unwrap();
+
+        for bodies in [2, 1] {
+            cluster.host.sleep(Duration::from_secs(50)).await;
+            assert_eq!(node.ask(shard, |it| it.held().len()).await, Ok(bodies));
+        }
+    };
+    live(90, |_| {}, story);
+}
+
+fn after(millis: i64) -> v1::Message {
+    let (name, value) = ("x-delay".into(), Some(v1::header::Value::Integer(millis)));
+    v1::Message {
+        headers: vec![v1::Header { name, value }],
+        ..message(&millis.to_string(), "")
     }
 }

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::destination::Destination;
 use super::{Row, poll};
+use crate::exchanges::header;
 use crate::kafka::wire;
 use crate::support::*;
 
@@ -28,7 +29,7 @@ pub(super) struct Client {
     live: LivePublisher,
     session: Option<ClientSession>,
     /// Number of the last message, and its packet id.
-    pub(super) sent: u16,
+    sent: u16,
     _owner: QueueOwner,
 }
 
@@ -75,6 +76,7 @@ impl Client {
         // With a subject of its own, no message replaces the last value of another.
         let one = v1::Message {
             subject: format!("s{}", self.sent),
+            headers: vec![header("x-delay", v1::header::Value::Integer(1))],
             ..message(payload)
         };
         let to = &self.destination.address.clone();

@@ -15,6 +15,7 @@ use millrace_types::{Address, MESSAGE_BYTES_MAX, Offset, Refusal, SubjectFilter}
 use tokio::task::unconstrained;
 
 use super::{Row, poll, rows};
+use crate::delayed_exchanges::delayed;
 use crate::exchanges::{binding, exchange};
 use crate::support::*;
 
@@ -23,7 +24,7 @@ pub(super) const TARGET_BYTES_MAX: u32 = 2 << 10;
 pub(super) const EXCHANGE_BYTES_MAX: u32 = 8 << 10;
 
 /// A `queue`, a `topic`, a queue in `memory`, a reply `inbox`, an `exchange` with a bound queue, or
-/// such an exchange that is also `watched` by a live subscriber.
+/// such an exchange that is also `watched` by a live subscriber, or `delayed`.
 pub(super) struct Destination {
     pub(super) address: String,
     /// Messages that can be read only once, each with the letter of its place.
@@ -58,6 +59,7 @@ pub(super) fn objects(messages_max: u64) -> Vec<v1::TopologyObject> {
             "queue" => vec![queue(name)],
             "topic" => vec![topic(name, 1)],
             "exchange" | "watched" => vec![exchange(name, Type::Topic), queue_with(name, bind)],
+            "delayed" => vec![delayed(name), queue_with(name, bind)],
             _ => Vec::new(),
         });
     }

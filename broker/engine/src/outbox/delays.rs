@@ -1,0 +1,193 @@
+//! The messages that wait in delayed exchanges. They take no room in any queue. When they are due
+//! they enter the outbox, which routes them by the bindings of that moment.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use millrace_types::{Address, Count, Elapsed, Offset, Stamp, Wall};
+use serde::{Deserialize, Serialize};
+
+use super::{Cause, DelayedBatch, Outbox, Unrouted, session_hash};
+use crate::chunks::Chunks;
+use crate::codec::DecodeError;
+use crate::dedup::{Attempt, Seen, Time};
+use crate::held::HeldBodies;
+use crate::limits::{APPOINTMENT_LOOK_MS, FORGOTTEN_MAX, PURGED_MAX};
+use crate::outcome::Outcome;
+use crate::shard::Changes;
+
+/// Due messages enter the outbox in portions of this size, so that wills do not wait behind them.
+const PORTION_MAX: usize = 1_000;
+
+/// The delayed messages of a shard.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Delays {
+    exchanges: BTreeMap<Address, Delayed>,
+    /// The next due time, apart from messages that wait for a change of the outbox or of the hold.
+    next_due: Option<Wall>,
+    forgets_at: Option<Elapsed>,
+}
+
+/// The messages and dedup ids of one exchange.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Delayed {
+    /// The size of each message, by due time and body.
+    waiting: Chunks<(Wall, Offset), u32>,
+    bytes: u64,
+    seen: Seen,
+    dedup_ms: u64,
+}
+
+impl Delays {
+    /// The exchanges in which messages wait, each with the size of these.
+    pub fn exchanges(&self) -> impl Iterator<Item = (&Address, u64)> {
+        let used = self
+            .exchanges
+            .iter()
+            .filter(|(_, it)| !it.waiting.is_empty());
+        used.map(|(address, it)| (address, it.bytes))
+    }
+
+    /// Number of messages that wait.
+    #[must_use]
+    pub fn messages(&self) -> u64 {
+        self.exchanges
+            .values()
+            .map(|it| it.waiting.len() as u64)
+            .sum()
+    }
+
+    /// Stores a batch, unless an earlier attempt has stored it. `release` has to follow.
+    pub(crate) fn push(
+        &mut self,
+        batch: &DelayedBatch,
+        now: Elapsed,
+        held: &mut HeldBodies,
+        changes: &mut Changes,
+    ) -> Outcome {
+        let of_shard = self.exchanges.values().map(|it| it.seen.len()).sum();
+        let own = self.exchanges.entry(batch.exchange.clone()).or_default();
+        own.dedup_ms = own.dedup_ms.max(batch.dedup_ms);
+        if let Some(dedup) = &batch.dedup {
+            let attempt = Attempt {
+                address: &batch.exchange,
+                dedup,
+                count: Count::try_from(batch.messages.len()).unwrap_or(Count::MAX),
+                of_shard,
+                time: own.time(now),
+            };
+            match own.seen.look(&attempt) {
+                Ok(None) => own.seen.note(&attempt, held.end()),
+                Ok(Some(offsets)) => return Outcome::Repeated(offsets),
+                Err(refusal) => return Outcome::Refused(refusal),
+            }
+        }
+        let first = held.append(batch.messages.iter().map(|(_, bytes)| *bytes), changes);
+        for (at, (due, bytes)) in (0..).zip(&batch.messages) {
+            held.hold(first.plus(at));
+            own.waiting.insert((*due, first.plus(at)), *bytes);
+            own.bytes += u64::from(*bytes);
+        }
+        held.drop_unheld(first..held.end(), changes);
+        Outcome::Appended(first..held.end())
+    }
+
+    /// Drops some messages of an exchange, and returns how many. `release` has to follow.
+    pub(crate) fn forget(
+        &mut self,
+        exchange: &Address,
+        held: &mut HeldBodies,
+        changes: &mut Changes,
+    ) -> u64 {
+        let own = self.exchanges.get_mut(exchange);
+        let gone = own.map_or_else(Vec::new, |it| {
+            it.take(Wall::from_millis(u64::MAX), PURGED_MAX)
+        });
+        gone.iter()
+            .for_each(|(body, _)| held.release(*body, changes));
+        gone.len() as u64
+    }
+
+    /// When `release` next has something to do.
+    pub(crate) fn next_deadline(&self, now: Stamp) -> Option<Elapsed> {
+        let left = self.next_due.map(|due| due.millis_since(now.wall));
+        let due = left.map(|left| now.elapsed.plus_millis(left.min(APPOINTMENT_LOOK_MS)));
+        due.into_iter().chain(self.forgets_at).min()
+    }
+
+    /// Moves due messages into the outbox, and forgets old dedup ids. An exchange that has added
+    /// to a full lane keeps its messages until that lane is shorter.
+    pub(crate) fn release(&mut self, outbox: &mut Outbox, now: Stamp, changes: &mut Changes) {
+        let has_room = outbox.unrouted.len() < PORTION_MAX && !outbox.is_full();
+        let is_due = |it: &Delayed| it.first_due().is_some_and(|due| due <= now.wall);
+        let sharing = self.exchanges.values().filter(|it| is_due(it)).count();
+        let (share, mut budget) = (PORTION_MAX.div_ceil(sharing.max(1)), FORGOTTEN_MAX);
+        self.exchanges.retain(|exchange, own| {
+            // No client id has this character.
+            let hash = (has_room && is_due(own)).then(|| session_hash(exchange, "\0"));
+            if let Some(hash) = hash.filter(|hash| !outbox.lanes.holds_back(|| *hash)) {
+                for (body, bytes) in own.take(now.wall, share) {
+                    let (exchange, cause) = (exchange.clone(), Cause::Due(hash));
+                    outbox.enter(
+                        Unrouted {
+                            exchange,
+                            body,
+                            bytes,
+                            cause,
+                        },
+                        now.wall,
+                        changes,
+                    );
+                }
+            }
+            own.seen.forget(own.time(now.elapsed), &mut budget);
+            !own.waiting.is_empty() || own.seen.len() > 0
+        });
+        let all = || self.exchanges.values();
+        self.next_due = all()
+            .filter_map(Delayed::first_due)
+            .filter(|due| *due > now.wall)
+            .min();
+        self.forgets_at = all()
+            .filter_map(|it| it.seen.next_deadline(it.dedup_ms))
+            .min();
+    }
+
+    /// Sets no deadline until the next `release`.
+    pub(crate) const fn suspend(&mut self) {
+        (self.next_due, self.forgets_at) = (None, None);
+    }
+
+    /// Checks a decoded value, and computes the fields that are not stored.
+    pub(crate) fn thaw(mut self) -> Result<Self, DecodeError> {
+        for own in self.exchanges.values_mut() {
+            own.seen.restore()?;
+        }
+        Ok(self)
+    }
+}
+
+impl Delayed {
+    fn first_due(&self) -> Option<Wall> {
+        self.waiting.first_key().map(|(due, _)| due)
+    }
+
+    const fn time(&self, now: Elapsed) -> Time {
+        let window_ms = self.dedup_ms;
+        Time { now, window_ms }
+    }
+
+    /// Removes up to `max` messages that are due by a time, and returns their bodies and sizes.
+    fn take(&mut self, by: Wall, max: usize) -> Vec<(Offset, u32)> {
+        let mut taken = Vec::new();
+        while taken.len() < max
+            && let Some((&(due, body), &bytes)) = self.waiting.first()
+            && due <= by
+        {
+            self.waiting.remove(&(due, body));
+            self.bytes = self.bytes.saturating_sub(bytes.into());
+            taken.push((body, bytes));
+        }
+        taken
+    }
+}

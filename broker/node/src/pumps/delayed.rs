@@ -1,0 +1,110 @@
+//! Puts messages into a delayed exchange, and reads them back when they are due. Any shard can keep
+//! them: publishes go to the exchange's own, and a pump uses the one that it runs for.
+
+use bytes::Bytes;
+use millrace_engine::command::{Dedup, DedupId};
+use millrace_engine::outbox::{DelayedBatch, OutboxChange};
+use millrace_engine::outcome::Outcome;
+use millrace_proto::v1;
+use millrace_storage::records::{self, RECORD_BYTES_MAX, push_record};
+use millrace_types::{Address, DEDUP_MS_DEFAULT, ErrorCode, Qos, Refusal, ShardId, Wall};
+use prost::Message as _;
+
+use super::timestamp;
+use crate::node::Node;
+use crate::worker::reply::Pending;
+use crate::{LiveMessage, asked_delay_ms};
+
+/// Upper bound of a message with its keys. The rest of a record is for its head or its due time.
+const MESSAGE_BYTES_MAX: usize = RECORD_BYTES_MAX as usize - 64;
+
+/// The routing keys besides the subject. They follow the message, as a field that it does not have.
+#[derive(Clone, PartialEq, prost::Message)]
+struct MoreKeys {
+    #[prost(string, repeated, tag = "2047")]
+    keys: Vec<String>,
+}
+
+/// Encodes a message for a delayed exchange, with its length before it.
+#[must_use]
+pub fn delayed_record(message: &v1::Message, more_keys: &[String]) -> Bytes {
+    let keys = more_keys.to_vec();
+    let parts = [message.encode_to_vec(), MoreKeys { keys }.encode_to_vec()];
+    let mut length = Vec::new();
+    prost::encoding::encode_varint((parts[0].len() + parts[1].len()) as u64, &mut length);
+    [&length[..], &parts[0], &parts[1]].concat().into()
+}
+
+/// Turns a stored message into the one that is routed, and returns its further keys. Its due time
+/// keeps it from being delayed again, and is not after `now`, whatever clock has released it.
+pub(super) fn wake(stored: &mut LiveMessage, now: Wall) -> Result<Vec<String>, Refusal> {
+    let more = MoreKeys::decode(stored.record.clone()).unwrap_or_default();
+    let mut message = stored.message()?;
+    message.deliver_at = Some(timestamp(stored.published_at.min(now)));
+    *stored = LiveMessage::new(&message, Qos::AtLeastOnce, false, None, now);
+    Ok(more.keys)
+}
+
+impl Node {
+    /// Proposes records of `delayed_record` to a shard that this node leads. The delays begin now.
+    ///
+    /// # Errors
+    /// `MESSAGE_TOO_LARGE`; `INTERNAL` if the records are damaged.
+    pub(crate) fn delay(
+        &self,
+        shard: ShardId,
+        exchange: &Address,
+        records: Bytes,
+        dedup: Option<Dedup>,
+    ) -> Result<Pending<Outcome>, Refusal> {
+        let (now, mut body, mut messages) = (self.system_time(), Vec::new(), Vec::new());
+        let mut stored =
+            LiveMessage::new(&v1::Message::default(), Qos::AtLeastOnce, false, None, now);
+        for record in records::split(records) {
+            let record = record.ok().filter(|it| it.len() <= MESSAGE_BYTES_MAX);
+            stored.record = record.ok_or_else(|| too_large(exchange))?;
+            let delay_ms = asked_delay_ms(&stored.message()?).unwrap_or(0);
+            // The clock is rounded down, and no message may come early.
+            stored.published_at = now.plus_millis(u64::from(delay_ms) + 1);
+            let encoded = stored.encode();
+            push_record(&mut body, &encoded);
+            let bytes = u32::try_from(encoded.len()).expect("the size was checked");
+            messages.push((stored.published_at, bytes));
+        }
+        let view = self.catalogue.view.borrow().clone();
+        let dedup_ms = match dedup.map(|it| it.id) {
+            Some(DedupId::Message(_)) => view.topology()?.bound_dedup_ms(exchange),
+            _ => None,
+        };
+        let change = OutboxChange::Delay(DelayedBatch {
+            exchange: exchange.clone(),
+            messages,
+            dedup,
+            dedup_ms: dedup_ms.unwrap_or(DEDUP_MS_DEFAULT),
+        });
+        Ok(self.start(shard, change.into(), body.into_boxed_slice().into()))
+    }
+
+    /// Drops the delayed messages of an exchange, if the current catalogue does not have it.
+    pub(crate) async fn forget_delayed(
+        &self,
+        shard: ShardId,
+        exchange: &Address,
+    ) -> Result<(), Refusal> {
+        while !self.current_view().await?.is_exchange(exchange) {
+            let command = OutboxChange::ForgetDelayed(exchange.clone()).into();
+            let outcome = self.start(shard, command, Bytes::new()).answer().await?;
+            let Outcome::Numbered(messages @ 1..) = outcome else {
+                break;
+            };
+            self.figures.delayed_dropped.add(messages);
+            tracing::warn!(%exchange, messages, "dropped delayed messages of a deleted exchange");
+        }
+        Ok(())
+    }
+}
+
+fn too_large(exchange: &Address) -> Refusal {
+    let text = format!("{exchange} delays at most {MESSAGE_BYTES_MAX} bytes of message and keys");
+    Refusal::new(ErrorCode::MessageTooLarge, text).with("address", exchange.to_string())
+}
