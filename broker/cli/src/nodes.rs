@@ -435,11 +435,11 @@ pub(crate) async fn transfer(args: TransferArgs) -> Result<(), Failure> {
 /// Runs `millrace recover`.
 pub(crate) async fn recover(args: RecoverArgs) -> Result<(), Failure> {
     let control = args.port.open()?;
+    if !args.empty_shard.is_empty() {
+        return begin_empty(&args, &control).await;
+    }
     let node_id = args.port.own_node(&control, &args.from).await?;
-    let recovered = match &args.empty_shard[..] {
-        [] => control.recover(&node_id).await,
-        shards => control.begin_empty(&node_id, shards).await,
-    };
+    let recovered = control.recover(&node_id).await;
     let recovered = recovered.map_err(|error| args.port.failed("cannot recover", &error))?;
     if recovered.restarts {
         tell::line(format_args!(
@@ -451,6 +451,24 @@ pub(crate) async fn recover(args: RecoverArgs) -> Result<(), Failure> {
             "shard {} goes on after entry {}; what only nodes {} had is lost",
             shard.shard,
             shard.last_index,
+            shard.lost_node_ids.join(", ")
+        ));
+    }
+    Ok(())
+}
+
+async fn begin_empty(args: &RecoverArgs, control: &Control) -> Result<(), Failure> {
+    // A node without peers tells its id only in the list of nodes.
+    let node_id = match args.port.own_node(control, &args.from).await {
+        Ok(node_id) => node_id,
+        Err(_) => args.port.node(control, &args.from).await?,
+    };
+    let emptied = control.begin_empty(&node_id, &args.empty_shard).await;
+    let emptied = emptied.map_err(|error| args.port.failed("cannot empty the shard", &error))?;
+    for shard in emptied.shards {
+        tell::line(format_args!(
+            "shard {} begins empty; what node {} had of it is lost",
+            shard.shard,
             shard.lost_node_ids.join(", ")
         ));
     }

@@ -2,6 +2,7 @@
 //! nodes as far as this one knows it, and snapshots in transit.
 
 pub(crate) mod calls;
+pub(crate) mod fence;
 pub(crate) mod informed;
 pub(crate) mod leaders;
 pub(crate) mod neighbours;
@@ -16,6 +17,7 @@ use millrace_types::NodeId;
 use tokio::sync::watch;
 
 use calls::usage::ClientCounter;
+use fence::Fence;
 use informed::Informed;
 use leaders::Leaders;
 use neighbours::Neighbours;
@@ -28,6 +30,7 @@ pub(crate) struct Peers {
     pub(crate) network: Arc<dyn Network>,
     pub(crate) leaders: Leaders,
     pub(crate) neighbours: Neighbours,
+    pub(crate) fence: Fence,
     pub(crate) informed: Informed,
     /// The addresses at which other nodes take calls of clients.
     pub(crate) directory: watch::Sender<BTreeMap<NodeId, Arc<str>>>,
@@ -45,6 +48,7 @@ impl Peers {
             network,
             leaders: Leaders::new(),
             neighbours: Neighbours::default(),
+            fence: Fence::default(),
             informed: Informed::default(),
             directory: watch::Sender::default(),
             shortages: Shortages::default(),

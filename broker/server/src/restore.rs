@@ -78,20 +78,19 @@ pub(crate) async fn restore(
     }
     // This node comes last, because the order may make it restart.
     let own = orders.remove(&seat.node());
+    // A node whose copy is damaged must not keep the orders from the others.
+    let mut ordered = Ok(());
     for (node, shards) in orders {
         let address = found.addresses.get(&node).cloned().unwrap_or_default();
-        asking
-            .recover(&address, node, &shards)
-            .await
-            .map_err(|why| {
-                let text = format!("node {node} does not carry out the order: {why}");
-                Refusal::new(ErrorCode::ShardUnavailable, text)
-            })?;
+        if let Err(why) = asking.recover(&address, node, &shards).await {
+            let text = format!("node {node} does not carry out its part of the order: {why}");
+            ordered = Err(Refusal::new(ErrorCode::ShardUnavailable, text));
+        }
     }
     if let Some(shards) = own {
         recover(seat, asking, seat.node(), &shards).await?;
     }
-    Ok(choices.into_values().collect())
+    ordered.map(|()| choices.into_values().collect())
 }
 
 /// Like `restore`, for a node that is the only one of its cluster.
@@ -121,14 +120,25 @@ pub(crate) async fn recover(
     node: NodeId,
     named: &[ShardId],
 ) -> Result<Option<Vec<RecoveredShard>>, Refusal> {
-    let (own, broker) = (seat.node(), addressed(seat, node)?);
+    let (own, broker) = (seat.node(), running(seat)?);
+    check_addressed(&broker, node)?;
     let found = find(seat, &broker, asking).await;
     let (ours, theirs): (Vec<_>, Vec<_>) = found.copies.iter().partition(|it| it.node == own);
     let is_meant = |it: &&ShardCopy| {
         let is_named = named.is_empty() || named.contains(&it.shard);
         is_named && (!it.is_led || it.is_outdated)
     };
-    let meant: Vec<&ShardCopy> = ours.into_iter().filter(is_meant).collect();
+    let outdated = broker.outdated();
+    let is_damaged = |it: &&ShardCopy| it.is_outdated && !outdated.contains(&it.shard);
+    let (damaged, meant): (Vec<_>, Vec<_>) =
+        ours.into_iter().filter(is_meant).partition(is_damaged);
+    if let (Some(ShardCopy { shard, .. }), []) = (damaged.first(), &meant[..]) {
+        let text = format!(
+            "the replica of shard {shard} on node {own} is damaged: go on from another node, or \
+             use --empty-shard if it is the only one; nothing was changed"
+        );
+        return Err(Refusal::new(ErrorCode::NodeInUse, text));
+    }
     let at = broker.wall();
     if !meant.iter().any(|copy| copy.is_outdated) {
         let mut answering: BTreeMap<NodeId, Vec<ShardId>> = BTreeMap::new();
@@ -215,17 +225,17 @@ pub(crate) async fn watch(
     }
 }
 
-/// This node's broker, for an order that names its node.
-pub(crate) fn addressed(seat: &Seat, node: NodeId) -> Result<Broker, Refusal> {
-    let own = seat.node();
+/// Refuses an order that names another node.
+pub(crate) fn check_addressed(broker: &Broker, node: NodeId) -> Result<(), Refusal> {
+    let own = broker.node_id();
     if node != own {
         let text = format!("this is node {own}: call the control port of node {node}");
         return Err(Refusal::new(ErrorCode::InvalidArgument, text));
     }
-    running(seat)
+    Ok(())
 }
 
-fn running(seat: &Seat) -> Result<Broker, Refusal> {
+pub(crate) fn running(seat: &Seat) -> Result<Broker, Refusal> {
     seat.broker().ok_or_else(|| {
         let text = format!("node {} does not run yet", seat.node());
         Refusal::new(ErrorCode::ShardUnavailable, text)

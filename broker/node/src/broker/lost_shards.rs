@@ -7,6 +7,7 @@ use millrace_types::{ErrorCode, LogIndex, NodeId, Refusal, ShardId};
 
 use super::Broker;
 use crate::catalogue::placement::standing::{Blocker, BlockerReason};
+use crate::peers::fence::LEASE_AWAITED;
 use crate::worker::bereft::RecoveredShard;
 
 /// Upper bound of the names in a message, which has to fit into a condition of a resource.
@@ -14,7 +15,8 @@ const NAMES_MAX: usize = 10;
 
 impl Broker {
     /// Lets shards whose only replica is lost begin empty on this node: all of them, or none. This
-    /// cannot be undone: a lost replica that returns is deleted.
+    /// cannot be undone: a lost replica that returns is deleted. Returns when such a replica can
+    /// confirm nothing any more.
     ///
     /// # Errors
     /// `NODE_IN_USE` unless each shard has one voter, which is damaged, or whose node is replaced,
@@ -48,6 +50,10 @@ impl Broker {
         self.node.awaiting_leader(order).await?;
         for shard in shards {
             tracing::warn!(%shard, "the shard begins empty: its only replica is lost");
+        }
+        let mut holders = emptied.iter().flat_map(|it| &it.lost);
+        if holders.any(|node| !answered.contains(node)) {
+            self.node.host.sleep(LEASE_AWAITED).await;
         }
         Ok(emptied)
     }

@@ -144,8 +144,9 @@ impl Broker {
         // A refusal means that the shards have leaders already: an earlier start carried out the
         // order and then crashed.
         self.recover(recovery).await.ok();
+        // A damaged replica never leads, and must not keep the others from serving.
         let is_led = |shard: &ShardId| {
-            dir.replica(*shard).is_none() || self.node.peers.leaders.get(*shard) == Led::Here
+            !self.node.hosts(*shard) || self.node.peers.leaders.get(*shard) == Led::Here
         };
         let until = self.node.host.now() + ALONE_WITHIN;
         while !shards.iter().all(is_led) {
@@ -171,6 +172,18 @@ impl Broker {
         let command = Command::BeginAnew { at };
         let ordered = self.node.order(shard, command, Bytes::new());
         ordered.await.map(drop)
+    }
+
+    /// Sets whether the node confirms no messages, because its disk may be an old copy.
+    pub fn set_awaits_disk_check(&self, awaits: bool) {
+        self.node.peers.fence.set_awaits_disk_check(awaits);
+    }
+
+    /// True while the node confirms no messages: its disk is not checked, or it has not heard from
+    /// the others whether its replicas still count.
+    #[must_use]
+    pub fn is_fenced(&self) -> bool {
+        self.node.peers.fence.is_closed(self.node.host.now())
     }
 
     /// The time of day by this node's clock.

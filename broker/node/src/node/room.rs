@@ -35,7 +35,7 @@ impl Node {
     /// leads the shard, with all other voters.
     ///
     /// # Errors
-    /// `OVERLOADED`, `DISK_FULL`.
+    /// `OVERLOADED`, `DISK_FULL`; `NOT_LEADER` if the replica may have been declared lost.
     pub(crate) fn check_room_of(&self, shard: ShardId) -> Result<(), Refusal> {
         let now = self.host.now();
         gate::check_disk(self.disk.free_bytes(now), self.disk_reserve_bytes())?;
@@ -45,7 +45,8 @@ impl Node {
             self.disk.clear_caches();
             check_memory()
         })?;
-        self.peers.shortages.check(shard, now)
+        self.peers.shortages.check(shard, now)?;
+        self.check_fence(shard, now)
     }
 
     /// Whether bodies take so much memory that publishes are to be slowed down.

@@ -33,9 +33,9 @@ use crate::disk::recovery::{self, Apply, Opened, Recovered, Unusable};
 use crate::host::clock::WallClock;
 use crate::host::{Host, Join};
 use crate::live::LiveState;
-use crate::peers::Peers;
 use crate::peers::network::Network;
 use crate::peers::snapshots::Snapshots;
+use crate::peers::{Peers, fence};
 use crate::pumps::Pumps;
 use crate::shards::data_shard::DataShard;
 use crate::shards::data_state::DataState;
@@ -181,6 +181,7 @@ fn run_node(
     let workers = run_workers(&node, workers_of(&node, found))?;
     registering::start(&node);
     learning::start(&node);
+    fence::start(&node);
     let (scrubber, running) = scrub(&node)?;
     disk.push(running);
     Ok(Started {

@@ -243,7 +243,10 @@ impl DataShard {
             return;
         }
         self.count(&entry.command, &outcome);
-        self.answer(&entry.command, caller, outcome, now);
+        match self.check_may_confirm(&entry.command, now) {
+            Ok(()) => self.answer(&entry.command, caller, outcome, now),
+            Err(refusal) => caller.refuse(refusal.unknown()),
+        }
         for effect in effects {
             // No sweep repeats the news of clients: it would have to visit every connection.
             if matches!(effect, Effect::Clients(_)) || !self.node.loses_effect() {

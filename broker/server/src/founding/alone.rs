@@ -1,5 +1,5 @@
 //! The `Membership` service of a node that is the only one of its cluster. It supports only
-//! restores, because all other calls need several nodes.
+//! restores and emptying a shard, because all other calls need several nodes.
 
 use millrace_grpc::status;
 use millrace_node::Broker;
@@ -57,9 +57,9 @@ impl Membership for AloneService {
 
     async fn begin_empty(
         &self,
-        _request: Request<wire::RecoverRequest>,
+        request: Request<wire::RecoverRequest>,
     ) -> Result<Response<wire::RecoverResponse>, Status> {
-        alone()
+        super::service::begin_empty(&self.0, request).await
     }
 
     async fn copies(

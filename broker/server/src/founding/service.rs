@@ -1,6 +1,7 @@
 //! The `Membership` service, by which nodes form a cluster. It is on the peer port and the control
 //! port, and callers need the token.
 
+use millrace_node::Broker;
 use millrace_proto::membership::v1 as wire;
 use millrace_proto::membership::v1::membership_server::Membership;
 use millrace_types::{ErrorCode, Refusal, ShardId};
@@ -85,17 +86,7 @@ impl Membership for MembershipService {
         &self,
         request: Request<wire::RecoverRequest>,
     ) -> Result<Response<wire::RecoverResponse>, Status> {
-        let Self(seat, _) = self;
-        let request = request.into_inner();
-        let node = nodes::node_id("node_id", &request.node_id).map_err(status)?;
-        let shards: Vec<ShardId> = request.shards.into_iter().map(ShardId::new).collect();
-        if shards.is_empty() {
-            let text = "shards: name at least one; nothing was changed";
-            return Err(status(Refusal::new(ErrorCode::InvalidArgument, text)));
-        }
-        let broker = restore::addressed(seat, node).map_err(status)?;
-        let emptied = broker.begin_empty(&shards).await.map_err(status)?;
-        Ok(Response::new(restored::recovered(Some(emptied))))
+        begin_empty(&restore::running(&self.0).map_err(status)?, request).await
     }
 
     async fn copies(
@@ -136,4 +127,21 @@ impl Membership for MembershipService {
         let verdict = verdict.map_err(status)?;
         Ok(Response::new(convert::verdict(self.0.node(), verdict)))
     }
+}
+
+/// Answers `BeginEmpty`, with or without peers.
+pub(super) async fn begin_empty(
+    broker: &Broker,
+    request: Request<wire::RecoverRequest>,
+) -> Result<Response<wire::RecoverResponse>, Status> {
+    let request = request.into_inner();
+    let node = nodes::node_id("node_id", &request.node_id).map_err(status)?;
+    let shards: Vec<ShardId> = request.shards.into_iter().map(ShardId::new).collect();
+    if shards.is_empty() {
+        let text = "shards: name at least one; nothing was changed";
+        return Err(status(Refusal::new(ErrorCode::InvalidArgument, text)));
+    }
+    restore::check_addressed(broker, node).map_err(status)?;
+    let emptied = broker.begin_empty(&shards).await.map_err(status)?;
+    Ok(Response::new(restored::recovered(Some(emptied))))
 }

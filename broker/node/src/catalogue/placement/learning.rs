@@ -38,7 +38,10 @@ impl PeerRoster {
     }
 
     fn set(&self, roster: Arc<Roster>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = roster;
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if roster.revision() > known.revision() {
+            *known = roster;
+        }
     }
 }
 
@@ -88,7 +91,7 @@ async fn learn(weak: Weak<Node>) {
         }
         asked = node.host.now();
         if let Some(latest) = ask(&node).await {
-            take(&node, &Arc::new(latest));
+            take(&node, latest);
         }
     }
 }
@@ -116,7 +119,7 @@ async fn ask(node: &Arc<Node>) -> Option<Roster> {
 
 /// The other nodes that may know the roster: those in the latest roster that this node has, and the
 /// founders.
-fn others(node: &Node) -> BTreeSet<NodeId> {
+pub(crate) fn others(node: &Node) -> BTreeSet<NodeId> {
     let roster = node.roster();
     let founding = node.disk.data_dir.cluster().and_then(|it| it.founding);
     let founders = founding.iter().flat_map(Founding::founders);
@@ -125,10 +128,12 @@ fn others(node: &Node) -> BTreeSet<NodeId> {
     all.filter(|id| *id != node.disk.data_dir.node()).collect()
 }
 
-fn take(node: &Node, latest: &Arc<Roster>) {
-    if latest.revision() <= node.roster().revision() {
+/// Goes by the roster of another node, if it is later than the one known here.
+pub(crate) fn take(node: &Node, latest: Roster) {
+    if latest.revision() <= node.roster().revision() || latest.check().is_err() {
         return;
     }
+    let latest = &Arc::new(latest);
     node.catalogue.heard.set(Arc::clone(latest));
     node.catalogue.view.send_if_modified(|view| {
         let told = CatalogueView::told(latest, view);

@@ -67,6 +67,17 @@ impl Node {
         decode_roster(&answer.await?).unwrap_or_else(|| Err(not_understood(node)))
     }
 
+    /// Like `roster_of`, but `None` if the node is silent, which says nothing about the leader.
+    pub(crate) async fn probe_roster(
+        &self,
+        node: NodeId,
+        known: u64,
+    ) -> Option<Result<Option<Roster>, Refusal>> {
+        let question = encode(&Question::Roster { known }, &[]);
+        let answer = self.peers.network.call(node, question).await.ok()?;
+        decode_roster(&answer).or_else(|| Some(Err(not_understood(node))))
+    }
+
     /// Hands the leadership of a shard over to a node, wherever the shard is led. Does nothing if
     /// that node leads already.
     ///

@@ -62,6 +62,19 @@ impl DataShard {
         self.node.peers.snapshots.follow(self.id);
     }
 
+    /// Checks the fence again for a command that has stored messages: the process may have been
+    /// frozen since it admitted them.
+    pub(super) fn check_may_confirm(&self, command: &Command, now: Instant) -> Result<(), Refusal> {
+        match command {
+            Command::Publish { .. }
+            | Command::PublishMany { .. }
+            | Command::AcceptDead { .. }
+            | Command::LastValues { .. }
+            | Command::Clients { .. } => self.node.check_fence(self.id, now),
+            _ => Ok(()),
+        }
+    }
+
     /// Answers the caller of a command that this replica proposed as leader and applies after it
     /// lost the leadership.
     pub(super) fn answer_late(&self, caller: Caller, outcome: Outcome) {

@@ -8,6 +8,7 @@ use crate::catalogue::placement::standing::BlockerReason;
 const QUEUE: &str = "queue/test/scratch";
 const TOPIC: &str = "topic/test/scratch";
 const BOUND: &str = "queue/test/bound";
+const STEP: Duration = Duration::from_millis(100);
 
 impl Cluster {
     /// Declares a queue with one replica and a message. Returns its shard and its node.
@@ -53,6 +54,13 @@ impl Cluster {
             self.wait(since, "the node is cordoned").await;
         }
         self.host.sleep(ELECTION).await;
+    }
+
+    async fn confirms_nothing(&self, node: usize) {
+        for _ in 0..30 {
+            self.publish(node, QUEUE, "doomed").await.unwrap_err();
+            self.host.sleep(STEP).await;
+        }
     }
 
     async fn refuses_to_empty(&self, through: usize, shards: &[ShardId], why: &str) {
@@ -142,6 +150,81 @@ fn a_lost_replica_that_returns_is_given_up() {
     };
     for seed in 0..4 {
         live(seed, |_| {}, story);
+    }
+}
+
+#[test]
+fn a_lost_replica_confirms_nothing_whether_it_was_cut_off_or_restarts() {
+    let story = |cluster: Cluster| async move {
+        let (shard, lost) = cluster.with_scratch_queue().await;
+        let other = (lost + 1) % 3;
+        cluster.isolate(lost);
+        cluster.cordon_through(other, lost).await;
+
+        cluster.broker(other).begin_empty(&[shard]).await.unwrap();
+
+        cluster.confirms_nothing(lost).await;
+        cluster.kill(lost);
+        cluster.start(lost);
+        cluster.confirms_nothing(lost).await;
+        cluster.join(lost);
+        cluster.confirms_nothing(lost).await;
+    };
+    live(1, |_| {}, story);
+}
+
+#[test]
+fn a_sole_voter_confirms_while_the_other_nodes_restart_in_turn() {
+    let story = |cluster: Cluster| async move {
+        let (_, holder) = cluster.with_scratch_queue().await;
+        for other in [(holder + 1) % 3, (holder + 2) % 3] {
+            cluster.kill(other);
+            for _ in 0..100 {
+                cluster.publish(holder, QUEUE, "kept").await.unwrap();
+                cluster.host.sleep(STEP).await;
+            }
+            cluster.start(other);
+            cluster.settles(&[0, 1, 2]).await;
+        }
+    };
+    for seed in 0..3 {
+        live(seed, |_| {}, story);
+    }
+}
+
+#[test]
+fn a_majority_that_returns_after_a_recovery_confirms_only_what_stays() {
+    let story = |cluster: Cluster, restarts: bool| async move {
+        cluster.declare(vec![queue(QUEUE)]).await;
+        cluster.settles(&[0, 1, 2]).await;
+        cluster.isolate(1);
+        cluster.isolate(2);
+        cluster.host.sleep(STEP * 100).await;
+        let recovery = crate::Recovery {
+            at: cluster.broker(0).wall(),
+            ..Default::default()
+        };
+        cluster.broker(0).recover(recovery).await.unwrap();
+        cluster.host.sleep(ELECTION).await;
+
+        for node in [1, 2] {
+            if restarts {
+                cluster.kill(node);
+                cluster.start(node);
+            }
+            cluster.join(node);
+        }
+        let mut confirmed = 0;
+        for node in (0..3).cycle().take(150) {
+            confirmed += u64::from(cluster.publish(node, QUEUE, "new").await.is_ok());
+            cluster.host.sleep(STEP).await;
+        }
+        cluster.settles(&[0, 1, 2]).await;
+        let stored = cluster.broker(0).messages_in(&address(QUEUE)).await;
+        assert_eq!(stored, Ok(confirmed));
+    };
+    for seed in 0..4 {
+        live(seed, |_| {}, move |cluster| story(cluster, seed % 2 == 0));
     }
 }
 
