@@ -46,6 +46,8 @@ pub struct RestoreOptions {
     pub is_held: bool,
     /// Disk space that has to be free after the restore.
     pub reserve_bytes: u64,
+    /// The highest feature level that the node offers.
+    pub feature_level_max: u32,
 }
 
 /// How far a restore has come, for another task to read.
@@ -67,6 +69,7 @@ impl RestoreOptions {
             nodes: 1,
             is_held: false,
             reserve_bytes: 0,
+            feature_level_max: u32::MAX,
         }
     }
 }

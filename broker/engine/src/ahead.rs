@@ -95,7 +95,8 @@ impl Ahead {
             | Command::Outbox { .. }
             | Command::Lead
             | Command::BeginAnew { .. }
-            | Command::BeginEmpty { .. }
+            | Command::Renumber { .. }
+            | Command::ExpireRestored
             | Command::Hold { .. }
             | Command::RecallDead { .. }
             | Command::RedirectDead { .. }

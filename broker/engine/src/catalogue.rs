@@ -416,6 +416,9 @@ impl Catalogue {
         self.configure_all(revision);
         Arc::make_mut(&mut self.roster).begin_anew(next);
         Arc::make_mut(&mut self.backups).begin_anew(at);
+        if self.roster.feature_level() >= crate::RENUMBER_LEVEL {
+            self.renumber(at);
+        }
     }
 
     /// Goes to a revision at which every data shard gets its whole configuration again.
@@ -550,7 +553,7 @@ impl Catalogue {
     /// while the cluster is held.
     #[must_use]
     pub fn next_expiry(&self) -> Option<Wall> {
-        (self.index.first_expiry()).filter(|_| !self.topology.is_held())
+        (self.index.first_expiry()).filter(|_| !self.topology.keeps_orphans())
     }
 
     /// A cheap copy of the present state, to be encoded later.

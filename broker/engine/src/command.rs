@@ -20,9 +20,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    Address, BACKUP_LEVEL, COMPACTION_LEVEL, Count, EMPTY_SHARD_LEVEL, EXCHANGES_LEVEL,
-    GROUPS_LEVEL, LIVE_LEVEL, LogId, Offset, PATTERNS_LEVEL, RESTORE_LEVEL, RULES_LEVEL,
-    SESSION_LEASE_LEVEL, STREAMS_LEVEL, SessionId, Stamp, Wall,
+    Address, BACKUP_LEVEL, COMPACTION_LEVEL, Count, EXCHANGES_LEVEL, GROUPS_LEVEL, LIVE_LEVEL,
+    LogId, Offset, PATTERNS_LEVEL, RESTORE_LEVEL, RULES_LEVEL, SESSION_LEASE_LEVEL, STREAMS_LEVEL,
+    SessionId, Stamp, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +35,7 @@ use crate::last_values::LastValueChange;
 use crate::marks::{Details, Marks};
 use crate::outbox::OutboxChange;
 use crate::policy::{FailurePolicy, Gone};
-use crate::restored::HoldStage;
+use crate::restored::{Expired, HoldStage, RENUMBER_LEVEL};
 use crate::routing::Scan;
 use crate::semantics::Semantics;
 use crate::spec::{DeadLetters, PartitionSpec, QueueSpec};
@@ -440,13 +440,18 @@ pub enum Command {
         #[serde(skip)]
         stage: HoldStage,
     },
-    /// Precedes the configuration of a shard that has lost its only replica, so that its queues and
-    /// partitions give no offset twice. A repetition has no effect.
-    BeginEmpty {
-        /// When the loss was confirmed.
+    /// Does what `BeginAnew` does, and also skips the offsets of queues, and of logs that are
+    /// created later. It follows a restore or the loss of replicas. A repetition has no effect.
+    Renumber {
+        /// Time of the restore, or when the loss was confirmed.
         #[serde(skip)]
-        emptied_at: Wall,
+        at: Wall,
+        /// What happens to messages whose TTL or retention had passed by then.
+        #[serde(skip)]
+        expired: Expired,
     },
+    /// Removes the expired messages that a restore has kept. Answers with their number.
+    ExpireRestored,
 }
 
 numbered! { enum Command {
@@ -481,7 +486,7 @@ numbered! { enum Command {
     Outbox { 240: outbox_change since LIVE_LEVEL },
     Cut { 260: cut since BACKUP_LEVEL },
     Hold { 270: stage since BACKUP_LEVEL },
-    BeginEmpty { 340: emptied_at since EMPTY_SHARD_LEVEL },
+    Renumber { 340: at since RENUMBER_LEVEL, 341: expired since RENUMBER_LEVEL },
 } }
 with_fields!(Command);
 
@@ -505,6 +510,10 @@ impl Command {
             Self::Outbox {
                 outbox_change: Some(change),
             } => needs.max(change.needs()),
+            Self::ExpireRestored => Some(Needs {
+                level: RENUMBER_LEVEL,
+                field: "expiring restored messages",
+            }),
             _ => needs,
         }
     }

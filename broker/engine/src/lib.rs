@@ -63,7 +63,7 @@ pub use policy::{FailurePolicy, Gone};
 pub use queue::{Queue, QueueWork, Way};
 pub use refusal::{QUEUE_FULL_RETRY_MS, abandoned, priority_in_order};
 pub use removed::{Exit, ExitCounts};
-pub use restored::{HoldStage, Restored};
+pub use restored::{Expired, HoldStage, RENUMBER_LEVEL, Restored};
 pub use semantics::Semantics;
 pub use shard::{CUTS_MAX, FrozenShard, Shard};
 pub use spans::{BrowseCursor, PageSize, ReadOrder, SIZE_FACTOR_MAX};

@@ -24,6 +24,7 @@ use crate::log::{self, Log, check_batch};
 use crate::outcome::{BodyChange, Outcome};
 use crate::queue::{ArrivalRefusal, Arrivals};
 use crate::refusal;
+use crate::restored::RENUMBER_LEVEL;
 use crate::shard::Changes;
 use crate::spans::{PageSize, Spans};
 use crate::spec::PartitionSpec;
@@ -64,6 +65,9 @@ pub struct Partition {
     /// The numbers that have arrived from the outboxes of shards.
     #[serde(skip)]
     arrivals: Arrivals,
+    /// The time of a restore. Retention by age waits while it has messages that were too old then.
+    #[serde(skip)]
+    kept_since: Option<Wall>,
 }
 
 numbered! { struct Partition {
@@ -72,6 +76,7 @@ numbered! { struct Partition {
     90: spans,
     130: compacted since COMPACTION_LEVEL,
     240: arrivals since LIVE_LEVEL,
+    341: kept_since since RENUMBER_LEVEL,
 } }
 
 /// The declared state of a partition, as in `Command::ConfigurePartition`.
@@ -98,6 +103,7 @@ impl Partition {
             skips: Skips::default(),
             compacted: Compacted::default(),
             arrivals: Arrivals::default(),
+            kept_since: None,
         }
     }
 
@@ -105,6 +111,16 @@ impl Partition {
     /// may have been lost.
     pub(crate) fn begin_anew(&mut self, next: Offset) {
         self.skips.skip(self.end, next);
+    }
+
+    /// Keeps the messages that are too old at this time, or none.
+    pub(crate) fn keep_expired(&mut self, by: Option<Wall>) {
+        self.kept_since = by.filter(|by| self.expired_by(*by) > 0);
+    }
+
+    fn expired_by(&self, wall: Wall) -> u64 {
+        let end = self.spec.age_ms_max.map(|age| self.first_within(age, wall));
+        end.map_or(0, |end| self.count(self.first..end))
     }
 
     /// Applies a configuration, unless the partition has a newer one. An orphan is in use again.
@@ -263,6 +279,19 @@ impl Partition {
         self.first
     }
 
+    /// The lowest offset from which on no message was trimmed. It is below `first` if only offsets
+    /// lie between them that a restore has skipped.
+    #[must_use]
+    pub fn untrimmed_from(&self) -> Offset {
+        self.skips.start_before(self.first)
+    }
+
+    /// Number of messages beyond the retention's age that a restore has kept.
+    #[must_use]
+    pub fn kept_expired(&self) -> u64 {
+        self.kept_since.map_or(0, |since| self.expired_by(since))
+    }
+
     /// One past the offset of the last message.
     #[must_use]
     pub const fn end(&self) -> Offset {
@@ -357,7 +386,8 @@ impl Partition {
                 _ => self.spans.advance(excess).unwrap_or(self.end),
             }
         });
-        let by_age = times(self.spec.age_ms_max).map(|age| self.first_within(age, wall));
+        let age_ms_max = self.spec.age_ms_max.filter(|_| self.kept_expired() == 0);
+        let by_age = times(age_ms_max).map(|age| self.first_within(age, wall));
         let by_bytes = times(self.spec.bytes_max).map(|max| self.first_of_last(max));
         let points = [by_count, by_age, by_bytes].into_iter().flatten();
         let point = points.max().filter(|point| *point > self.first)?;

@@ -55,6 +55,7 @@ use crate::guard::Skip;
 use crate::outcome::{BodyChange, Effect};
 use crate::pool::Pool;
 use crate::removed::ExitCounts;
+use crate::restored::RENUMBER_LEVEL;
 use crate::rules::Paused;
 use crate::semantics::Semantics;
 use crate::session::Sessions;
@@ -137,6 +138,9 @@ pub struct Queue {
     /// is abandoned only if no consumer comes soon after the hold.
     #[serde(skip)]
     awaits_consumer: bool,
+    /// The time of a restore. Messages that had expired by then stay overdue.
+    #[serde(skip)]
+    kept_since: Option<Wall>,
     /// True while the queue's shard is on hold. Stored with the shard.
     #[serde(skip)]
     is_on_hold: bool,
@@ -173,6 +177,7 @@ numbered! { struct Queue {
     100: unused_until since RULES_LEVEL,
     101: is_abandoned since RULES_LEVEL,
     270: awaits_consumer since BACKUP_LEVEL,
+    341: kept_since since RENUMBER_LEVEL,
 } }
 
 /// The declared state of a queue, as in `Command::ConfigureQueue`.
@@ -235,6 +240,7 @@ impl Queue {
             unused_until: None,
             is_abandoned: false,
             awaits_consumer: false,
+            kept_since: None,
             is_on_hold: false,
             is_stopped: false,
             unfinished: false,
@@ -245,7 +251,7 @@ impl Queue {
 
     /// Sets the first offset of a new queue, which is also the number of its first dead letter.
     pub(crate) fn begin_at(&mut self, first: Offset) {
-        self.ledger.begin_at(first);
+        self.ledger.skip_to(first);
         self.begin_anew(first.get());
     }
 

@@ -12,6 +12,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Catalogue, DecodeError, Shard};
 
+/// Feature level from which on a restore skips all offsets, and keeps expired messages.
+pub const RENUMBER_LEVEL: u32 = 5;
+
+/// What a restore does with messages whose TTL or retention has passed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Expired {
+    /// They are removed like any others.
+    #[default]
+    Remove,
+    /// They stay until `Command::ExpireRestored`. Queues do not deliver them.
+    Keep,
+}
+
 /// The backup from which a cluster began.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restored {

@@ -232,11 +232,9 @@ impl Shard {
             Command::Settle { queue, settlements } => {
                 self.on_queue(*queue, changes, |q, _| q.settle(settlements, stamp))
             }
-            Command::BeginAnew { at } => {
-                self.begin_anew(*at, changes);
-                Outcome::Done
-            }
-            Command::BeginEmpty { emptied_at } => self.begin_empty(*emptied_at, changes),
+            Command::BeginAnew { at } => self.begin_anew(*at, changes),
+            Command::Renumber { at, expired } => self.renumber(*at, *expired, changes),
+            Command::ExpireRestored => self.expire_restored(changes),
             Command::Purge { queue, also } => self.purge(*queue, also.as_ref(), changes),
             Command::Upgrade { semantics } => self.upgrade(*semantics, changes),
             Command::Trim { partition, first } => self.trim(*partition, *first, changes),

@@ -121,6 +121,7 @@ pub use live::figures::LiveFigures;
 pub use live::message::LiveMessage;
 pub use live::publishing::LiveExchange;
 pub use live::watcher::{Takes, WATCHER_SUBSCRIPTIONS_MAX, WatchOptions, Watcher};
+pub use millrace_engine::RENUMBER_LEVEL;
 pub use millrace_engine::Restored;
 pub use millrace_engine::catalogue::{
     BackupOrder, BackupPhase, BackupProgress, BackupRun, BackupSeries,

@@ -94,9 +94,9 @@ impl From<&Addresses> for Ports {
 pub struct Running {
     addresses: Addresses,
     broker: Broker,
-    /// Membership of this node and client for the other nodes, to report a clean end to them;
     /// `None` without other nodes.
-    past: Option<(Seat, Asking)>,
+    seat: Option<Seat>,
+    memory: vouching::Memory,
     guard: Arc<Guard>,
     /// The cluster API, with the tasks that serve clients.
     cluster: Cluster,
@@ -134,7 +134,6 @@ impl Server {
         let metrics = Metrics::new(state.clone(), mesh.clone(), access.clone(), &config);
         let pages = Tasks::new(Stop::default());
         serve_pages(&pages, (&state, &metrics, &mesh), listeners.metrics);
-
         let (peers, sockets) = (Tasks::new(Stop::default()), listeners.sockets);
         let calls = PeerCalls::new(Arc::clone(&guard));
         let outside = Outside {
@@ -181,7 +180,8 @@ impl Server {
         Ok(Running {
             addresses,
             broker,
-            past: seat.map(|seat| (seat, Asking::new(Arc::clone(&guard)))),
+            seat,
+            memory: opened.memory,
             guard,
             cluster,
             readiness,
@@ -292,8 +292,9 @@ impl Running {
         // Connections that are still open have no running calls.
         let _left = timeout(CLOSE_WITHIN, clients.join()).await;
         self.broker.drain().await;
-        if let Some((seat, asking)) = &self.past {
-            vouching::end(seat, &self.broker, asking).await;
+        match &self.seat {
+            Some(seat) => vouching::end(seat, &self.broker, &Asking::new(self.guard)).await,
+            None => vouching::alone::end(&self.memory, &self.broker).await,
         }
         self.peers.stop().end();
         self.mesh.close().await;
@@ -399,6 +400,7 @@ struct Outside<'a> {
 struct Opened {
     broker: Broker,
     seat: Option<Seat>,
+    memory: vouching::Memory,
     /// The topology file, if it is applied later because that needs other nodes.
     topology: Option<TopologyFile>,
 }
@@ -409,7 +411,7 @@ async fn open(
     config: &Config,
     sockets: &Sockets,
     peers: Option<TcpListener>,
-    topology: Option<TopologyFile>,
+    mut topology: Option<TopologyFile>,
     outside: Outside<'_>,
 ) -> Result<Opened, StartError> {
     let mut options = node_options(config);
@@ -435,28 +437,22 @@ async fn open(
     }
     outside.state.set(State::Starting);
     let broker = start(options, outside.mesh).await?;
-    if let Some(seat) = &seat {
+    let memory = if let Some(seat) = &seat {
         if topology.is_some() {
             broker.expect_topology();
         }
         enter::run(seat, &broker, config, outside).await;
+        Ok(seat.memory().clone())
     } else {
-        readiness::wait_alone(&broker).await;
-        if let Some(topology) = topology
-            && let Err(error) = topology.apply(&broker).await
-        {
-            broker.drain().await;
-            return Err(error.into());
-        }
-        return Ok(Opened {
-            broker,
-            seat,
-            topology: None,
-        });
+        enter::run_alone(&broker, config, topology.take()).await
+    };
+    if memory.is_err() {
+        broker.drain().await;
     }
     Ok(Opened {
         broker,
         seat,
+        memory: memory?,
         topology,
     })
 }

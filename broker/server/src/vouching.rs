@@ -4,6 +4,7 @@
 //! Promises: the replicas of a node whose disk has lost data give up their votes before the node is
 //! connected. A copy of a running node's disk is never connected. The module `verdict` is pure.
 
+pub(crate) mod alone;
 pub(crate) mod verdict;
 pub(crate) mod volume;
 
@@ -219,10 +220,10 @@ pub(crate) async fn begin(
     let mut away_since: Option<Instant> = None;
     let mut told = String::new();
     let doubt = memory.change(move |own| Ok(own.doubt(synced))).await?;
-    if let Some(why) = doubt
-        && partners(seat, broker) > 0
-    {
-        give_up(memory, broker, (0, why)).await?;
+    match doubt {
+        Some(why) if partners(seat, broker) > 0 => give_up(memory, broker, (0, why)).await?,
+        Some(why) => alone::renumber(broker, why).await?,
+        None => {}
     }
     loop {
         let claim = memory.change(move |own| own.claim(synced)).await?;
@@ -236,6 +237,9 @@ pub(crate) async fn begin(
             let answers = ask(seat, broker, asking, &claim).await;
             verdict::next(seat.node(), partners, &answers)
         };
+        if matches!(next, VouchStep::Begin | VouchStep::Wait(_)) {
+            broker.set_awaits_disk_check(false);
+        }
         let why = match next {
             VouchStep::Begin => return memory.change(OwnIncarnation::begin).await,
             VouchStep::GiveUp { known, why } => {
@@ -305,6 +309,8 @@ async fn give_up(
         "this node's disk is older than what the node had synced: its replicas do not vote any \
          more, and new ones take their places"
     );
+    broker.set_awaits_disk_check(true);
+    broker.renumber_only_copies().await?;
     broker.disown().await?;
     let synced = broker.recovered();
     let renewed = memory.change(move |own| own.renew(known, synced)).await?;

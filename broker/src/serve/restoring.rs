@@ -141,7 +141,8 @@ fn describe(preview: &RestorePreview, config: &Config) -> String {
     let expiring = &forecast.expiring;
     let counts = expiring.iter().map(|it| it.messages);
     let is_held = config.restore.as_ref().is_some_and(|it| it.is_held);
-    lines.push(match (counts.fold(0, u64::saturating_add), is_held) {
+    let is_kept = is_held || config.feature_level_max >= millrace_server::RENUMBER_LEVEL;
+    lines.push(match (counts.fold(0, u64::saturating_add), is_kept) {
         (0, _) => "expiring:  none".to_owned(),
         (sum, true) => format!("expiring:  {sum}, at `millrace resume --all`"),
         (sum, false) => format!("expiring:  {sum}, on arrival; --hold keeps them"),

@@ -267,8 +267,9 @@ impl Brokers for Wire {
     ) -> Result<(), Unanswered> {
         let (node_id, shards) = (node.to_owned(), shards.to_vec());
         let request = authorized(RecoverRequest { node_id, shards }, token)?;
-        let mut client = MembershipClient::new(self.channel(at, token).await?);
-        let begun = client.begin_empty(request).await;
+        // The broker waits for the lost one to answer, and then for the end of its lease.
+        let channel = self.channel_for(at, token, CALL_TIMEOUT * 4).await?;
+        let begun = MembershipClient::new(channel).begin_empty(request).await;
         begun.map(drop).map_err(|status| refused(&status))
     }
 

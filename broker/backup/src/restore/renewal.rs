@@ -9,7 +9,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use millrace_engine::catalogue::{REPLICATION_MAX, Refounding};
 use millrace_engine::outcome::BodyChange;
-use millrace_engine::{Catalogue, Restored, Shard};
+use millrace_engine::{Catalogue, Expired, RENUMBER_LEVEL, Restored, Shard};
 use millrace_storage::{LiveOffsets, ShardOutline};
 use millrace_types::{
     Founder, Founding, FoundingDraft, LogId, NodeId, Offset, ReplicaId, ShardId, Wall,
@@ -23,6 +23,8 @@ pub(super) struct Renewal {
     pub(super) founding: Founding,
     refounding: Refounding,
     restored: Restored,
+    /// False if the new cluster stays at a feature level that earlier versions can read.
+    renumbers: bool,
 }
 
 impl Renewal {
@@ -70,10 +72,12 @@ impl Renewal {
             moment: manifest.moment,
             is_held: options.is_held,
         };
+        let level = catalogue.roster().feature_level();
         Ok(Self {
             founding,
             refounding,
             restored,
+            renumbers: level.max(options.feature_level_max) >= RENUMBER_LEVEL,
         })
     }
 
@@ -108,6 +112,9 @@ impl Renewal {
             catalogue.mark_restored(&self.restored);
             let refounded = catalogue.refound(&self.refounding);
             refounded.map_err(|refusal| RestoreError::invalid(id, refusal.message))?;
+            if self.renumbers {
+                catalogue.renumber(self.refounding.at);
+            }
             return Ok(catalogue.snapshot().into());
         }
         let mut shard = Shard::restore(state).map_err(invalid)?;
@@ -116,6 +123,14 @@ impl Renewal {
         }
         shard.mark_restored(&self.restored);
         discard(outline, shard.begin_from_backup(self.refounding.at))?;
+        if self.renumbers {
+            // The end of a hold is the decision about expired messages.
+            let expired = match self.restored.is_held {
+                true => Expired::Remove,
+                false => Expired::Keep,
+            };
+            shard.renumber_backup(self.refounding.at, expired);
+        }
         Ok(shard.snapshot().into())
     }
 }

@@ -87,7 +87,7 @@ impl<'a> Transaction<'a> {
 
     /// Removes the orphans whose retention time has ended, the earliest first.
     pub(super) fn expire(&mut self) {
-        if self.catalogue.topology.is_held() {
+        if self.catalogue.topology.keeps_orphans() {
             return;
         }
         let due = self.catalogue.index.due(self.now).take(DELTA_OBJECTS_MAX);

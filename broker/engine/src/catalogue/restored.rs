@@ -56,11 +56,18 @@ impl Catalogue {
         (is_news && stage == present).then_some(Command::Hold { stage })
     }
 
-    /// Applies `CatalogueCommand::Resume`; false if the cluster is not held.
+    /// Does for shards that are added later, and for orphans, what `Command::Renumber` does.
+    pub fn renumber(&mut self, at: Wall) {
+        self.topology.renumbered_at = self.topology.renumbered_at.max(Some(at));
+        self.topology.keeps_orphans = self.index.first_expiry().is_some_and(|it| it <= at);
+    }
+
+    /// Applies `CatalogueCommand::Resume`; false if nothing has waited for it.
     pub(super) fn resume(&mut self, now: Wall) -> bool {
+        let kept_orphans = core::mem::take(&mut self.topology.keeps_orphans);
         let restored = self.topology.restored.as_mut();
         let Some(restored) = restored.filter(|it| it.is_held) else {
-            return false;
+            return kept_orphans;
         };
         Arc::make_mut(restored).is_held = false;
         self.change_for_client(now, |change| change.rebound(core::iter::empty()));
@@ -80,6 +87,12 @@ impl Topology {
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.restored().is_some_and(|it| it.is_held)
+    }
+
+    /// True if no orphan expires until the cluster is resumed.
+    #[must_use]
+    pub fn keeps_orphans(&self) -> bool {
+        self.keeps_orphans || self.is_held()
     }
 
     /// True if a waiting queue is bound to a topic, which therefore has to keep its messages.

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use millrace_types::{
     Address, BACKUP_LEVEL, CLIENT_OBJECTS_LEVEL, EXCHANGES_LEVEL, LIVE_LEVEL, LogId, RULES_LEVEL,
-    ShardId,
+    ShardId, Wall,
 };
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -24,7 +24,7 @@ use super::references::Reference;
 use super::restored::WaitingBinding;
 use crate::codec::fields::numbered;
 use crate::exchange::{BindingIndex, ExchangeBinding, SharedSet};
-use crate::restored::Restored;
+use crate::restored::{RENUMBER_LEVEL, Restored};
 
 /// SHA-256 of the text of a topology file.
 pub type FileDigest = [u8; 32];
@@ -61,6 +61,12 @@ pub struct Topology {
     /// A data shard below this revision has to be told whether the cluster is held.
     #[serde(skip)]
     pub(super) hold_revision: u64,
+    /// The time of the last restore, at which the offsets of new shards begin.
+    #[serde(skip)]
+    pub(super) renumbered_at: Option<Wall>,
+    /// True if no orphan expires until `Resume`, because one had expired at a restore.
+    #[serde(skip)]
+    pub(super) keeps_orphans: bool,
     /// Computed, not stored.
     #[serde(skip)]
     pub(super) waiting_bindings: SharedSet<WaitingBinding>,
@@ -74,6 +80,8 @@ numbered! { struct Topology {
     230: listeners since LIVE_LEVEL,
     270: restored since BACKUP_LEVEL,
     271: hold_revision since BACKUP_LEVEL,
+    341: renumbered_at since RENUMBER_LEVEL,
+    342: keeps_orphans since RENUMBER_LEVEL,
 } }
 
 impl Topology {

@@ -40,6 +40,7 @@ impl From<PartitionV1> for Partition {
             skips: Skips::default(),
             compacted: Compacted::default(),
             arrivals: Default::default(),
+            kept_since: None,
         }
     }
 }

@@ -37,6 +37,12 @@ impl Skips {
         lost.filter(|_| !offsets.is_empty()).map(|skip| skip.end)
     }
 
+    /// The start of the skipped offsets just below `offset`; `offset` itself if there are none.
+    pub(crate) fn start_before(&self, offset: Offset) -> Offset {
+        let reaching = self.0.iter().find(|skip| skip.end >= offset);
+        reaching.map_or(offset, |skip| skip.start.min(offset))
+    }
+
     /// The first skipped offset from `from` on.
     pub(crate) fn next_loss(&self, from: Offset) -> Option<Offset> {
         let lost = self.0.iter().find(|skip| skip.end > from);

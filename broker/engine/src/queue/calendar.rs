@@ -186,6 +186,12 @@ impl Calendar {
         self.by_time.first_key().map(|(at, _)| at)
     }
 
+    /// The earliest time from `from` on, and a message that has it.
+    pub(crate) fn first_from(&self, from: Wall) -> Option<(Wall, Offset)> {
+        let mut later = self.by_time.from((from, Offset::default()));
+        later.next().map(|(key, ())| *key)
+    }
+
     /// The latest time in the calendar, and a message that has it.
     pub(crate) fn last(&self) -> Option<(Wall, Offset)> {
         self.by_time.last_key()

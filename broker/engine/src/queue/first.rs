@@ -61,6 +61,7 @@ impl From<QueueV1> for Queue {
             unused_until: None,
             is_abandoned: false,
             awaits_consumer: false,
+            kept_since: None,
             is_on_hold: false,
             is_stopped: old.frozen,
             unfinished: false,

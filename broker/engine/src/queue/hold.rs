@@ -3,7 +3,7 @@
 
 use alloc::vec::Vec;
 
-use millrace_types::Elapsed;
+use millrace_types::{Elapsed, Offset, Wall};
 
 use super::Queue;
 use crate::restored::HoldStage;
@@ -25,6 +25,22 @@ impl Queue {
         self.set_hold(stage);
         self.configure_usage(now);
         self.reopen();
+    }
+
+    /// Gives the next message an offset of at least `first`, because later ones may be lost.
+    pub(crate) fn skip_offsets(&mut self, first: Offset) {
+        self.ledger.skip_to(first);
+    }
+
+    /// Keeps the messages that have expired by this time, or none.
+    pub(crate) fn keep_expired(&mut self, by: Option<Wall>) {
+        self.kept_since = by.filter(|by| self.expiring_by(*by) > 0);
+    }
+
+    /// Number of expired messages that a restore has kept.
+    #[must_use]
+    pub fn kept_expired(&self) -> u64 {
+        self.kept_since.map_or(0, |since| self.expiring_by(since))
     }
 
     /// Ends all leases and sessions, because their consumers belong to another cluster. No delivery

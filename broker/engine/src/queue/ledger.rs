@@ -70,9 +70,18 @@ numbered! { struct Ledger {
 } }
 
 impl Ledger {
-    /// Sets the first offset of a ledger that has never had a message.
-    pub(super) const fn begin_at(&mut self, first: Offset) {
-        (self.next, self.end) = (first, first);
+    /// Gives the next message an offset of at least `first`. Those between count as settled.
+    pub(super) fn skip_to(&mut self, first: Offset) {
+        if first <= self.end {
+            return;
+        }
+        if self.next == self.end {
+            self.next = first;
+        } else {
+            let aside = self.aside.get_or_insert_default();
+            aside.skipped.add((), self.end, self.end.until(first));
+        }
+        self.end = first;
     }
 
     /// Moves the start of the plain messages past offsets whose messages are not plain.

@@ -1,6 +1,7 @@
 //! An unproven clock destroys nothing. A message that has expired only by the time that a start or
 //! a jump of the clock has skipped is *overdue*: it is not delivered, and it keeps its key. The
 //! queue removes it once its time is over for certain, and delivers it if the clock goes back.
+//! A message that had expired when it was restored is overdue until a person decides.
 
 use core::ops::RangeInclusive;
 
@@ -23,14 +24,25 @@ impl Queue {
 
     /// Whether a message that has expired by the time of day must not be removed yet.
     pub(super) fn is_overdue(&self, offset: Offset, now: Wall) -> bool {
-        let Some((skip, expires)) = self
-            .skip()
-            .and_then(|it| Some((it, self.ledger.expiry(offset)?)))
-        else {
+        if self.skip().is_none() && self.kept_since.is_none() {
+            return false;
+        }
+        let Some(expires) = self.ledger.expiry(offset) else {
             return false;
         };
         let entered = self.ledger.spans().stored_at(offset).unwrap_or_default();
-        self.purging.is_none_or(|end| offset >= end) && skip.may_explain(entered, expires, now)
+        // Time 0 stands for a message that has expired under a lease.
+        let is_kept = Wall::default() < expires && expires < self.removable_from();
+        let is_unproven = |skip: Skip| skip.may_explain(entered, expires, now);
+        self.purging.is_none_or(|end| offset >= end)
+            && (is_kept || self.skip().is_some_and(is_unproven))
+    }
+
+    /// The earliest expiry of a message that no restore keeps.
+    fn removable_from(&self) -> Wall {
+        self.kept_since
+            .map(|it| it.plus_millis(1))
+            .unwrap_or_default()
     }
 
     /// Holds a message back if it is overdue, and returns whether it is.
@@ -49,7 +61,7 @@ impl Queue {
     pub(super) fn decide_overdue(&mut self, stamp: Stamp, budget: &mut u32) {
         let proven = proven(stamp.wall, self.skip());
         while *budget > 0 {
-            if let Some(offset) = self.ledger.overdue_until(proven) {
+            if let Some(offset) = self.ledger.overdue_within(self.removable_from()..=proven) {
                 self.expire_message(offset, stamp);
             } else if let Some(offset) = self.ledger.overdue_after(stamp.wall) {
                 self.ledger.release_held(offset, stamp.wall);
@@ -61,8 +73,9 @@ impl Queue {
         }
     }
 
-    /// The first and the last expiry of the overdue messages; `None` if there are none.
+    /// The first and the last expiry of the overdue messages that no restore keeps.
     pub(crate) fn overdue_times(&self) -> Option<RangeInclusive<Wall>> {
-        self.ledger.overdue_times().filter(|_| !self.is_stopped)
+        let times = self.ledger.overdue_times(self.removable_from());
+        times.filter(|_| !self.is_stopped)
     }
 }

@@ -59,7 +59,7 @@ impl Shard {
         Outcome::Done
     }
 
-    fn on_all_queues(&mut self, changes: &mut Changes, operation: impl Fn(&mut Queue)) {
+    pub(super) fn on_all_queues(&mut self, changes: &mut Changes, operation: impl Fn(&mut Queue)) {
         let logs: Vec<LogId> = self.queues.keys().copied().collect();
         for log in logs {
             self.on_queue(log, changes, |queue, _| {

@@ -133,3 +133,21 @@ fn a_lower_replication_waits_for_fewer_voters() {
     desk.apply(RosterCommand::SetReplication { replication: 1 }.into());
     assert_eq!(awaited(&desk), [0; 0]);
 }
+
+#[test]
+fn no_restore_gives_a_node_the_number_of_another() {
+    let number = |seconds: u64| {
+        let (mut catalogue, mut new) = (earlier().catalogue, refounding(3, 1));
+        new.at = Wall::from_millis(seconds * 1_000);
+        catalogue.refound(&new).unwrap();
+        catalogue.roster().number(NEW[0]).unwrap()
+    };
+    // The first restore has a clock that is far behind.
+    let numbers = [
+        1_000,
+        number(1),
+        number(1_800_000_000),
+        number(1_800_000_060),
+    ];
+    assert!(numbers.is_sorted_by(|a, b| a < b), "{numbers:?}");
+}

@@ -4,7 +4,7 @@ use millrace_engine::catalogue::CatalogueCommand;
 use millrace_engine::command::{Change, Command};
 use millrace_engine::outcome::Outcome;
 use millrace_engine::spec::PartitionSpec;
-use millrace_engine::{Partition, Shard};
+use millrace_engine::{Expired, Partition, Shard};
 use millrace_types::{LogId, Offset, ShardId, Wall};
 
 use crate::catalogue::{Desk, queue, topic};
@@ -20,6 +20,11 @@ const NEXT: u64 = EPOCH * 1_000;
 const fn anew(later_ms: u64) -> Command {
     let at = Wall::from_millis(EPOCH + later_ms);
     Command::BeginAnew { at }
+}
+
+const fn renumber(later_ms: u64, expired: Expired) -> Command {
+    let at = Wall::from_millis(EPOCH + later_ms);
+    Command::Renumber { at, expired }
 }
 
 fn append(bench: &mut Bench, count: u32) -> (Offset, Offset) {
@@ -195,8 +200,7 @@ fn a_catalogue_tells_all_shards_everything_again() {
 fn a_shard_that_begins_empty_gives_no_offset_and_no_number_twice() {
     let mut bench = Bench::new(queue_spec());
     bench.shard = Shard::new(ShardId::new(1));
-    let emptied_at = Wall::from_millis(EPOCH);
-    let empty = Command::BeginEmpty { emptied_at };
+    let empty = renumber(0, Expired::Remove);
 
     bench.apply(empty.clone());
     bench.shard = Shard::restore(&bench.shard.snapshot()).unwrap();
@@ -212,4 +216,76 @@ fn a_shard_that_begins_empty_gives_no_offset_and_no_number_twice() {
     bench.apply(empty.clone());
     assert_eq!(bench.queue().dead_letters(0, 1)[0].number, NEXT);
     check_after(bench, "emptied_at", 5, &empty);
+}
+
+#[test]
+fn a_queue_keeps_its_order_and_gives_no_offset_twice() {
+    for before in [0, 2] {
+        let mut bench = Bench::new(queue_spec());
+        (0..before).for_each(|_| drop(bench.publish(1)));
+        for later_ms in [0, 1] {
+            bench.apply(renumber(later_ms, Expired::Keep));
+        }
+        bench.publish(2);
+
+        let (queue, change) = (QUEUE, Some(Change::Cancel { offset: at(before) }));
+        let lost = bench.apply(Command::Manage { queue, change });
+        assert!(matches!(lost.outcome, Outcome::Refused(_)));
+        bench.shard = Shard::restore(&bench.shard.snapshot()).unwrap();
+        assert_eq!(bench.queue().stats().ready, before + 2);
+        let all = Vec::from_iter((0..before).chain(NEXT + 1_000..NEXT + 1_002).map(at));
+        let listed = bench.queue().unsettled(at(0)).map(|it| it.offset);
+        assert_eq!(Vec::from_iter(listed), all);
+        let delivered = bench.acquire(1, 10).into_iter().map(|it| it.offset);
+        assert_eq!(Vec::from_iter(delivered), all);
+        assert_eq!(bench.replayed(), bench.shard);
+    }
+}
+
+#[test]
+fn what_had_expired_at_a_restore_stays_until_a_person_decides() {
+    const DAY: u64 = 86_400_000;
+    let mut spec = queue_spec();
+    spec.rules.ttl_ms = Some(DAY);
+    let mut bench = Bench::new(spec);
+    let retention = PartitionSpec {
+        age_ms_max: Some(DAY),
+        ..partition_spec()
+    };
+    bench.apply(configure_partition(1, retention));
+    bench.publish(3);
+    append(&mut bench, 10);
+    let trimmed = |bench: &Bench| partition(&bench.shard).trim_point(bench.shard.wall());
+
+    bench.apply(renumber(3 * DAY, Expired::Keep));
+    bench.pass(3 * DAY);
+    bench.publish(2);
+    assert_eq!(bench.queue().stats().ready, 2);
+    bench.shard = Shard::restore(&bench.shard.snapshot()).unwrap();
+    bench.pass(30 * DAY);
+
+    assert_eq!(bench.acquire(1, 10), []);
+    assert_eq!((bench.queue().messages(), trimmed(&bench)), (3, None));
+    assert!(!bench.shard.has_overdue(), "no timer waits for them");
+    let decided = bench.apply(Command::ExpireRestored);
+    assert_eq!(decided.outcome, Outcome::Numbered(13));
+    bench.pass(1);
+    assert_eq!(bench.queue().messages(), 0);
+    assert_eq!(trimmed(&bench), Some(at(10)));
+
+    bench.publish(1);
+    check_after(bench, "expired", 5, &renumber(40 * DAY, Expired::Keep));
+}
+
+#[test]
+fn a_shard_that_is_added_after_a_restore_skips_offsets_too() {
+    let (mut desk, shard) = (Desk::new(1), ShardId::new(1));
+    desk.change(vec![queue("queue/test/jobs")], Vec::new())
+        .unwrap();
+    desk.catalogue.renumber(Wall::from_millis(EPOCH));
+    let first = |desk: &Desk| desk.catalogue.empty_command(shard, 0);
+    assert_eq!(first(&desk), Some(renumber(0, Expired::Remove)));
+    let revision = desk.catalogue.revision();
+    desk.apply(CatalogueCommand::ShardConfigured { shard, revision });
+    assert_eq!(first(&desk), None);
 }

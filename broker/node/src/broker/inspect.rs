@@ -226,9 +226,10 @@ impl Broker {
         let dead = address.dead_letter().and_then(|dead| view.lookup(&dead));
         logs.extend(dead.iter().flat_map(places));
         let mut facts = BTreeMap::new();
-        for asked in self.facts_by_shard(logs, AsOf::Now).await {
+        for asked in self.facts_by_shard(logs.clone(), AsOf::Now).await {
             facts.extend(asked?);
         }
+        let kept = self.kept_warning(address, logs).await;
         let mut description = Description {
             summary: summary(&view, address, &object, &facts),
             wire: object.wire.clone(),
@@ -240,6 +241,7 @@ impl Broker {
             warnings: view.warnings([address]),
         };
         description.warnings.extend(view.restore_warnings(address));
+        description.warnings.extend(kept);
         match object.kind {
             ObjectKind::Topic { partitions } => {
                 description.partitions = partitions

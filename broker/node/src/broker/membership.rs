@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use millrace_engine::Expired;
 use millrace_engine::catalogue::{CatalogueCommand, RosterCommand};
-use millrace_engine::command::Command;
 use millrace_storage::{Cluster, DataDir, RecoveryOrder};
-use millrace_types::{ErrorCode, NodeId, Refusal, ReplicaId, ShardId, Wall};
+use millrace_types::{ErrorCode, NodeId, RESTORE_LEVEL, Refusal, ReplicaId, ShardId, Wall};
 
 pub use millrace_engine::catalogue::{NodeFacts, Registration};
 
 use super::Broker;
 use crate::peers::leaders::Led;
-use crate::worker::bereft::{RecoveredShard, Recovery, RecoveryOutcome};
+use crate::worker::bereft::{RecoveredShard, Recovery, RecoveryOutcome, renumbering};
 use crate::worker::input::Input;
 use crate::worker::reply::Reply;
 
@@ -169,9 +169,36 @@ impl Broker {
             let command = CatalogueCommand::BeginAnew { at };
             return self.node.order_catalogue(command).await.map(drop);
         }
-        let command = Command::BeginAnew { at };
+        let command = renumbering(at, Expired::Keep, self.node.roster().feature_level());
+        self.node.check_level(command.needs())?;
         let ordered = self.node.order(shard, command, Bytes::new());
         ordered.await.map(drop)
+    }
+
+    /// Does `begin_anew` for the shards that go on from this node's old disk without an order,
+    /// because they have no other voter.
+    ///
+    /// # Errors
+    /// If the disk takes no entries.
+    pub async fn renumber_only_copies(&self) -> Result<(), Refusal> {
+        let (node, own, at) = (&self.node, self.node_id(), self.wall());
+        let roster = node.roster();
+        for (shard, replicas) in roster.shards() {
+            let is_only_copy = match roster.only_copy(shard) {
+                Some(voter) => voter.node == own,
+                None => replicas.nodes().all(|it| it == own),
+            };
+            if !is_only_copy || !node.hosts(shard) || !node.has_level(RESTORE_LEVEL) {
+                continue;
+            }
+            let begun = node.awaiting_leader(|| self.begin_anew(shard, at));
+            match node.in_time(Duration::ZERO, begun).await {
+                // The shard has got more voters than its last report names.
+                Err(refusal) if refusal.code == ErrorCode::NotLeader => {}
+                begun => begun?,
+            }
+        }
+        Ok(())
     }
 
     /// Sets whether the node confirms no messages, because its disk may be an old copy.

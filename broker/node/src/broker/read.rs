@@ -1,6 +1,7 @@
 //! Reads topics. Reads do not pass through the shard's thread, except to find its current end or
 //! the offset of a time.
 
+use millrace_engine::Shard;
 use millrace_storage::{Limits, ReadError, StoredRecord};
 use millrace_types::{
     Address, BATCH_MESSAGES_MAX, ErrorCode, LogId, Offset, Refusal, ShardId, Wall,
@@ -25,14 +26,7 @@ impl Broker {
     /// `INVALID_ARGUMENT`, `OFFSET_OUT_OF_RANGE`; as `find_partition`; when the messages cannot be
     /// read.
     pub async fn read(&self, read: Read) -> Result<ReadAnswer, Refusal> {
-        if !(1..=BATCH_MESSAGES_MAX).contains(&read.messages_max) {
-            let given = read.messages_max;
-            return Err(Refusal::new(
-                ErrorCode::InvalidArgument,
-                format!("messages_max must be 1..={BATCH_MESSAGES_MAX}, not {given}"),
-            )
-            .with("field", "messages_max"));
-        }
+        check_count(read.messages_max)?;
         self.find_partition(&read.address, read.partition).await?;
         let (shard, log) = self.partition(&read.address, read.partition)?;
         let extents = self.extent(&read.address, shard, log)?;
@@ -48,6 +42,13 @@ impl Broker {
         };
         let bodies = self.bodies(shard)?;
         let mut skipped = 0;
+        // A reader asks for the end to learn whether its own offset was trimmed. Offsets that a
+        // restore has skipped were not.
+        let mut untrimmed = None;
+        if matches!(read.from, Position::Latest) && extent.start > Offset::default() {
+            let find = move |it: &Shard| Some(it.partition(log)?.untrimmed_from());
+            untrimmed = self.node.ask(shard, find).await?;
+        }
         loop {
             let mut extent = *extents.borrow();
             from = from.max(extent.start);
@@ -87,7 +88,7 @@ impl Broker {
             return Ok(ReadAnswer {
                 records,
                 next,
-                available: extent.range(),
+                available: untrimmed.unwrap_or(extent.start)..extent.end,
             });
         }
     }
@@ -220,4 +221,12 @@ fn unbroken(records: &[StoredRecord]) -> usize {
     let breaks = |pair: &[StoredRecord]| pair[0].offset.plus(1) != pair[1].offset;
     let before = records.windows(2).position(breaks);
     before.map_or(records.len(), |last| last + 1)
+}
+
+fn check_count(messages_max: u32) -> Result<(), Refusal> {
+    if (1..=BATCH_MESSAGES_MAX).contains(&messages_max) {
+        return Ok(());
+    }
+    let text = format!("messages_max must be 1..={BATCH_MESSAGES_MAX}, not {messages_max}");
+    Err(Refusal::new(ErrorCode::InvalidArgument, text).with("field", "messages_max"))
 }

@@ -41,7 +41,19 @@ impl CatalogueView {
         let is_awaited = self
             .topology()
             .is_ok_and(|it| it.has_waiting_queue(address));
+        let keeps_orphans = self
+            .topology()
+            .is_ok_and(|it| it.keeps_orphans() && !it.is_held());
         let all = [
+            (
+                keeps_orphans
+                    && self
+                        .lookup(address)
+                        .is_some_and(|it| it.expires_at.is_some()),
+                "KeepsExpired",
+                "an orphan had expired when it was restored, so none is removed until \
+                 `millrace resume --all`",
+            ),
             (
                 self.is_held(),
                 "ClusterHeld",

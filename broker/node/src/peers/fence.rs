@@ -73,7 +73,7 @@ impl Limits {
 }
 
 impl Node {
-    /// Refuses with `NOT_LEADER` if this node leads a shard by a replica that may have been removed.
+    /// Refuses with `NOT_LEADER` if this node leads a shard by a replica that may be removed.
     pub(crate) fn check_fence(&self, shard: ShardId, now: Instant) -> Result<(), Refusal> {
         let (is_closed, limit) = {
             let limits = self.peers.fence.lock();

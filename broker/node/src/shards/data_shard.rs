@@ -305,6 +305,7 @@ impl DataShard {
             | Command::Purge { queue: log, .. }
             | Command::FinishPeriod { queue: log, .. }
             | Command::Remove { log, .. } => self.publish_log(*log),
+            Command::Renumber { .. } => self.log_kept_expired(),
             Command::Configured { .. } => self.publish_configured(),
             Command::ForgetDead { queue, .. } => self.publish_departed(*queue),
             Command::Settle { settlements, .. } => {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use millrace_engine::catalogue::{CatalogueCommand, CatalogueEntry};
 use millrace_engine::command::{Command, Entry};
+use millrace_engine::{Expired, RENUMBER_LEVEL};
 use millrace_replica::{Member, Seat};
 use millrace_types::{ErrorCode, LogIndex, NodeId, RESTORE_LEVEL, Refusal, ShardId, Stamp, Wall};
 
@@ -54,11 +55,16 @@ impl Worker {
         // The level is unknown (0) if the catalogue is lost, too. Then all nodes are assumed to
         // have the version of this one, which was told to recover.
         let numbers = (level == 0 || level >= RESTORE_LEVEL).then_some(recovery.at);
+        // A stored order is for a disk that was restored from a copy.
+        let expired = match self.node.disk.data_dir.recovery_order() {
+            Some(_) => Expired::Keep,
+            None => Expired::Remove,
+        };
         for (shard, replica) in self.shards.all_mut() {
             let named = recovery.shards.as_ref();
             let is_meant = named.is_none_or(|named| named.contains(&shard));
             if is_meant && leaders.get(shard) == Led::Nobody {
-                let command = numbers.map(|at| begin_anew(shard, at));
+                let command = numbers.map(|at| begin_anew(shard, at, expired, level));
                 outcome.add(recover(replica.log_mut(), recovery, command));
             }
         }
@@ -76,14 +82,21 @@ impl RecoveryOutcome {
 }
 
 /// The first command of a recovered shard. Its stamp is 0, so the shard's time does not advance.
-fn begin_anew(shard: ShardId, at: Wall) -> Bytes {
+fn begin_anew(shard: ShardId, at: Wall, expired: Expired, level: u32) -> Bytes {
     let stamp = Stamp::default();
     if shard == ShardId::METADATA {
         let command = CatalogueCommand::BeginAnew { at };
         return CatalogueEntry { stamp, command }.encode();
     }
-    let command = Command::BeginAnew { at };
-    Entry::new(stamp, command).encode()
+    Entry::new(stamp, renumbering(at, expired, level)).encode()
+}
+
+/// The command that skips as many kinds of numbers as a feature level allows.
+pub(crate) const fn renumbering(at: Wall, expired: Expired, level: u32) -> Command {
+    match level {
+        1..RENUMBER_LEVEL => Command::BeginAnew { at },
+        _ => Command::Renumber { at, expired },
+    }
 }
 
 fn recover(

@@ -117,6 +117,7 @@ pub(crate) struct Restorer(Arc<RestorerState>);
 struct RestorerState {
     config: RestoreConfig,
     reserve_bytes: u64,
+    feature_level_max: u32,
     progress: RestoreProgress,
     attempt: Mutex<Attempt>,
 }
@@ -137,6 +138,7 @@ impl Restorer {
         Some(Self(Arc::new(RestorerState {
             config: config.restore.clone()?,
             reserve_bytes,
+            feature_level_max: config.feature_level_max,
             progress: RestoreProgress::default(),
             attempt: Mutex::default(),
         })))
@@ -204,6 +206,7 @@ impl Restorer {
             nodes: terms.nodes,
             is_held: self.0.config.is_held,
             reserve_bytes: self.0.reserve_bytes,
+            feature_level_max: self.0.feature_level_max,
         };
         tokio::select! {
             biased;

@@ -16,6 +16,7 @@ use millrace_storage::{
     BelongError, DataDir, Disk, Expect, OpenError, OwnIncarnation, PeerIncarnations, Random,
     RealDisk,
 };
+use millrace_types::NodeId;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tonic_health::ServingStatus;
@@ -37,6 +38,7 @@ use crate::restore;
 use crate::start_error::StartError;
 use crate::state::StateCell;
 use crate::tls::Tls;
+use crate::topology_file::TopologyFile;
 use crate::vouching::{self, Memory, VouchError};
 use millrace_cluster::{Kind, Stop, Tasks};
 
@@ -127,6 +129,7 @@ pub(super) async fn enter(
 
 /// Connects the running broker with the other nodes, as soon as these have confirmed its disk.
 pub(super) async fn run(seat: &Seat, broker: &Broker, config: &Config, outside: Outside<'_>) {
+    broker.set_awaits_disk_check(true);
     seat.run(broker.clone()).await;
     let connecting = connect(
         seat.clone(),
@@ -138,6 +141,24 @@ pub(super) async fn run(seat: &Seat, broker: &Broker, config: &Config, outside: 
     outside
         .peers
         .spawn(Kind::Vital, "connection to peers", connecting);
+}
+
+/// Waits until a node without peers leads, checks its disk, and applies the topology file.
+pub(super) async fn run_alone(
+    broker: &Broker,
+    config: &Config,
+    topology: Option<TopologyFile>,
+) -> Result<Memory, StartError> {
+    super::readiness::wait_alone(broker).await;
+    let (node, path) = (broker.node_id(), config.data_dir.clone());
+    let volume = config.volume_id.clone().unwrap_or_default();
+    let memory = blocking(move || open_memory(node, &path, &volume)).await?;
+    let begun = vouching::alone::begin(&memory, broker, config.volume_id_file.as_deref()).await;
+    begun.map_err(|error| StartError::Internal(error.to_string()))?;
+    if let Some(topology) = topology {
+        topology.apply(broker).await?;
+    }
+    Ok(memory)
 }
 
 async fn connect(
@@ -197,14 +218,16 @@ async fn open(
             shards: dir.data_shards(),
         };
         dir.check(expect).map_err(unopened)?;
-        let disk = dir.disk();
-        let own = OwnIncarnation::open(Arc::clone(disk), &path, &volume, random());
-        let own = own.map_err(unopened)?;
-        let peers = PeerIncarnations::open(Arc::clone(disk), &path).map_err(unopened)?;
-        let memory = Memory::new(dir.node(), own, peers);
+        let memory = open_memory(dir.node(), &path, &volume)?;
         Ok((dir, memory))
     })
     .await
+}
+
+fn open_memory(node: NodeId, path: &Path, volume: &str) -> Result<Memory, StartError> {
+    let own = OwnIncarnation::open(Arc::new(RealDisk), path, volume, random()).map_err(unopened)?;
+    let peers = PeerIncarnations::open(Arc::new(RealDisk), path).map_err(unopened)?;
+    Ok(Memory::new(node, own, peers))
 }
 
 /// Opens the data directory, and checks that it fits the node's backup, or its lack of one.

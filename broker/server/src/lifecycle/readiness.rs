@@ -36,6 +36,7 @@ use millrace_cluster::{Kind, Stop, Tasks};
 const ALL_LED_WITHIN: Duration = Duration::from_secs(10);
 /// Pause between two checks whether outdated replicas have been replaced.
 const REPLACED_LOOK_EVERY: Duration = Duration::from_millis(500);
+const FENCE_LOOK_EVERY: Duration = Duration::from_millis(20);
 /// Pause between two checks for damage that reads or the scrubber have found.
 const DAMAGE_LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Longer than an election, so that readiness does not change with each election.
@@ -225,6 +226,13 @@ impl Readiness {
                 () = changes.next() => {}
                 () = sleep_until(until), if !is_late => {}
             }
+        }
+        if broker.is_fenced() {
+            self.wait("waits until it knows that its disk is its latest")
+                .await;
+        }
+        while broker.is_fenced() {
+            sleep(FENCE_LOOK_EVERY).await;
         }
         self.wait_for_new_replicas(broker).await;
         self.wait_for_restored_replicas(broker).await;

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use millrace_node::Broker;
+use millrace_storage::OwnIncarnation;
 use tokio::fs;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
@@ -20,9 +21,9 @@ const WRITTEN_WITHIN: Duration = Duration::from_secs(15);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Reads the id of the volume and compares it with the id from the previous start: another id means
-/// that the disk was restored from a copy. A node that is not alone in its cluster waits a while
-/// for the id. Then it continues without one, because it must also start while the operator is not
-/// running. The other nodes still notice most outdated disks.
+/// that the disk was restored from a copy. The node waits a while for the id. Then it continues
+/// without one, because it must also start while the operator is not running. Other nodes still
+/// notice most outdated disks.
 ///
 /// # Errors
 /// When the disk fails.
@@ -32,13 +33,33 @@ pub(crate) async fn learn(
     file: &Path,
     mesh: &Mesh,
 ) -> Result<(), VouchError> {
-    let within = match partners(seat, broker) {
-        0 => Duration::ZERO,
-        _ => WRITTEN_WITHIN,
+    let (memory, synced) = (seat.memory(), broker.recovered());
+    let is_whole = move |own: &mut OwnIncarnation| {
+        Ok(!own.depends_on_volume(synced) && own.doubt(synced).is_none())
     };
+    if partners(seat, broker) == 0 && memory.change(is_whole).await? {
+        // The id is only recorded for the next start, so clients need not wait for it.
+        broker.set_awaits_disk_check(false);
+    }
     mesh.hinder("waits for the id of its volume".into());
+    learn_within(memory, file, WRITTEN_WITHIN).await
+}
+
+/// Like `learn`, for a node without a peer port. It waits only if the id can make a difference.
+pub(super) async fn learn_alone(
+    memory: &Memory,
+    broker: &Broker,
+    file: &Path,
+) -> Result<(), VouchError> {
+    let synced = broker.recovered();
+    let matters = memory.change(move |own| Ok(own.depends_on_volume(synced)));
+    let within = matters.await?.then_some(WRITTEN_WITHIN);
+    learn_within(memory, file, within.unwrap_or_default()).await
+}
+
+async fn learn_within(memory: &Memory, file: &Path, within: Duration) -> Result<(), VouchError> {
     match read(file, within).await {
-        Ok(Some(id)) => set(seat.memory(), id).await,
+        Ok(Some(id)) => set(memory, id).await,
         // The configuration has no such file.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         unknown => {

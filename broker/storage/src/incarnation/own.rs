@@ -112,6 +112,12 @@ impl OwnIncarnation {
         self.record.last
     }
 
+    /// True if another id of the volume would be a reason for `doubt`.
+    #[must_use]
+    pub fn depends_on_volume(&self, synced: u64) -> bool {
+        !self.record.volume.is_empty() && self.record.ended != Some(synced)
+    }
+
     /// Reason to assume that the directory lacks data that the node had synced.
     /// `synced` is the last batch of its journal. `None` if there is no reason.
     #[must_use]

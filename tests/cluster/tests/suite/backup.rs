@@ -1,5 +1,7 @@
 //! Backups of busy brokers, and their restores, judged by the ledger's timeline.
 
+mod clients;
+mod expired;
 mod grown;
 mod long;
 mod place;

@@ -162,6 +162,12 @@ async fn damage_in_the_journal_is_named_and_the_other_shards_serve() -> Result<(
         let first = given::take(&client, &address(n)).await?;
         assert_eq!(&*first.message.payload, needle(n).as_bytes());
     }
+
+    let shard = client.admin().shards_of(&address(0)).await?[0];
+    let id = broker.control("")?.nodes().await?.nodes.remove(0).node_id;
+    let line = format!("recover --from {id} --empty-shard {shard}");
+    given::order(broker.addresses().control, &line).await?;
+    assert!(given::publish(&client, &address(0), "new").await? > 1 << 40);
     broker.stop().await
 }
 

@@ -1,10 +1,12 @@
 //! Common preparations and steps of the tests.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use millrace_client::{
     Client, Error, Message, PublisherOptions, ReceiveOptions, Received, Settle, Settlement,
 };
 use millrace_test_kit::broker::{Broker, Node};
+use millrace_test_kit::program;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Time limit for a message that must arrive.
@@ -116,4 +118,12 @@ pub(crate) async fn settle(
 #[track_caller]
 pub(crate) fn assert_has(text: &str, part: &str) {
     assert!(text.contains(part), "no {part:?} in:\n{text}");
+}
+
+/// Runs a command at a control port, and returns what it says. It has to succeed.
+pub(crate) async fn order(control: SocketAddr, line: &str) -> Result<String> {
+    let command = program::command(&format!("{line} --control http://{control}"))?;
+    let said = program::run(command, "").await?;
+    ensure!(said.code == Some(0), "{line}: {said:?}");
+    Ok(said.stderr)
 }

@@ -20,6 +20,7 @@ mod java_client;
 mod journey;
 mod kafka_clients;
 mod lifecycle;
+mod lost_shards;
 mod manual;
 mod monitoring;
 mod mqtt_clients;

@@ -72,11 +72,31 @@ pub(super) fn restore(
     disk.crash(Crash::DropAll);
     let aside = Aside::new(now_ms, random);
     let dir = open(&disk.duplicate(), &aside)?;
-    let at_first = read_all(&dir)?;
+    let mut at_first = read_all(&dir)?;
+    set_queue_ends(bucket, name, &aside, &mut at_first)?;
     serve(disk.clone(), dir.data_shards(), objects, &aside)?;
     let later = read_all(&open(&disk.duplicate(), &aside)?);
     let later = later.map_err(|what| format!("after the broker has run: {what}"))?;
     Ok(RestoredCluster { at_first, later })
+}
+
+/// Takes the ends of queues from the backup, because the restore has skipped offsets behind them.
+fn set_queue_ends(
+    bucket: &Arc<dyn Bucket>,
+    name: &str,
+    aside: &Aside,
+    logs: &mut RestoredLogs,
+) -> Result<(), String> {
+    let backup = aside.run(choose(&aside.host(), bucket, name))?;
+    for id in backup.manifest().shards.iter().skip(1).map(|it| it.shard) {
+        let state = aside.run(backup.state(id))?;
+        let shard = Shard::restore(&state).map_err(|error| error.to_string())?;
+        for queue in shard.queues() {
+            let log = logs.get_mut(&queue.log()).ok_or("a queue is missing")?;
+            log.end = queue.end().get();
+        }
+    }
+    Ok(())
 }
 
 fn read_all(dir: &DataDir) -> Result<RestoredLogs, String> {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use millrace_storage::{Crash, Reached, RecoveryOrder};
 use millrace_types::{ShardId, Wall};
@@ -20,7 +21,7 @@ impl World<'_> {
         self.state.watch.with(|state| {
             state.facts.damage.restored = true;
             state.facts.doubt_interventions();
-            // Queues give the offsets of lost messages to new ones.
+            // Below feature level 5, queues give the offsets of lost messages to new ones.
             state.facts.seen.clear();
         });
         for node in 0..self.nodes.len() {
@@ -56,6 +57,15 @@ impl World<'_> {
         self.wait_caught_up()?;
         let finals = self.final_shapes();
         self.declare(finals)?;
+        if let Some(client) = self.client(0) {
+            // The queues keep their expired messages until then.
+            let broker = client.broker.clone();
+            client.run(async move {
+                while broker.resume_all().await.is_err() {
+                    broker.host().sleep(Duration::from_secs(1)).await;
+                }
+            });
+        }
         self.state.watch.with(|state| {
             let (next, events) = (first, state.facts.events);
             state.facts.beginning = Some(Beginning { next, events });

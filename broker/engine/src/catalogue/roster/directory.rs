@@ -7,7 +7,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use millrace_types::NodeId;
+use millrace_types::{NodeId, Wall};
 use serde::{Deserialize, Serialize};
 
 /// Upper bound of the addresses of a node: a few protocols in a few networks.
@@ -16,6 +16,9 @@ pub const NODE_ADDRESSES_MAX: usize = 32;
 /// How many node numbers are skipped after a restore. Nodes that joined after the backup was made
 /// may have had the next numbers; far fewer nodes than this join between two backups.
 const PASSED_OVER: u32 = 1_000;
+
+/// The start of 2026 in seconds since 1970. Seconds since then fit Kafka's broker ids until 2094.
+const NUMBERS_EPOCH_SECONDS: u64 = 1_767_225_600;
 
 /// The address of a node for clients that speak one protocol and are in one network.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -63,6 +66,17 @@ impl Directory {
     pub(super) fn begin_anew(&mut self) {
         if self.last > 0 {
             self.last = self.last.saturating_add(PASSED_OVER);
+        }
+    }
+
+    /// The directory of a cluster that is restored from a backup. Its numbers go on from the time,
+    /// so that two restores of one backup differ, too.
+    pub(super) fn refounded(&self, at: Wall) -> Self {
+        let seconds = (at.as_millis() / 1_000).saturating_sub(NUMBERS_EPOCH_SECONDS);
+        let by_time = i32::try_from(seconds).map_or(0, i32::cast_unsigned);
+        Self {
+            last: self.last.saturating_add(PASSED_OVER).max(by_time),
+            nodes: BTreeMap::new(),
         }
     }
 

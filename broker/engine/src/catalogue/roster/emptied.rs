@@ -46,12 +46,15 @@ impl Catalogue {
     }
 
     /// The command that has to reach a shard before any other change, if the shard has begun empty
-    /// after revision `applied`.
+    /// after revision `applied`, or is new in a restored cluster.
     #[must_use]
     pub fn empty_command(&self, shard: ShardId, applied: u64) -> Option<Command> {
-        let emptied = self.roster.emptied.get(&shard)?;
-        let emptied_at = emptied.at;
-        (applied < emptied.revision).then_some(Command::BeginEmpty { emptied_at })
+        let emptied = self.roster.emptied.get(&shard);
+        let emptied = emptied.filter(|it| applied < it.revision).map(|it| it.at);
+        let is_new = applied.max(self.topology.done(shard)) == 0;
+        let restored = self.topology.renumbered_at.filter(|_| is_new);
+        let (at, expired) = (emptied.max(restored)?, crate::Expired::Remove);
+        Some(Command::Renumber { at, expired })
     }
 }
 

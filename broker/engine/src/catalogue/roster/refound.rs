@@ -24,6 +24,7 @@ impl Roster {
             revision: self.revision,
             feature_level: self.feature_level,
             raised_from: self.raised_from,
+            directory: self.directory.refounded(new.at),
             ..Self::default()
         };
         // `Found` checks the settings, and makes the target and the report of each replica.

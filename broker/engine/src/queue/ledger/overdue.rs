@@ -88,10 +88,10 @@ impl Ledger {
         }
     }
 
-    /// An overdue message that expires at this time or earlier.
-    pub(crate) fn overdue_until(&self, time: Wall) -> Option<Offset> {
-        let due = self.aside.as_ref()?.overdue.due(time);
-        due.map(|(first, _)| first)
+    /// An overdue message that expires within these times.
+    pub(crate) fn overdue_within(&self, times: RangeInclusive<Wall>) -> Option<Offset> {
+        let (at, first) = self.aside.as_ref()?.overdue.first_from(*times.start())?;
+        times.contains(&at).then_some(first)
     }
 
     /// An overdue message that expires after this time.
@@ -100,9 +100,9 @@ impl Ledger {
         (at > time).then_some(first)
     }
 
-    pub(crate) fn overdue_times(&self) -> Option<RangeInclusive<Wall>> {
+    pub(crate) fn overdue_times(&self, from: Wall) -> Option<RangeInclusive<Wall>> {
         let overdue = &self.aside.as_ref()?.overdue;
-        Some(overdue.next()?..=overdue.last()?.0)
+        Some(overdue.first_from(from)?.0..=overdue.last()?.0)
     }
 
     /// Number of overdue messages, also those that consumers hold.

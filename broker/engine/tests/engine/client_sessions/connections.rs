@@ -282,7 +282,10 @@ fn a_shard_that_begins_empty_gives_no_epoch_of_its_lost_sessions() {
     let mut fleet = Fleet::new();
     let emptied_at = fleet.wall();
 
-    fleet.apply(Command::BeginEmpty { emptied_at });
+    fleet.apply(Command::Renumber {
+        at: emptied_at,
+        expired: Default::default(),
+    });
 
     assert!(fleet.connect(lasting("a")) > lost + 1_000_000);
 }

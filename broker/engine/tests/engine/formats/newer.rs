@@ -61,8 +61,10 @@ pub(super) fn commands() -> Vec<Command> {
         Command::Hold {
             stage: Default::default(),
         },
-        Command::BeginEmpty {
-            emptied_at: Wall::default(),
+        Command::Renumber {
+            at: Wall::default(),
+            expired: Default::default(),
         },
+        Command::ExpireRestored,
     ]
 }

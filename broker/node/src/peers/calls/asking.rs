@@ -33,6 +33,11 @@ impl Node {
         command: Command,
         body: Bytes,
     ) -> Result<Outcome, Refusal> {
+        // The numbers of a removed replica would make those of its successor look repeated.
+        let is_numbered = matches!(command, Command::AcceptDead { .. });
+        if is_numbered && self.peers.fence.is_closed(self.host.now()) {
+            return Err(crate::node::not_leader(shard, None));
+        }
         if let Led::There(node) = self.led(shard) {
             let question = Question::Propose { shard, command };
             return self.ask_of(node, shard, &question, &body).await;

@@ -7,6 +7,15 @@ use super::DataShard;
 use crate::catalogue::view::CatalogueView;
 
 impl DataShard {
+    /// Says in the log that a restore has kept expired messages.
+    pub(super) fn log_kept_expired(&self) {
+        if let messages @ 1.. = self.shard().kept_expired() {
+            tracing::warn!(shard = %self.id, messages,
+                "restored messages are past their TTL or retention; they are kept until \
+                 `millrace resume --all`");
+        }
+    }
+
     /// True if neither retention nor compaction may touch a partition: the shard is on hold, or a
     /// restored queue that has yet to copy from it waits for its resource.
     pub(super) fn keeps_all(&self, partition: &Partition) -> bool {

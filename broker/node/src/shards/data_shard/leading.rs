@@ -25,6 +25,7 @@ impl DataShard {
                 "the shard's time is ahead of the clock, as an earlier leader's was; the stored \
                  times of topics go half as fast until the clock has caught up");
         }
+        self.log_kept_expired();
         self.work.tick = false;
         self.work.upgrading = false;
         self.work.skips = self.skips_at_election(now);

@@ -20,7 +20,7 @@ pub(super) const fn is_configuration(command: &Command) -> bool {
         Command::ConfigureQueue { .. }
             | Command::ConfigurePartition { .. }
             | Command::FinishPeriod { .. }
-            | Command::BeginEmpty { .. }
+            | Command::Renumber { .. }
             | Command::Hold { .. }
             | Command::Upgrade { .. }
     )

@@ -187,7 +187,7 @@ fn data_command(kinds: &mut Kinds, command: &Command) {
             Command::OpenSession { sharing: Sharing { priority: ..=-1 | 1.., .. }, .. },
             Command::NoteUse { usage: Some(Usage::Cancelled(_)), .. }, Command::NoteUse { .. },
         ],
-        5: [Command::BeginEmpty { .. }],
+        5: [Command::Renumber { .. }, Command::ExpireRestored],
         3: [
             Command::OpenSession { lease_ms: Some(LEASE_UNTIMED), .. },
             Command::OpenSession { lease_ms: Some(_), .. },

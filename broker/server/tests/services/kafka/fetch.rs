@@ -165,6 +165,17 @@ async fn consumers_reach_the_end_after_a_restore_and_follow_its_jump() {
             (jumped, 0)
         );
     }
+
+    let trim = v1::TrimRequest {
+        address: "topic/test/events".into(),
+        partition: 0,
+        extent: Some(v1::trim_request::Extent::Before(jumped.cast_unsigned())),
+    };
+    node.admin().await.trim(trim).await.unwrap();
+    assert_eq!(wire.fetch("events", 0, 0).await.error_code, 1);
+    for offset in [1, 5, jumped] {
+        assert_eq!(values(&wire.fetch("events", 0, offset).await), ["after"]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
