@@ -108,6 +108,11 @@ pub struct BrokerBackupSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = bytes_from("64Ki"))]
     pub max_bytes_per_second: Option<Size>,
+    /// Messages are sent again before the object that has them is this old. A duration, 1h to
+    /// 87600h. Default: 336h.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = between("1h", "87600h"))]
+    pub max_pack_age: Option<Span>,
 }
 
 /// A BrokerCluster in the same namespace.
@@ -123,8 +128,8 @@ pub struct LocalClusterRef {
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Keep {
-    /// After each success, all but so many of the cluster's backups at `to.url` are deleted,
-    /// whoever took them. 1 to 1000.
+    /// After each success, all but so many of this resource's backups at `to.url` are deleted.
+    /// 1 to 1000.
     #[schemars(range(min = 1, max = 1000))]
     pub last: u32,
 }

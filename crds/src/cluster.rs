@@ -40,7 +40,7 @@ pub use pod::Pod;
 pub(crate) use quotas::QUOTA_PATTERN;
 pub use quotas::{NamespaceQuota, QuotaLimits, Quotas};
 pub use recovery::{Recover, RecoveryStatus};
-pub use restore::{Restore, RestoreStatus};
+pub use restore::{IfMissing, Restore, RestoreStatus};
 pub use scheduling::{Scheduling, Spread, Toleration, TolerationEffect, TolerationOperator};
 pub use service::{ClientService, ServiceType, TrafficPolicy};
 pub use shared_subscriptions::{

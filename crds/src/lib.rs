@@ -48,8 +48,9 @@ pub use cluster::{
     TolerationOperator, TopologyStatus, Update, UpdateStrategy, Window,
 };
 pub use cluster::{
-    BrokerOverride, Listener, ListenerStatus, Mesh, OperatorNamespace, Restore, RestoreStatus,
-    SHARED_NAMED_MAX, SharedSubscriptionStatus, SharedSubscriptionsStatus, TrafficPolicy,
+    BrokerOverride, IfMissing, Listener, ListenerStatus, Mesh, OperatorNamespace, Restore,
+    RestoreStatus, SHARED_NAMED_MAX, SharedSubscriptionStatus, SharedSubscriptionsStatus,
+    TrafficPolicy,
 };
 pub use common::{ClusterRef, Dedup, DeletionPolicy, Durability, QueueRef, SourceRef, TopicRef};
 pub use documents::BYTES_MAX as FILE_BYTES_MAX;

@@ -163,6 +163,12 @@ fn usable<'a>(
     }
     check_place(&policy.to, &cluster.spec.pod.volume_mounts)
         .map_err(|problem| Hindrance::new(reasons::INVALID, format!("spec.to.url: {problem}")))?;
+    // Older brokers would ignore these fields.
+    let level = cluster.status.as_ref().and_then(|it| it.feature_level);
+    if (policy.to.kms_key_id.is_some() || policy.pack_age_max.is_some()) && level < Some(5) {
+        let message = "spec.to.kmsKeyId and spec.maxPackAge need brokers at feature level 5";
+        return Err(Hindrance::new(reasons::REFUSED, message));
+    }
     if is_restoring(cluster.status.as_ref()) {
         let message = format!("no backup is taken until BrokerCluster {name} is restored");
         return Err(Hindrance::new(reasons::RESTORING, message));

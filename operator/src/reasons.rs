@@ -367,6 +367,9 @@ reasons! {
     BACKUP_FAILED = "BackupFailed", [READY, STALLED],
         "The last attempt to take a backup failed. Also the event of each such attempt.",
         "The message has the cause, and `status.nextAt` the time of the next attempt.";
+    BACKUP_INCOMPLETE = "BackupIncomplete", [READY],
+        "The latest backup lacks queues or topics whose only replica was away.",
+        "Bring their broker back, or confirm the loss with `spec.recover` of the cluster.";
     PRUNE_FAILED = "PruneFailed", [READY],
         "The backup is complete, but older ones could not be deleted.",
         "The message has the cause. The brokers try again after the next backup.";

@@ -10,7 +10,7 @@ use millrace_storage::{FrameChunk, ShardOutline};
 use millrace_types::ShardId;
 
 use crate::hosted::off_thread;
-use crate::layout::Part;
+use crate::layout::{PackId, Part};
 use crate::object::{ObjectFacts, fetch};
 use crate::pack_list::PackList;
 use crate::shard_index::ShardIndex;
@@ -64,7 +64,22 @@ impl Backup {
         let parts = cluster.list_parts(&*self.bucket, *time).await?;
         self.manifest.check_parts(&self.name, &parts)?;
         let list = self.pack_list().await?;
-        list.check(&self.name, &cluster.list_packs(&*self.bucket).await?)
+        list.check(&self.name, &cluster.list_packs(&*self.bucket).await?.sizes)
+    }
+
+    /// If the error is about a damaged pack, marks that in the bucket, so that no later backup
+    /// builds on it.
+    ///
+    /// # Errors
+    /// If the bucket cannot be written to.
+    pub async fn mark_damage(&self, error: &BackupError) -> Result<(), BackupError> {
+        if let BackupError::Damaged { key, .. } = error
+            && let Some(pack) = key.rsplit('/').next().and_then(PackId::parse)
+        {
+            let key = self.name.cluster.damage_key(pack);
+            self.bucket.put(&key, Vec::new()).await?;
+        }
+        Ok(())
     }
 
     /// The engine's snapshot of a shard.

@@ -81,6 +81,17 @@ pub enum BackupError {
         /// The clusters, as they are written in names.
         clusters: Vec<String>,
     },
+    /// Clusters that were founded apart have used the same id.
+    #[error(
+        "{url} has backups of different clusters with one id; name one, such as {}",
+        latest.join(" or ")
+    )]
+    SharedId {
+        /// The bucket.
+        url: String,
+        /// The latest backup of each.
+        latest: Vec<String>,
+    },
     /// The backup has no shard with this number.
     #[error("the backup has no shard {0}")]
     NoShard(u32),
@@ -103,6 +114,9 @@ pub enum BackupError {
         /// Its timeout.
         seconds: u64,
     },
+    /// The backup was cancelled before its manifest.
+    #[error("the backup was cancelled")]
+    Cancelled,
     /// Something has deleted the marker that protects a running backup from pruning.
     #[error(
         "the backup was given up, because its marker {key} was deleted; check the clock of the \

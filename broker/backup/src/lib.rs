@@ -13,6 +13,7 @@ mod error;
 pub mod fuzz;
 mod hosted;
 mod layout;
+mod lineage;
 mod listing;
 mod manifest;
 mod marker;
@@ -25,8 +26,10 @@ mod pack_list;
 mod plan;
 mod probe;
 mod progress;
+mod provenance;
 mod prune;
 mod restore;
+mod scrub;
 mod shard_index;
 mod source;
 mod take;
@@ -40,7 +43,7 @@ mod verify;
 pub use backup::Backup;
 pub use bucket::{Bucket, BucketCall, BucketError, ListedObject};
 pub use error::BackupError;
-pub use listing::{Listed, choose, clusters, list};
+pub use listing::{Listed, choose, clusters, is_unused, list};
 pub use manifest::{BACKUP_FORMAT, BackupManifest, ShardManifest};
 #[cfg(any(test, feature = "test-util"))]
 pub use memory_bucket::{BucketFate, BucketOperation, BucketTraffic, MemoryBucket};
@@ -49,7 +52,8 @@ pub use name::BackupName;
 pub use object::ObjectFacts;
 pub use probe::probe;
 pub use progress::{Progress, ProgressSnapshot, Stage};
-pub use prune::{PruneMode, PruneOptions, Pruned, prune};
+pub use provenance::Provenance;
+pub use prune::{PruneMode, PruneOptions, PruneScope, Pruned, prune};
 pub use restore::{
     Expiring, RestoreError, RestoreForecast, RestoreOptions, RestoreProgress, catalogue_of,
     forecast, restore_into,

@@ -8,6 +8,7 @@ use millrace_node::Host;
 use millrace_types::FEATURE_LEVEL;
 
 use crate::layout::{Part, PartSizes};
+use crate::lineage::{check_one_founding, last_in_line};
 use crate::manifest::MANIFEST_BYTES_MAX;
 use crate::name::{BackupTime, ClusterDirectory};
 use crate::object::fetch;
@@ -84,7 +85,7 @@ impl Survey {
 
     /// The readable backups in their order, and each of the others behind the last readable one
     /// that has an earlier time.
-    fn into_order(self) -> Vec<(BackupName, Result<BackupManifest, BackupError>)> {
+    pub(crate) fn into_order(self) -> Vec<(BackupName, Result<BackupManifest, BackupError>)> {
         let mut unreadable = self.unreadable;
         let mut all = Vec::new();
         for (name, manifest) in self.readable.into_iter().rev() {
@@ -133,12 +134,24 @@ pub async fn clusters(bucket: &Arc<dyn Bucket>) -> Result<Vec<String>, BackupErr
     for cluster in directories(&**bucket).await? {
         if !cluster.list_backups(&**bucket).await?.is_empty()
             || !cluster.list_markers(&**bucket).await?.is_empty()
-            || !cluster.list_packs(&**bucket).await?.is_empty()
+            || !cluster.list_packs(&**bucket).await?.sizes.is_empty()
         {
             ids.push(cluster.id().to_owned());
         }
     }
     Ok(ids)
+}
+
+/// True if the bucket has no directory, apart from what a probe or a new file system leaves. Even
+/// the remains of a backup, or a URL that is one level too high, make it false.
+///
+/// # Errors
+/// If the bucket cannot be listed.
+pub async fn is_unused(bucket: &Arc<dyn Bucket>) -> Result<bool, BackupError> {
+    let names = bucket.directories("").await?;
+    Ok(names
+        .iter()
+        .all(|it| it == crate::probe::DIRECTORY || it == "lost+found"))
 }
 
 /// Opens the backup `latest`, `CLUSTER-ID/latest`, `TIME` or `CLUSTER-ID/TIME`. If the latest one
@@ -175,7 +188,7 @@ pub async fn choose(
         ),
     };
     let cluster = match cluster {
-        None => only_cluster(&**bucket, time, wanted).await?,
+        None => only_cluster(bucket, time, wanted).await?,
         given => given,
     };
     let cluster = cluster.ok_or_else(not_found)?;
@@ -187,6 +200,9 @@ pub async fn choose(
         }
     } else {
         let survey = Survey::of(bucket, &cluster).await?;
+        if wanted == LATEST {
+            check_one_founding(&survey, bucket.url())?;
+        }
         survey.into_order().pop().ok_or_else(not_found)?
     };
     let manifest = manifest?;
@@ -231,20 +247,25 @@ async fn directories(bucket: &dyn Bucket) -> Result<Vec<ClusterDirectory>, Backu
     Ok(clusters.flatten().collect())
 }
 
-/// The cluster that has a backup of this time, or any backup if there is no time.
+/// The cluster that has a backup of this time, or the latest one if there is no time.
 async fn only_cluster(
-    bucket: &dyn Bucket,
+    bucket: &Arc<dyn Bucket>,
     time: Option<BackupTime>,
     wanted: &str,
 ) -> Result<Option<ClusterDirectory>, BackupError> {
     let mut found = Vec::new();
-    for cluster in directories(bucket).await? {
-        let times = with_manifest(&cluster.list_backups(bucket).await?);
+    for cluster in directories(&**bucket).await? {
+        let times = with_manifest(&cluster.list_backups(&**bucket).await?);
         if time.map_or(!times.is_empty(), |time| times.contains(&time)) {
             found.push(cluster);
         }
     }
     if found.len() > 1 {
+        if time.is_none()
+            && let Some(last) = last_in_line(bucket, &found).await?
+        {
+            return Ok(Some(last));
+        }
         return Err(BackupError::Ambiguous {
             url: bucket.url().to_owned(),
             wanted: wanted.to_owned(),

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::layout::{Part, PartSizes};
 use crate::object::{ObjectFacts, check_size, sha256_hex};
-use crate::{BackupError, BackupName};
+use crate::{BackupError, BackupName, Provenance};
 
 /// The format that this version writes, and the latest that it reads.
 pub const BACKUP_FORMAT: u32 = 1;
@@ -41,6 +41,12 @@ pub struct BackupManifest {
     pub bytes: u64,
     /// The part of `bytes` that was uploaded for it.
     pub bytes_sent: u64,
+    /// `None` in backups of version 0.3.0, which ignores this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provenance: Option<Provenance>,
+    /// The last pack that was read back. The next backup goes on behind it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checked_until: Option<String>,
     /// The list of its packs.
     pub packs: ObjectFacts,
     /// All shards in order, from the metadata shard on.
@@ -80,6 +86,21 @@ impl BackupManifest {
     #[must_use]
     pub fn data_shards(&self) -> u32 {
         u32::try_from(self.shards.len().saturating_sub(1)).unwrap_or(u32::MAX)
+    }
+
+    /// Name of its series.
+    #[must_use]
+    pub fn series(&self) -> Option<&str> {
+        Some(&self.provenance.as_ref()?.series)
+    }
+
+    /// Names the queues and topics whose messages it lacks.
+    #[must_use]
+    pub fn missing(&self) -> Option<String> {
+        let absent = self.provenance.as_ref()?.absent.iter();
+        let named =
+            absent.filter_map(|(shard, it)| Some(format!("{} in shard {shard}", it.as_ref()?)));
+        named.reduce(|all, next| format!("{all}; {next}"))
     }
 
     pub(crate) fn shard(&self, shard: ShardId) -> Result<&ShardManifest, BackupError> {

@@ -11,7 +11,7 @@ use millrace_types::Wall;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::layout::{PackId, PackSizes, Part};
+use crate::layout::{PackId, PackListing, PackSizes, Part};
 use crate::object::check_size;
 use crate::pack::{PACK_BYTES_MAX, PackDigest};
 use crate::{BackupError, BackupName};
@@ -58,6 +58,19 @@ impl PackList {
         };
         let key = name.cluster.pack_key(pack.id);
         check_size(&key, pack.bytes.into(), listed.get(&pack.id).copied())
+    }
+
+    /// Like `check`, and refuses packs that are marked as damaged. A restore still tries those.
+    pub(crate) fn check_trusted(
+        &self,
+        name: &BackupName,
+        listed: &PackListing,
+    ) -> Result<(), BackupError> {
+        self.check(name, &listed.sizes)?;
+        let marked = listed.damaged.iter().find(|id| self.find(**id).is_some());
+        marked.map_or(Ok(()), |id| {
+            Err(BackupError::altered(&name.cluster.pack_key(*id)))
+        })
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {

@@ -2,7 +2,7 @@
 //!
 //! The message at an offset never changes, so an earlier chunk stands for its offsets, whichever of
 //! them have died since: a restore drops what the outline does not list. A chunk is sent anew if
-//! its pack is lost or mostly dead, to join it with other small ones, or if a recovery has brought
+//! its pack is unfit or mostly dead, to join it with other small ones, or if a recovery has brought
 //! messages back that it may lack.
 
 use std::collections::VecDeque;
@@ -27,7 +27,7 @@ const JOINED_BYTES_FREE: u64 = 16 << 10;
 #[derive(Debug)]
 pub(crate) struct ShardBase {
     pub(crate) index: ShardIndex,
-    /// For each pack of the index its entry; `None` if the bucket lacks it or has another size.
+    /// For each pack of the index its entry; `None` if it is lost, damaged or too old.
     pub(crate) packs: Vec<Option<PackEntry>>,
 }
 
@@ -156,7 +156,7 @@ fn bytes_uncovered(outline: &ShardOutline, chunks: &[Vec<StoredChunk>]) -> u64 {
 }
 
 /// `bytes` times `part` divided by `whole`.
-fn share(bytes: u64, part: u64, whole: u64) -> u64 {
+pub(crate) fn share(bytes: u64, part: u64, whole: u64) -> u64 {
     let share = u128::from(bytes) * u128::from(part) / u128::from(whole.max(1));
     share.try_into().unwrap_or(u64::MAX)
 }

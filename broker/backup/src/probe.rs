@@ -11,7 +11,7 @@ use crate::name::BackupTime;
 use crate::object::fetch;
 use crate::{BackupError, Bucket};
 
-const DIRECTORY: &str = "probes";
+pub(crate) const DIRECTORY: &str = "probes";
 const CONTENT: &[u8] = b"Millrace checks that it can use this bucket.\n";
 /// Objects of interrupted probes that one probe deletes, so that it stays quick.
 const LEFTOVERS_MAX: usize = 4;

@@ -1,13 +1,23 @@
 //! How far a backup or a verification has come, for another task to read.
 
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
+use std::task::Poll;
 use std::time::Duration;
 
+use futures::task::AtomicWaker;
 use millrace_types::Wall;
+
+use crate::BackupError;
 
 /// Shared between the work and whoever reports on it.
 #[derive(Debug, Default)]
-pub struct Progress(Mutex<ProgressSnapshot>);
+pub struct Progress {
+    now: Mutex<ProgressSnapshot>,
+    is_cancelled: AtomicBool,
+    waker: AtomicWaker,
+}
 
 /// The progress at one time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,11 +50,32 @@ impl Progress {
     /// The progress now.
     #[must_use]
     pub fn snapshot(&self) -> ProgressSnapshot {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.now.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Lets the backup fail and delete what it has written, unless it is writing its manifest.
+    pub fn cancel(&self) {
+        self.is_cancelled.store(true, Ordering::SeqCst);
+        self.waker.wake();
+    }
+
+    pub(crate) async fn unless_cancelled<T>(
+        &self,
+        work: impl Future<Output = Result<T, BackupError>>,
+    ) -> Result<T, BackupError> {
+        let mut work = pin!(work);
+        let ended = std::future::poll_fn(|context| {
+            self.waker.register(context.waker());
+            if self.is_cancelled.load(Ordering::SeqCst) {
+                return Poll::Ready(Err(BackupError::Cancelled));
+            }
+            work.as_mut().poll(context)
+        });
+        ended.await
     }
 
     pub(crate) fn change(&self, change: impl FnOnce(&mut ProgressSnapshot)) {
-        let mut now = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut now = self.now.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut now);
         now.bytes_total = now.bytes_total.max(now.bytes_done);
     }

@@ -12,6 +12,8 @@
 //! and removes it after its manifest. So step 3 sees its marker or its manifest; or else it began
 //! after step 2, and has a base that stays.
 
+mod retention;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -20,13 +22,13 @@ use millrace_node::Host;
 use millrace_types::mutant;
 
 use crate::hosted::{off_thread, wall};
-use crate::layout::{PackSizes, Part};
+use crate::layout::{PackListing, Part};
 use crate::listing::{SMALL_REQUESTS_IN_FLIGHT, Survey, with_manifest};
 use crate::marker::Marker;
 use crate::name::{BackupTime, ClusterDirectory};
 use crate::object::{OBJECT_BYTES_MAX, fetch};
 use crate::pack_list::PackList;
-use crate::{Backup, BackupError, BackupName, Bucket};
+use crate::{BackupError, BackupName, Bucket};
 
 /// How often step 3 is repeated while backups keep finishing.
 const LISTINGS_MAX: usize = 4;
@@ -34,12 +36,28 @@ const LISTINGS_MAX: usize = 4;
 const LISTS_IN_FLIGHT: usize = 4;
 
 /// What to prune.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PruneOptions {
-    /// Complete backups that stay; all before them go. 0 keeps all, and removes only leftovers.
+    /// The backups that may go.
+    pub scope: PruneScope,
+    /// Complete backups that stay of a series. 0 keeps all, and removes only leftovers.
     pub keep_last: u32,
     /// Whether to delete.
     pub mode: PruneMode,
+}
+
+/// The backups that pruning may delete. Only `Named` deletes one of another founding than that of
+/// the latest backup, or the last one that has the messages of a lost shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PruneScope {
+    /// The old ones of each series.
+    EachSeries,
+    /// The old ones of this series.
+    Series(String),
+    /// The old ones of this backup's series and founding.
+    SeriesOf(BackupName),
+    /// Exactly these.
+    Named(Vec<BackupName>),
 }
 
 /// Whether pruning deletes.
@@ -58,6 +76,8 @@ pub struct Pruned {
     pub removed: Vec<BackupName>,
     /// The backups that stay, oldest first, without those whose manifests cannot be read.
     pub kept: Vec<BackupName>,
+    /// The backups in `kept` that go only by name, each with the reason.
+    pub protected: Vec<(BackupName, String)>,
     /// Number of deleted objects.
     pub objects: u64,
     /// Their size.
@@ -106,7 +126,7 @@ struct Pruning<'a> {
     options: PruneOptions,
     survey: Survey,
     /// The packs of the first listing, less those that `sweep` has found to be needed.
-    unneeded: PackSizes,
+    unneeded: PackListing,
     expired: Vec<Marker>,
     pruned: Pruned,
 }
@@ -126,10 +146,9 @@ impl Pruning<'_> {
             let warning = format!("{name} stays until its directory is deleted: {error}");
             self.pruned.warnings.push(warning);
         }
-        let old = self.count_old().await?;
+        let old = self.choose_old().await?;
         let names = self.survey.readable.iter().map(|(name, _)| name.clone());
-        self.pruned.removed = names.collect();
-        self.pruned.kept = self.pruned.removed.split_off(old);
+        (self.pruned.removed, self.pruned.kept) = names.partition(|name| old.contains(name));
 
         let mut objects = Vec::new();
         for name in &self.pruned.removed {
@@ -142,45 +161,6 @@ impl Pruning<'_> {
         self.delete(objects).await
     }
 
-    /// Number of the readable backups before the last `keep_last` complete ones.
-    async fn count_old(&mut self) -> Result<usize, BackupError> {
-        let keep_last = self.options.keep_last as usize;
-        if keep_last == 0 || self.survey.readable.len() <= keep_last {
-            return Ok(0);
-        }
-        let mut complete = 0;
-        for at in (0..self.survey.readable.len()).rev() {
-            let (name, manifest) = self.survey.readable[at].clone();
-            // If its upload still runs after all, it takes the manifest back once the marker goes.
-            if self.expired.iter().any(|marker| marker.time == name.time) {
-                continue;
-            }
-            let backup = Backup::new(self.host, self.bucket, name, manifest);
-            let mut checked = self.check_sizes(&backup).await;
-            if checked.is_ok() && complete == 0 {
-                checked = check_shards(&backup).await;
-            }
-            match checked {
-                Ok(()) => complete += 1,
-                Err(error) if error.is_transient() => return Err(error),
-                Err(error) => {
-                    let warning = format!("{} does not count as kept: {error}", backup.name());
-                    self.pruned.warnings.push(warning);
-                }
-            }
-            if complete == keep_last {
-                return Ok(at);
-            }
-        }
-        Ok(0)
-    }
-
-    async fn check_sizes(&self, backup: &Backup) -> Result<(), BackupError> {
-        self.survey.check_parts(backup.name(), backup.manifest())?;
-        let list = backup.pack_list().await?;
-        list.check(backup.name(), &self.unneeded)
-    }
-
     /// Deletes the packs and directories of the first listing that nothing needs.
     async fn sweep(&mut self) -> Result<(), BackupError> {
         let Some(holders) = self.holders().await? else {
@@ -188,9 +168,10 @@ impl Pruning<'_> {
             self.pruned.warnings.push(warning.into());
             return Ok(());
         };
+        let listed = self.unneeded.sizes.clone();
         self.keep_needed(&holders).await?;
         let mut objects = Vec::new();
-        for (pack, bytes) in &self.unneeded {
+        for (pack, bytes) in &self.unneeded.sizes {
             objects.push((self.cluster.pack_key(*pack), *bytes));
         }
         for (time, parts) in &self.survey.directories {
@@ -199,6 +180,11 @@ impl Pruning<'_> {
                 let name = self.cluster.backup(*time);
                 let parts = parts.iter().filter(|(part, _)| **part != Part::Manifest);
                 objects.extend(parts.map(|(part, bytes)| (name.key(*part), *bytes)));
+            }
+        }
+        for pack in &self.unneeded.damaged {
+            if self.unneeded.sizes.contains_key(pack) || !listed.contains_key(pack) {
+                objects.push((self.cluster.damage_key(*pack), 0));
             }
         }
         self.delete(objects).await
@@ -233,7 +219,9 @@ impl Pruning<'_> {
     /// Takes the packs that the holders need, or may need, out of `unneeded`.
     async fn keep_needed(&mut self, holders: &Holders) -> Result<(), BackupError> {
         let runs: BTreeSet<u64> = holders.running.iter().map(|marker| marker.run).collect();
-        self.unneeded.retain(|pack, _| !runs.contains(&pack.run));
+        self.unneeded
+            .sizes
+            .retain(|pack, _| !runs.contains(&pack.run));
         let is_later = |error: &BackupError| matches!(error, BackupError::LaterFormat { .. });
         if let Some((name, error)) = self.survey.unreadable.iter().find(|(_, why)| is_later(why)) {
             let (name, error) = (name.clone(), error.clone());
@@ -246,7 +234,7 @@ impl Pruning<'_> {
             reads.push(async move { (read_list(&host, &*bucket, &name).await, name) }.boxed());
         }
         let mut reads = stream::iter(reads).buffered(LISTS_IN_FLIGHT);
-        while !self.unneeded.is_empty()
+        while !self.unneeded.sizes.is_empty()
             && let Some((list, name)) = reads.next().await
         {
             match list {
@@ -255,7 +243,9 @@ impl Pruning<'_> {
                         let run = list.run;
                         list.packs.retain(|pack| pack.id.run == run);
                     }
-                    self.unneeded.retain(|pack, _| list.find(*pack).is_none());
+                    self.unneeded
+                        .sizes
+                        .retain(|pack, _| list.find(*pack).is_none());
                 }
                 Err(error) if error.is_transient() => return Err(error),
                 Err(error) => self.keep_all(&name, &error),
@@ -265,7 +255,7 @@ impl Pruning<'_> {
     }
 
     fn keep_all(&mut self, name: &BackupName, error: &BackupError) {
-        self.unneeded.clear();
+        self.unneeded.sizes.clear();
         let warning = format!("no pack was deleted, because {name} may need any: {error}");
         self.pruned.warnings.push(warning);
     }
@@ -294,15 +284,6 @@ pub(crate) async fn delete_all(
     });
     let deletes = stream::iter(deletes).buffer_unordered(SMALL_REQUESTS_IN_FLIGHT);
     Ok(deletes.boxed().try_collect::<()>().await?)
-}
-
-/// Reads the state and outline of each shard.
-async fn check_shards(backup: &Backup) -> Result<(), BackupError> {
-    for shard in &backup.manifest().shards {
-        backup.state(shard.shard).await?;
-        backup.index(shard.shard).await?;
-    }
-    Ok(())
 }
 
 /// Reads a list of packs without its manifest.

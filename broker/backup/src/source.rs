@@ -9,12 +9,15 @@ use millrace_node::{Cut, CutShard};
 use millrace_storage::{CutRead, LogRange, ShardOutline};
 use millrace_types::{Refusal, Wall};
 
+use crate::Provenance;
+
 /// A [`Cut`], with shards that tests can replace.
 pub(crate) struct Source {
     pub(crate) cut: u64,
     pub(crate) moment: Wall,
     pub(crate) pause: Duration,
     pub(crate) feature_level: u32,
+    pub(crate) provenance: Provenance,
     pub(crate) shards: Vec<Arc<dyn ShardSource>>,
 }
 
@@ -35,13 +38,18 @@ pub(crate) trait ShardSource: Send + Sync {
 }
 
 impl Source {
-    pub(crate) fn new(cut: Cut) -> Self {
+    pub(crate) fn new(cut: Cut, provenance: Provenance) -> Self {
         let shards = cut.shards.into_iter();
         Self {
             cut: cut.id,
             moment: cut.moment,
             pause: cut.pause,
             feature_level: cut.feature_level,
+            provenance: Provenance {
+                absent: cut.absent,
+                emptied: cut.emptied,
+                ..provenance
+            },
             shards: shards.map(|shard| Arc::new(shard) as _).collect(),
         }
     }

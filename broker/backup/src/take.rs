@@ -11,17 +11,18 @@ use millrace_node::{Broker, Host};
 use millrace_types::{ShardId, Wall};
 
 use crate::hosted::{millis, off_thread, random, wall, within};
-use crate::layout::{PackSizes, Part};
+use crate::layout::{PackId, PackSizes, Part};
 use crate::listing::{Survey, read_manifest};
 use crate::marker::Marker;
 use crate::name::{BackupTime, ClusterDirectory};
 use crate::pack_list::PackList;
 use crate::plan::{ShardBase, ShardPlan};
 use crate::prune::delete_all;
+use crate::scrub::Scrub;
 use crate::source::Source;
 use crate::upload::Upload;
 use crate::{BACKUP_FORMAT, Backup, BackupError, BackupManifest, BackupName, Bucket};
-use crate::{Progress, Stage};
+use crate::{Progress, Provenance, Stage};
 
 /// Upper bound of a timeout. A killed upload keeps its packs in the bucket for so long.
 pub const BACKUP_TIMEOUT_MAX: Duration = Duration::from_hours(30 * 24);
@@ -33,8 +34,14 @@ const CLEANUP_WAIT_MAX: Duration = Duration::from_secs(5);
 const PACK_TARGET_MAX: u64 = 64 << 20;
 
 /// How to make a backup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TakeOptions {
+    /// The series that the backup is pruned with.
+    pub series: String,
+    /// How many backups the series keeps, for other series to know; 0 for all.
+    pub keep_last: u32,
+    /// No pack of an earlier backup is used beyond this age.
+    pub pack_age_max: Duration,
     /// Send everything, and use no pack of an earlier backup.
     pub full: bool,
     /// Upper bound for the average rate of the upload; 0 for none.
@@ -50,6 +57,10 @@ pub struct TakeOptions {
 impl Default for TakeOptions {
     fn default() -> Self {
         Self {
+            series: "default".into(),
+            keep_last: 0,
+            // Lifecycle rules seldom archive an object before 30 days.
+            pack_age_max: Duration::from_hours(14 * 24),
             full: false,
             bytes_per_second_max: 0,
             timeout: Duration::from_hours(6),
@@ -74,11 +85,13 @@ pub struct Taken {
     pub bytes_sent: u64,
     /// The backup with which it shares packs.
     pub base: Option<BackupName>,
+    /// Names the queues and topics whose messages it lacks.
+    pub missing: Option<String>,
 }
 
 /// Makes a backup of the broker's cluster. It builds on the latest backup in the bucket that the
-/// cluster knows as its own. To cancel it, drop the future: pruning removes what is left, an hour
-/// after the timeout.
+/// cluster knows as its own. [`Progress::cancel`] ends it. If the future is dropped instead,
+/// pruning removes what is left, an hour after the timeout.
 ///
 /// # Errors
 /// If the bucket or the cluster fails, or the time is up. No earlier backup has changed. The new
@@ -92,10 +105,11 @@ pub async fn take(
     let host = broker.host();
     let cluster = broker.cluster().map_err(BackupError::Cluster)?;
     let known = broker.known_backups();
+    let cut_wait = options.timeout.min(CUT_WAIT_MAX);
     let cut = async {
-        let deadline = host.now() + options.timeout.min(CUT_WAIT_MAX);
+        let deadline = host.now() + cut_wait;
         let cut = broker.cut(deadline).await.map_err(BackupError::Cluster)?;
-        Ok(Source::new(cut))
+        Ok(Source::new(cut, Provenance::of(broker, bucket.url())))
     };
     let taking = Taking::new(&host, bucket, &cluster.id, options, progress)?;
     Box::pin(taking.run(&known, cut)).await
@@ -143,21 +157,29 @@ impl<'a> Taking<'a> {
             seconds: timeout.as_secs(),
         };
         // The bucket comes first, so that one that does not work costs the clients nothing.
-        let prepared = within(self.host, timeout, async {
+        let prepared = self.progress.unless_cancelled(Box::pin(async {
             let survey = Survey::of(self.bucket, &self.cluster).await?;
+            let base = self.base(&survey, known);
+            let scrub = match &base {
+                Some(base) => Scrub::of(base, &self.options).await?,
+                None => Scrub::default(),
+            };
             let markers = self.cluster.list_markers(&**self.bucket).await?;
-            Ok::<_, BackupError>((survey, markers, cut.await?))
-        });
-        let (survey, markers, source) = prepared.await.ok_or_else(late)??;
+            Ok((survey, base, scrub, markers, cut.await?))
+        }));
+        let prepared = within(self.host, timeout, prepared).await;
+        let (survey, base, scrub, markers, mut source) = prepared.ok_or_else(late)??;
+        source.provenance.first_moment = source.moment;
+        source.provenance.complete(&self.options, &survey, known);
         let (moment, pause) = (source.moment, source.pause);
         self.progress.change(|now| {
             (now.stage, now.moment, now.pause) = (Stage::Uploading, Some(moment), pause);
         });
 
-        let base = self.base(&survey, known, &source);
+        let base = base.filter(|it| it.manifest().feature_level <= source.feature_level);
         let marker = Marker {
             time: free_time(moment, &survey, &markers)?,
-            run: random(self.host)?,
+            run: PackId::run_at(wall(self.host), random(self.host)?),
             // A manifest that cannot be read now may have a later number than all others.
             sequence: (survey.sequence_latest()).saturating_add(1 + survey.unreadable.len() as u64),
             deadline: BackupTime::at(wall(self.host).plus_millis(millis(left()))),
@@ -165,7 +187,8 @@ impl<'a> Taking<'a> {
         };
         let upload = self.upload(&marker);
         let shards: Vec<ShardId> = source.shards.iter().map(|it| it.outline().shard).collect();
-        let written = within(self.host, left(), write(&upload, &marker, base, source));
+        let written = Box::pin(write(&upload, &marker, base, &scrub, source));
+        let written = within(self.host, left(), self.progress.unless_cancelled(written));
         let manifest = match written.await.unwrap_or_else(|| Err(late())) {
             Ok(manifest) => manifest,
             Err(error) => {
@@ -180,29 +203,29 @@ impl<'a> Taking<'a> {
             pause,
             bytes: manifest.bytes,
             bytes_sent: manifest.bytes_sent,
+            missing: manifest.missing(),
             base: manifest.base.and_then(|base| base.parse().ok()),
         })
     }
 
     /// The latest backup that this history has made. Another history of the same cluster, such as
     /// one from before a disk was put back, has other messages at the same offsets.
-    fn base(&self, survey: &Survey, known: &[String], source: &Source) -> Option<Backup> {
+    fn base(&self, survey: &Survey, known: &[String]) -> Option<Backup> {
         let (name, manifest) = survey.readable.iter().rev().find(|(name, manifest)| {
             !self.options.full
                 && known.contains(&manifest.name)
-                && manifest.feature_level <= source.feature_level
                 && survey.check_parts(name, manifest).is_ok()
         })?;
         let (name, manifest) = (name.clone(), manifest.clone());
         Some(Backup::new(self.host, self.bucket, name, manifest))
     }
 
-    fn upload(&self, marker: &Marker) -> Upload<'a> {
+    fn upload(&self, marker: &Marker) -> Upload<'_> {
         Upload {
             host: self.host,
             bucket: self.bucket,
             progress: self.progress,
-            options: self.options,
+            options: &self.options,
             name: self.cluster.backup(marker.time),
             run: marker.run,
             started: self.host.now(),
@@ -227,12 +250,13 @@ async fn write(
     upload: &Upload<'_>,
     marker: &Marker,
     base: Option<Backup>,
+    scrub: &Scrub,
     source: Source,
 ) -> Result<BackupManifest, BackupError> {
     let (bucket, name) = (&**upload.bucket, &upload.name);
     let marker_key = name.cluster.marker_key(marker);
     bucket.put(&marker_key, vec![Bytes::new()]).await?;
-    let plans = plan(upload, base.as_ref(), &source).await?;
+    let plans = plan(upload, base.as_ref(), scrub, &source).await?;
     let is_increment = plans.iter().any(|plan| !plan.packs.is_empty());
     let to_send = plans.iter().map(|plan| plan.bytes_to_send).sum();
     upload.progress.change(|now| now.bytes_total = to_send);
@@ -259,6 +283,8 @@ async fn write(
             .map(|it| it.name().to_string()),
         bytes: list.bytes(),
         bytes_sent: 0,
+        provenance: Some(source.provenance),
+        checked_until: scrub.checked_until.map(|it| it.to_string()),
         packs: upload.part(Part::PackList, list.encode().into()).await?,
         shards,
     };
@@ -273,7 +299,7 @@ async fn write(
     let packs = name.cluster.list_packs(bucket).await?;
     let parts = name.cluster.list_parts(bucket, name.time).await?;
     check_marker(bucket, &marker_key).await?;
-    list.check(name, &packs)?;
+    list.check_trusted(name, &packs)?;
     manifest.check_parts(name, &parts)?;
     Ok(manifest)
 }
@@ -282,6 +308,7 @@ async fn write(
 async fn plan(
     upload: &Upload<'_>,
     base: Option<&Backup>,
+    scrub: &Scrub,
     source: &Source,
 ) -> Result<Vec<ShardPlan>, BackupError> {
     let bucket = &**upload.bucket;
@@ -290,7 +317,9 @@ async fn plan(
     if let Some(base) = base
         && unless_damaged(read_manifest(bucket, base.name()).await)?.is_some()
     {
-        usable = Some((base, upload.name.cluster.list_packs(bucket).await?));
+        let mut listed = upload.name.cluster.list_packs(bucket).await?.sizes;
+        listed.retain(|pack, _| scrub.fit.contains(pack));
+        usable = Some((base, listed));
     }
     let mut plans = Vec::new();
     for shard in &source.shards {
@@ -326,7 +355,7 @@ async fn shard_base(
     Ok(ShardBase { index, packs })
 }
 
-fn unless_damaged<T>(read: Result<T, BackupError>) -> Result<Option<T>, BackupError> {
+pub(crate) fn unless_damaged<T>(read: Result<T, BackupError>) -> Result<Option<T>, BackupError> {
     match read {
         Err(error) if error.is_transient() => Err(error),
         read => Ok(read.ok()),

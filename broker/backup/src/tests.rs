@@ -6,6 +6,8 @@ mod increments;
 mod names;
 mod pruning;
 mod races;
+mod scrubs;
+mod series;
 mod uploads;
 
 use std::collections::BTreeMap;
@@ -28,7 +30,7 @@ use crate::take::Taking;
 use crate::testing::{CLUSTER, SHARD, Stores, VirtualHost};
 use crate::{Backup, BackupError, BackupManifest, BackupName, BucketFate, BucketOperation, Host};
 use crate::{MemoryBucket, Progress, PruneMode, PruneOptions, Pruned, TakeOptions, Taken};
-use crate::{choose, list, prune, verify};
+use crate::{PruneScope, choose, list, prune, verify};
 
 const HOUR: Duration = Duration::from_hours(1);
 
@@ -39,6 +41,7 @@ type Messages = BTreeMap<(u64, u64), Vec<u8>>;
 struct Rig {
     host: Arc<VirtualHost>,
     bucket: MemoryBucket,
+    cluster: &'static str,
     stores: Stores,
     options: TakeOptions,
     alive: Messages,
@@ -58,6 +61,7 @@ impl Rig {
         Self {
             host: VirtualHost::new(seed),
             bucket: MemoryBucket::new(),
+            cluster: CLUSTER,
             stores: Stores::new(),
             options: TakeOptions {
                 pack_bytes: 4000,
@@ -131,7 +135,7 @@ impl Rig {
         progress: &Progress,
     ) -> Result<Taken, BackupError> {
         let (host, bucket) = (self.host.shared(), bucket.shared());
-        let taking = Taking::new(&host, &bucket, CLUSTER, self.options, progress)?;
+        let taking = Taking::new(&host, &bucket, self.cluster, self.options.clone(), progress)?;
         let cut = async { Ok(self.stores.cut(wall(&host))) };
         let taken = Box::pin(taking.run(&self.known, cut)).await?;
         self.known.push(taken.name.to_string());
@@ -229,7 +233,11 @@ async fn pruning(
     keep_last: u32,
 ) -> Result<Pruned, BackupError> {
     let mode = PruneMode::Delete;
-    let options = PruneOptions { keep_last, mode };
+    let options = PruneOptions {
+        scope: PruneScope::EachSeries,
+        keep_last,
+        mode,
+    };
     prune(&host, &bucket.shared(), CLUSTER, options).await
 }
 

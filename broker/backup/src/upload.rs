@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::future::{Either, select};
+use futures::future::{Either, select, try_join};
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt as _, StreamExt as _};
 use millrace_node::Host;
@@ -36,7 +36,7 @@ pub(crate) struct Upload<'a> {
     pub(crate) host: &'a Arc<dyn Host>,
     pub(crate) bucket: &'a Arc<dyn Bucket>,
     pub(crate) progress: &'a Progress,
-    pub(crate) options: TakeOptions,
+    pub(crate) options: &'a TakeOptions,
     pub(crate) name: BackupName,
     pub(crate) run: u64,
     pub(crate) started: Instant,
@@ -57,10 +57,12 @@ impl Upload<'_> {
         mut plan: ShardPlan,
     ) -> Result<(ShardManifest, Vec<PackEntry>), BackupError> {
         let shard = source.outline().shard;
-        let state = source.state().await.map_err(BackupError::Cluster)?;
-        let state = self.part(Part::State(shard), state).await?;
+        let state = async {
+            let state = source.state().await.map_err(BackupError::Cluster)?;
+            self.part(Part::State(shard), state).await
+        };
         let to_send = std::mem::take(&mut plan.to_send);
-        let sent = self.send(&*source, to_send).await?;
+        let (state, sent) = try_join(state, self.send(&*source, to_send)).await?;
         let messages = source.outline().messages();
 
         let key = self.name.key(Part::Outline(shard));

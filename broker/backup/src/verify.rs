@@ -128,7 +128,7 @@ fn by_pack(index: &ShardIndex) -> Vec<Vec<(LogId, StoredChunk)>> {
 }
 
 /// Reads and checks a whole pack, and returns the wanted chunks.
-async fn read_pack(
+pub(crate) async fn read_pack(
     backup: Backup,
     key: String,
     entry: PackEntry,

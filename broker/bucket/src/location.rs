@@ -10,20 +10,52 @@ use crate::key;
 const PREFIX_BYTES_MAX: usize = 700;
 /// The limit of Linux for a path.
 const URL_BYTES_MAX: usize = 4096;
-const FORMS: &str = "write s3://BUCKET/PREFIX or file:///DIRECTORY";
+const FORMS: &str = "write s3://BUCKET/PREFIX, the same with gs:// or az://, or file:///DIRECTORY";
 
 /// What the URL of a bucket names.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Location {
     Directory(PathBuf),
-    S3(S3Place),
+    Cloud(CloudPlace),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Provider {
+    S3,
+    Google,
+    Azure,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct S3Place {
+pub(crate) struct CloudPlace {
+    pub(crate) provider: Provider,
     pub(crate) bucket: String,
     /// Empty, or a valid key.
     pub(crate) prefix: String,
+}
+
+impl Provider {
+    /// The provider of a URL, and what follows the scheme.
+    pub(crate) fn of(url: &str) -> Option<(Self, &str)> {
+        let mut all = [Self::S3, Self::Google, Self::Azure].into_iter();
+        all.find_map(|it| Some((it, url.strip_prefix(it.scheme())?)))
+    }
+
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::S3 => "S3",
+            Self::Google => "Google Cloud Storage",
+            Self::Azure => "Azure Blob Storage",
+        }
+    }
+
+    const fn scheme(self) -> &'static str {
+        match self {
+            Self::S3 => "s3://",
+            Self::Google => "gs://",
+            Self::Azure => "az://",
+        }
+    }
 }
 
 impl Location {
@@ -40,7 +72,7 @@ impl Location {
         if path.starts_with('/') {
             return Ok(Self::Directory(PathBuf::from(path).components().collect()));
         }
-        let Some(rest) = url.strip_prefix("s3://") else {
+        let Some((provider, rest)) = Provider::of(url) else {
             return invalid(&match url.split_once("://") {
                 Some(("http" | "https", _)) => {
                     format!("is a web address; {FORMS}, and give the server as the endpoint")
@@ -54,7 +86,8 @@ impl Location {
         }
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         if !is_name(bucket) {
-            return invalid("has no valid name of a bucket after s3://");
+            let scheme = provider.scheme();
+            return invalid(&format!("has no valid name of a bucket after {scheme}"));
         }
         let prefix = prefix.trim_end_matches('/');
         if !prefix.is_empty() && !key::is_valid(prefix) {
@@ -65,7 +98,8 @@ impl Location {
                 "has a prefix of more than {PREFIX_BYTES_MAX} bytes"
             ));
         }
-        Ok(Self::S3(S3Place {
+        Ok(Self::Cloud(CloudPlace {
+            provider,
             bucket: bucket.to_owned(),
             prefix: prefix.to_owned(),
         }))
@@ -76,16 +110,17 @@ impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Directory(root) => write!(f, "file://{}", root.display()),
-            Self::S3(place) => place.fmt(f),
+            Self::Cloud(place) => place.fmt(f),
         }
     }
 }
 
-impl fmt::Display for S3Place {
+impl fmt::Display for CloudPlace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scheme = self.provider.scheme();
         match self.prefix.as_str() {
-            "" => write!(f, "s3://{}", self.bucket),
-            prefix => write!(f, "s3://{}/{prefix}", self.bucket),
+            "" => write!(f, "{scheme}{}", self.bucket),
+            prefix => write!(f, "{scheme}{}/{prefix}", self.bucket),
         }
     }
 }
@@ -111,6 +146,12 @@ pub(crate) fn endpoint(text: &str) -> Result<String, String> {
         return Err("the endpoint is not a valid URL; write https://HOST:PORT".to_owned());
     }
     Ok(text.trim_end_matches('/').to_owned())
+}
+
+/// The host of a valid endpoint; `None` if that is an IP address.
+pub(crate) fn host_name(endpoint: &str) -> Option<&str> {
+    let host = endpoint.split_once("://")?.1.split([':', '/']).next()?;
+    (is_name(host) && host.parse::<Ipv4Addr>().is_err()).then_some(host)
 }
 
 /// True for text that can be a bucket, a region or a host, and needs no escape in a URL.

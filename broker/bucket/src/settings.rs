@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use millrace_backup::{Bucket, BucketError};
 
+use crate::cloud::{CloudBucket, Patience, Proxy};
 use crate::directory::Directory;
-use crate::location::Location;
-use crate::s3::{Patience, S3Bucket};
+use crate::location::{Location, Provider};
 
 /// Stands for text that may have a secret.
 const HIDDEN: &str = "(hidden)";
@@ -15,9 +15,10 @@ const HIDDEN: &str = "(hidden)";
 /// Where a bucket is, and how to log in. An empty text means that the setting is not given.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct BucketSettings {
-    /// `s3://BUCKET/PREFIX`, `file:///DIRECTORY`, or an absolute path.
+    /// `s3://BUCKET/PREFIX`, the same with `gs` or `az`, `file:///DIRECTORY`, or an absolute path.
     pub url: String,
-    /// Such as `https://minio.storage:9000`; empty for Amazon S3.
+    /// Such as `https://minio.storage:9000`; empty for Amazon's or Google's. Azure needs that of
+    /// the storage account.
     pub endpoint: String,
     /// Empty for `us-east-1`.
     pub region: String,
@@ -25,12 +26,25 @@ pub struct BucketSettings {
     pub credentials: BucketCredentials,
     /// Certificates in PEM that the endpoint is verified with, beside the system's.
     pub ca_pem: String,
+    /// Refused for any other kind of bucket.
+    pub s3: S3Options,
 }
 
-/// How requests to S3 are signed.
+/// What some buckets of S3 demand.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct S3Options {
+    /// Ask for SSE-KMS with this key; empty for the bucket's default encryption.
+    pub kms_key_id: String,
+    /// Put the bucket's name before the endpoint's host, and not into the path.
+    pub virtual_hosted: bool,
+    /// Send the checksum that Object Lock demands. Amazon's endpoints always get it.
+    pub checksums: bool,
+}
+
+/// How requests are signed.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub enum BucketCredentials {
-    /// An access key. White space around the values is ignored.
+    /// An access key of S3. White space around the values is ignored.
     Keys {
         /// The access key's id.
         id: String,
@@ -39,9 +53,15 @@ pub enum BucketCredentials {
         /// Empty unless the key is temporary.
         session_token: String,
     },
+    /// The key of a Google service account, in JSON.
+    GoogleKey(String),
+    /// The key of an Azure storage account.
+    AzureKey(String),
+    /// A shared access signature for an Azure container.
+    AzureSas(String),
     /// The identity of the pod or machine. Only with this is a metadata address ever asked.
     WorkloadIdentity,
-    /// Enough for a directory. S3 is refused.
+    /// Enough for a directory only.
     #[default]
     None,
 }
@@ -51,9 +71,22 @@ pub enum BucketCredentials {
 /// # Errors
 /// [`BucketError::Refused`] with the setting that is wrong.
 pub fn open(settings: &BucketSettings) -> Result<Arc<dyn Bucket>, BucketError> {
-    match Location::parse(&settings.url).map_err(BucketError::Refused)? {
+    let location = Location::parse(&settings.url).map_err(BucketError::Refused)?;
+    if settings.s3 != S3Options::default() && !settings.url.starts_with("s3://") {
+        let text = "a KMS key, virtual-hosted style and checksums are settings for s3:// only";
+        return Err(BucketError::Refused(text.to_owned()));
+    }
+    match location {
         Location::Directory(root) => Ok(Arc::new(Directory::new(root))),
-        Location::S3(place) => Ok(Arc::new(S3Bucket::new(place, settings, Patience::USUAL)?)),
+        Location::Cloud(place) => {
+            let proxy = Proxy::from_variables(&variable);
+            Ok(Arc::new(CloudBucket::new(
+                place,
+                settings,
+                Patience::USUAL,
+                proxy,
+            )?))
+        }
     }
 }
 
@@ -63,24 +96,74 @@ impl BucketSettings {
     pub fn shown_url(&self) -> String {
         Location::parse(&self.url).map_or_else(|_| HIDDEN.to_owned(), |it| it.to_string())
     }
+
+    /// Fills in what is not given from the variables of the provider's own tools. Those of other
+    /// providers are ignored, so that no key goes to the wrong server.
+    ///
+    /// # Errors
+    /// If the file in `GOOGLE_APPLICATION_CREDENTIALS` is needed and cannot be read.
+    pub fn with_environment(self) -> Result<Self, BucketError> {
+        self.with_variables(&variable)
+    }
+
+    pub(crate) fn with_variables(mut self, variable: Variables<'_>) -> Result<Self, BucketError> {
+        let Some((provider, _)) = Provider::of(&self.url) else {
+            return Ok(self);
+        };
+        if provider == Provider::S3 {
+            for (value, name) in [
+                (&mut self.endpoint, "AWS_ENDPOINT_URL"),
+                (&mut self.region, "AWS_REGION"),
+            ] {
+                if value.is_empty() {
+                    *value = variable(name).unwrap_or_default();
+                }
+            }
+        }
+        if self.credentials == BucketCredentials::None {
+            self.credentials = credentials(provider, variable)?.unwrap_or_default();
+        }
+        Ok(self)
+    }
 }
 
-impl BucketCredentials {
-    /// The key in `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and `AWS_SESSION_TOKEN`, or `None`.
-    #[must_use]
-    pub fn from_environment() -> Self {
-        let variable = |name| std::env::var(name).unwrap_or_default();
-        let id = variable("AWS_ACCESS_KEY_ID");
-        let secret = variable("AWS_SECRET_ACCESS_KEY");
-        if id.is_empty() && secret.is_empty() {
-            return Self::None;
+/// Looks up an environment variable; `None` also for an empty one.
+pub(crate) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+pub(crate) fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|it| !it.is_empty())
+}
+
+fn credentials(
+    provider: Provider,
+    variable: Variables<'_>,
+) -> Result<Option<BucketCredentials>, BucketError> {
+    Ok(match provider {
+        Provider::S3 => {
+            let (id, secret) = (
+                variable("AWS_ACCESS_KEY_ID"),
+                variable("AWS_SECRET_ACCESS_KEY"),
+            );
+            (id.is_some() || secret.is_some()).then(|| BucketCredentials::Keys {
+                id: id.unwrap_or_default(),
+                secret: secret.unwrap_or_default(),
+                session_token: variable("AWS_SESSION_TOKEN").unwrap_or_default(),
+            })
         }
-        Self::Keys {
-            id,
-            secret,
-            session_token: variable("AWS_SESSION_TOKEN"),
+        Provider::Google => {
+            let name = "GOOGLE_APPLICATION_CREDENTIALS";
+            let key = variable("GOOGLE_SERVICE_ACCOUNT_KEY").map(Ok);
+            let key = key.or_else(|| variable(name).map(std::fs::read_to_string));
+            let unread = |why| BucketError::Refused(format!("cannot read the file {name}: {why}"));
+            key.transpose()
+                .map_err(unread)?
+                .map(BucketCredentials::GoogleKey)
         }
-    }
+        Provider::Azure => {
+            let key = variable("AZURE_STORAGE_KEY").map(BucketCredentials::AzureKey);
+            key.or_else(|| variable("AZURE_STORAGE_SAS_TOKEN").map(BucketCredentials::AzureSas))
+        }
+    })
 }
 
 impl fmt::Debug for BucketSettings {
@@ -98,6 +181,9 @@ impl fmt::Debug for BucketCredentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Keys { .. } => "Keys(..)",
+            Self::GoogleKey(_) => "GoogleKey(..)",
+            Self::AzureKey(_) => "AzureKey(..)",
+            Self::AzureSas(_) => "AzureSas(..)",
             Self::WorkloadIdentity => "WorkloadIdentity",
             Self::None => "None",
         })

@@ -4,4 +4,5 @@ mod contract;
 mod directory;
 mod failures;
 mod mock;
+mod providers;
 mod settings;

@@ -17,12 +17,15 @@ use crate::exit::Failure;
 
 /// Text at the end of `--help` of these commands.
 pub(crate) const HELP: &str = "\
-Credentials for S3 come from AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN.
+Credentials come from the environment:
+  s3://  AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN
+  gs://  GOOGLE_SERVICE_ACCOUNT_KEY, or the file GOOGLE_APPLICATION_CREDENTIALS
+  az://  AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN
 `millrace serve --restore-from URL` restores a backup.
 
 Exit codes:
   0  success
-  1  the backup failed or is damaged, or the broker or the bucket refused
+  1  the backup failed, is incomplete or damaged, or the broker or the bucket refused
   2  wrong usage
   3  the broker cannot be reached, or the bucket by a command that reads it
   4  no such backup";

@@ -52,7 +52,8 @@ pub(crate) async fn now(args: NowArgs, cluster: &Cluster) -> Result<(), Failure>
         let is_done = status.last_request.is_some() && status.last_request == latest;
         if let Some(success) = status.last_success.as_ref().filter(|_| is_done) {
             println!("{}", success.backup);
-            return Ok(());
+            let lacks = |it| Failure::failed(format_args!("the backup was made, but lacks {it}"));
+            return success.missing.as_ref().map(lacks).map_or(Ok(()), Err);
         }
         let (reason, message) = ready(&status);
         let has_failed =

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use jiff::Timestamp;
-use millrace_bucket::{BucketCredentials, BucketSettings};
+use millrace_bucket::{BucketCredentials, BucketSettings, S3Options};
 use millrace_cli::{bytes_text, print, tell};
 use millrace_server::config::RestoreConfig;
 use millrace_server::{Config, RestorePreview, StartError, exit, preview_restore, report};
@@ -16,9 +16,9 @@ const EXPIRING_LINES_MAX: usize = 50;
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Restoring a backup")]
 pub(super) struct RestoreFlags {
-    /// Begin a new cluster with a backup from `s3://BUCKET/PREFIX` or a directory; the same on each
-    /// node. Needs an empty data directory, and has no effect on one that was restored from there.
-    /// The keys come from `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and `AWS_SESSION_TOKEN`
+    /// Begin a new cluster with a backup from `s3://`, `gs://`, `az://` or a directory; the same on
+    /// each node. Needs an empty data directory, and has no effect on one that was restored from
+    /// there. The keys come from the variables that `millrace backup list --help` names
     #[arg(
         long,
         value_name = "URL",
@@ -35,7 +35,7 @@ pub(super) struct RestoreFlags {
         requires = "restore_from"
     )]
     restore_backup: String,
-    /// URL of the bucket's server, if that is not Amazon S3
+    /// URL of the bucket's server, if that is not Amazon's or Google's
     #[arg(
         long,
         value_name = "URL",
@@ -60,6 +60,13 @@ pub(super) struct RestoreFlags {
         requires = "restore_from"
     )]
     restore_ca_file: Option<PathBuf>,
+    /// Put the name of an S3 bucket before the endpoint's host, and not into the path
+    #[arg(
+        long,
+        env = "MILLRACE_RESTORE_VIRTUAL_HOSTED",
+        requires = "restore_from"
+    )]
+    restore_virtual_hosted: bool,
     /// Log in to the bucket as the pod or machine, without keys
     #[arg(
         long,
@@ -79,20 +86,19 @@ pub(super) struct RestoreFlags {
 impl RestoreFlags {
     /// The backup to restore, if there is one.
     pub(super) fn config(self) -> Option<RestoreConfig> {
-        // The variables of Amazon's tools count as they do for `millrace backup`.
-        let or_variable = |given: Option<String>, name| {
-            let value = given.or_else(|| std::env::var(name).ok());
-            value.unwrap_or_default()
-        };
         let bucket = BucketSettings {
             url: self.restore_from?,
-            endpoint: or_variable(self.restore_endpoint, "AWS_ENDPOINT_URL"),
-            region: or_variable(self.restore_region, "AWS_REGION"),
+            endpoint: self.restore_endpoint.unwrap_or_default(),
+            region: self.restore_region.unwrap_or_default(),
             credentials: match self.restore_workload_identity {
                 true => BucketCredentials::WorkloadIdentity,
-                false => BucketCredentials::from_environment(),
+                false => BucketCredentials::None,
             },
             ca_pem: String::new(),
+            s3: S3Options {
+                virtual_hosted: self.restore_virtual_hosted,
+                ..S3Options::default()
+            },
         };
         Some(RestoreConfig {
             bucket,
@@ -138,6 +144,10 @@ fn describe(preview: &RestorePreview, config: &Config) -> String {
         format!("messages:  {}", manifest.messages()),
         format!("disk:      {}{free}", bytes_text(forecast.disk_bytes)),
     ];
+    let missing = manifest
+        .missing()
+        .map(|it| it.replace(char::is_control, " "));
+    lines.extend(missing.map(|it| format!("lacks:     {it}")));
     let expiring = &forecast.expiring;
     let counts = expiring.iter().map(|it| it.messages);
     let is_held = config.restore.as_ref().is_some_and(|it| it.is_held);

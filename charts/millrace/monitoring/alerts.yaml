@@ -94,7 +94,8 @@ groups:
     expr: |-
       max by (namespace, broker_cluster, series) (millrace_backup_failures) > $limit
       or max by (namespace, broker_cluster, series) (millrace_backup_prune_failed) > 0
-    summary: The backups {{ $labels.series }} of {{ $labels.broker_cluster }} fail, or old ones cannot be deleted.
+      or max by (namespace, broker_cluster, series) (millrace_backup_incomplete) > 0
+    summary: The backups {{ $labels.series }} of {{ $labels.broker_cluster }} fail or are incomplete, or old ones cannot be deleted.
   # A backup that takes longer than its interval delays the next one, but has a deadline of its own.
   - name: BackupOverdue
     severity: warning

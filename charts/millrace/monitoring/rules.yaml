@@ -101,11 +101,12 @@ groups:
     expr: |-
       max by (namespace, broker_cluster, series) (millrace_backup_failures) > 0
       or max by (namespace, broker_cluster, series) (millrace_backup_prune_failed) > 0
+      or max by (namespace, broker_cluster, series) (millrace_backup_incomplete) > 0
     for: 15m
     labels:
       severity: warning
     annotations:
-      summary: "The backups {{ $labels.series }} of {{ $labels.broker_cluster }} fail, or old ones cannot be deleted."
+      summary: "The backups {{ $labels.series }} of {{ $labels.broker_cluster }} fail or are incomplete, or old ones cannot be deleted."
       runbook_url: "docs/runbooks.md#backupfailing"
   - alert: MillraceBackupOverdue
     expr: |-

@@ -91,6 +91,10 @@ pub struct FinishedBackup {
     pub bytes_sent: i64,
     /// Its size in bytes, with what it shares with earlier backups.
     pub bytes: i64,
+    /// The queues and topics that it lacks, because their only replica was away.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1024))]
+    pub missing: Option<String>,
     /// Why older backups could not be deleted afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]

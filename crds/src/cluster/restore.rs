@@ -6,6 +6,8 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;
+use kube::core::Rule;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::BucketRef;
@@ -17,11 +19,12 @@ const CHOICE_FORM: &str = "^[A-Za-z0-9][A-Za-z0-9._:-]*(/[A-Za-z0-9][A-Za-z0-9._
 /// The backup that a new cluster begins with.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[x_kube(validation = empty_only_for_latest())]
 pub struct Restore {
     /// Where the backups are, as in `spec.to` of the BrokerBackup that took them.
     pub from: BucketRef,
-    /// Which backup: `latest` or `TIME` if the bucket has backups of one cluster only, otherwise
-    /// `CLUSTER-ID/latest` or `CLUSTER-ID/TIME`. Default: latest.
+    /// Which backup: `latest`, `TIME`, `CLUSTER-ID/latest` or `CLUSTER-ID/TIME`. Among clusters
+    /// that were restored one from the other, `latest` is of the last. Default: latest.
     #[serde(default = "latest")]
     #[schemars(length(min = 1, max = 256))]
     #[x_kube(validation = form(
@@ -29,17 +32,31 @@ pub struct Restore {
         "must be latest, CLUSTER-ID/latest, or a name like those of `millrace backup list`",
     ))]
     pub backup: String,
+    /// What happens if `from.url` can be listed and is empty: `Fail` waits for a backup, and
+    /// `StartEmpty` founds an empty cluster. Default: Fail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub if_missing: Option<IfMissing>,
     /// Whether the cluster begins with deliveries, expiry and retention stopped. Set it to false to
     /// let them go on, which cannot be taken back. Default: false.
     #[serde(default)]
     pub hold: bool,
 }
 
+/// What a new cluster does if there is no backup.
+#[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum IfMissing {
+    /// It waits for one.
+    Fail,
+    /// It begins empty.
+    StartEmpty,
+}
+
 /// The restore that a cluster begins or began with.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RestoreStatus {
-    /// `Restoring`; `Restored`; or `Ignored`, if the cluster was founded without `spec.restore`.
+    /// `Restoring`; `Restored`; `StartedEmpty`, if there was no backup; or `Ignored`, if the
+    /// cluster was founded without `spec.restore`.
     #[schemars(length(max = 64))]
     pub state: String,
     /// URL of the bucket.
@@ -66,6 +83,16 @@ pub struct RestoreStatus {
     /// Whether deliveries, expiry and retention are stopped. Absent until the brokers serve.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<bool>,
+}
+
+/// Rule: a backup that is asked for by name has to exist.
+fn empty_only_for_latest() -> Rule {
+    Rule::new(
+        "!has(self.ifMissing) || self.ifMissing == 'Fail' || \
+         !has(self.backup) || self.backup == 'latest'",
+    )
+    .message("StartEmpty needs backup: latest")
+    .field_path(".ifMissing")
 }
 
 fn latest() -> String {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
-use millrace_crds::{BACKUP_REQUEST, BrokerBackup, BucketRef, Size};
+use millrace_crds::{BACKUP_REQUEST, BrokerBackup, BucketRef, Size, Span};
 
 use super::series;
 use crate::names::ClusterKey;
@@ -30,6 +30,8 @@ pub(super) struct BackupPolicy {
     /// 0 keeps all.
     pub(super) keep_last: u32,
     pub(super) timeout: Duration,
+    /// `None` for the brokers' default.
+    pub(super) pack_age_max: Option<Duration>,
     /// 0 for no bound.
     pub(super) bytes_per_second_max: u64,
 }
@@ -67,6 +69,12 @@ impl BackupPolicy {
                 .timeout
                 .duration()
                 .map_err(|error| format!("spec.timeout: {error}"))?,
+            pack_age_max: spec
+                .max_pack_age
+                .as_ref()
+                .map(Span::duration)
+                .transpose()
+                .map_err(|error| format!("spec.maxPackAge: {error}"))?,
             bytes_per_second_max: rate
                 .transpose()
                 .map_err(|error| format!("spec.maxBytesPerSecond: {error}"))?

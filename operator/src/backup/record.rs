@@ -103,6 +103,7 @@ impl BackupRecord {
             finished_at,
             bytes_sent: number(run.bytes_sent),
             bytes: number(run.bytes),
+            missing: (!run.missing.is_empty()).then(|| cut(run.missing.clone())),
             prune_failure: (!run.failure.is_empty()).then(|| cut(run.failure.clone())),
         });
         // The broker's clock may be behind the operator's, or ahead of it.
@@ -204,7 +205,7 @@ impl BackupRecord {
             }),
             bytes_per_second_max: policy.bytes_per_second_max,
             full: false,
-            pack_age_max: None,
+            pack_age_max: policy.pack_age_max.and_then(|it| it.try_into().ok()),
         }
     }
 }

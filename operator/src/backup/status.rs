@@ -115,11 +115,24 @@ fn ready(
     }
     let is_asked = status.next_at.is_some() || status.running.is_some();
     if !is_asked && policy.is_some_and(|it| it.is_suspended) {
-        return verdict(Truth::False, reasons::SUSPENDED, "spec.suspend is true");
+        return verdict(Truth::True, reasons::SUSPENDED, "spec.suspend is true");
     }
     if let Some(failure) = status.last_failure.as_ref().filter(|_| is_asked) {
         let message = format!("attempt {} failed: {}", failure.failures, failure.message);
         return verdict(Truth::False, reasons::BACKUP_FAILED, &message);
+    }
+    if let Some(missing) = status
+        .last_success
+        .as_ref()
+        .and_then(|it| it.missing.as_ref())
+    {
+        let message = format!("{saved}, except {missing}");
+        return Verdict::new(
+            condition::READY,
+            Truth::False,
+            reasons::BACKUP_INCOMPLETE,
+            message,
+        );
     }
     let truth = match status.last_success {
         Some(_) => Truth::True,
@@ -188,7 +201,13 @@ pub(super) async fn announce(
     let is_new = before.last_success != after.last_success;
     if let Some(it) = after.last_success.as_ref().filter(|_| is_new) {
         let (name, moment, sent) = (&it.backup, it.moment.0, size(it.bytes_sent));
-        let message = format!("Backup {name} has everything before {moment}; {sent} bytes sent");
+        let but = it
+            .missing
+            .as_ref()
+            .map(|it| format!(", except {it}"))
+            .unwrap_or_default();
+        let message =
+            format!("Backup {name} has everything before {moment}{but}; {sent} bytes sent");
         ctx.events
             .normal(backup, note(reasons::BACKED_UP, message))
             .await;

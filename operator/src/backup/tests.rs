@@ -278,7 +278,7 @@ async fn what_is_wrong_with_the_spec_is_named_and_nothing_is_ordered() {
 async fn a_suspended_resource_takes_one_backup_for_each_request_and_no_other() {
     let mut scene = Scene::backed_up(Some(YEARLY), ago(1200 * DAY)).await;
     scene.backup["spec"]["suspend"] = json!(true);
-    assert_eq!(scene.reconcile().await, "False Suspended");
+    assert_eq!(scene.reconcile().await, "True Suspended");
 
     scene.backup["metadata"]["annotations"] = json!({ BACKUP_REQUEST: "a" });
     assert_eq!(scene.reconcile().await, "True BackingUp");
@@ -288,7 +288,7 @@ async fn a_suspended_resource_takes_one_backup_for_each_request_and_no_other() {
     assert_eq!(scene.reconcile().await, "True BackingUp");
     scene.brokers.book().end(ago(0), None);
 
-    assert_eq!(scene.reconcile().await, "False Suspended");
+    assert_eq!(scene.reconcile().await, "True Suspended");
     assert_eq!(scene.backup["status"]["lastRequest"], "b");
     assert_eq!(scene.orders().len(), 3);
 }

@@ -24,6 +24,8 @@ pub mod state {
     pub const RESTORING: &str = "Restoring";
     /// The cluster began with a backup.
     pub const RESTORED: &str = "Restored";
+    /// The bucket had no backup, and `ifMissing` let the cluster begin empty.
+    pub const STARTED_EMPTY: &str = "StartedEmpty";
     /// The cluster was founded without `spec.restore`.
     pub const IGNORED: &str = "Ignored";
 }
@@ -135,6 +137,8 @@ pub struct RestoreReport {
     pub bytes: u64,
     /// Why its last attempt failed; empty if none has.
     pub failure: String,
+    /// Whether that attempt has listed the bucket, and found nothing.
+    pub bucket_is_empty: bool,
     /// Number of data shards, once the broker belongs to a cluster.
     pub shards: Option<u32>,
 }

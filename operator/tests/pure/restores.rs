@@ -2,7 +2,7 @@
 //! afterwards, and no effect on a cluster that runs.
 
 use k8s_openapi::jiff::Timestamp;
-use millrace_crds::BrokerCluster;
+use millrace_crds::{BrokerCluster, IfMissing};
 use millrace_operator::cluster::desired::Desired;
 use millrace_operator::cluster::facts::{Observed, References};
 use millrace_operator::cluster::plan::{Plan, Step};
@@ -187,6 +187,45 @@ fn pods_get_the_settings_from_the_config_map_and_the_keys_by_optional_references
     assert_eq!(
         (&ca["secretName"], &ca["optional"]),
         (&json!("s3"), &json!(true))
+    );
+}
+
+#[test]
+fn only_an_empty_bucket_under_the_present_spec_lets_a_cluster_start_empty() {
+    let mut site = Site::restoring();
+    let state = |site: &mut Site, is_empty| {
+        site.report("orders-0").failure = "no backup".to_owned();
+        site.report("orders-0").bucket_is_empty = is_empty;
+        site.pass();
+        site.restore_status()["state"].clone()
+    };
+    let restart = |site: &mut Site| {
+        let hash = site.desired().beginning.hash();
+        for pod in &mut site.observed.pods {
+            pod.restore_hash.clone_from(&hash);
+        }
+    };
+    assert_eq!(state(&mut site, true), "Restoring");
+    site.cluster.spec.restore.as_mut().unwrap().if_missing = Some(IfMissing::StartEmpty);
+    assert_eq!(state(&mut site, true), "Restoring");
+    restart(&mut site);
+    assert_eq!(state(&mut site, false), "Restoring");
+    assert_eq!(state(&mut site, true), "StartedEmpty");
+
+    assert_eq!(site.desired().beginning, Beginning::Plain);
+    let steps = [site.pass(), site.pass()].concat().join(", ");
+    assert!(
+        steps.contains("orders-") && !steps.contains("bootstrap"),
+        "{steps}"
+    );
+    restart(&mut site);
+    let steps = [site.pass(), site.pass()].concat().join(", ");
+    assert!(steps.contains("bootstrap orders-0"), "{steps}");
+    assert_eq!(site.restore_status()["state"], "StartedEmpty");
+    assert!(
+        !json!(site.observed.status)
+            .to_string()
+            .contains(reasons::RESTORE_IGNORED)
     );
 }
 

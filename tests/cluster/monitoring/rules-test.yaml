@@ -250,11 +250,11 @@ tests:
     exp_alerts:
     - exp_labels: {severity: warning, namespace: infra, broker_cluster: main, series: hourly}
       exp_annotations:
-        summary: The backups hourly of main fail, or old ones cannot be deleted.
+        summary: The backups hourly of main fail or are incomplete, or old ones cannot be deleted.
         runbook_url: docs/runbooks.md#backupfailing
     - exp_labels: {severity: warning, namespace: infra, broker_cluster: main, series: locked}
       exp_annotations:
-        summary: The backups locked of main fail, or old ones cannot be deleted.
+        summary: The backups locked of main fail or are incomplete, or old ones cannot be deleted.
         runbook_url: docs/runbooks.md#backupfailing
   - {eval_time: 20m, alertname: MillraceBackupFailing, exp_alerts: []}
 

@@ -112,7 +112,7 @@ const NEEDS: [(Need, &str); 13] = [
     (Need::Java, "java_"),
     (
         Need::Node,
-        "^node_client::|the_node_client|node_programs|javascript|schema_of_grafana|^page::",
+        "^node_client::|the_node_client|node_programs|javascript|azurite|schema_of_grafana|^page::",
     ),
     (
         Need::Python,

@@ -11,6 +11,7 @@ use millrace_storage::{CutExport, CutRead, DataDir, Expect, LogRange, MemoryDisk
 use millrace_storage::{ShardOutline, Store};
 use millrace_types::{BACKUP_LEVEL, LogId, LogIndex, Offset, Refusal, ShardId, Term, Wall};
 
+use crate::Provenance;
 use crate::source::{ShardSource, Source};
 
 pub(crate) const CLUSTER: &str = "main";
@@ -21,6 +22,7 @@ pub(crate) struct Stores {
     pub(crate) data: Arc<Store>,
     /// The cuts that the shards remember.
     pub(crate) cuts: Vec<u64>,
+    pub(crate) provenance: Provenance,
 }
 
 struct Exported {
@@ -44,6 +46,7 @@ impl Stores {
             catalogue,
             data,
             cuts: Vec::new(),
+            provenance: Provenance::default(),
         }
     }
 
@@ -75,6 +78,7 @@ impl Stores {
             moment,
             pause: Duration::from_millis(3),
             feature_level: BACKUP_LEVEL,
+            provenance: self.provenance.clone(),
             shards: vec![export(&self.catalogue), export(&self.data)],
         }
     }

@@ -30,6 +30,7 @@ fn old_backups_go_with_the_packs_that_only_they_need() {
     let (rig, names) = Rig::with_backups(5);
     let before = rig.bucket.objects();
     let options = PruneOptions {
+        scope: PruneScope::EachSeries,
         keep_last: 2,
         mode: PruneMode::DryRun,
     };

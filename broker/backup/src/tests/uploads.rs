@@ -7,7 +7,7 @@ use crate::{BucketError, Stage, probe};
 fn a_backup_that_fails_at_any_request_is_whole_or_absent_and_leaves_nothing_in_the_end() {
     for fate in [BucketFate::Lost, BucketFate::AnswerLost] {
         let mut failures = 0;
-        for at in 0..24 {
+        for at in 0..32 {
             let (mut rig, names) = Rig::with_backups(1);
             rig.replace();
             let failing = rig.numbered(move |number, _, _| match number {
@@ -16,7 +16,7 @@ fn a_backup_that_fails_at_any_request_is_whole_or_absent_and_leaves_nothing_in_t
             });
             if let Err(error) = rig.try_take(&failing) {
                 let is_named = matches!(error, BackupError::Bucket(BucketError::Unavailable(_)));
-                assert!(is_named && at < 23, "{error}");
+                assert!(is_named && at < 31, "{error}");
                 failures += 1;
             }
             let listed = rig.names();
@@ -43,6 +43,28 @@ fn a_backup_ends_at_its_deadline_and_removes_what_it_has_written() {
     assert_eq!(result, Err(BackupError::TimedOut { seconds: 15 }));
     assert_eq!(rig.host.now() - begun, rig.options.timeout);
     assert!(rig.bucket.traffic().bytes_put > 8000);
+    assert_eq!(rig.keys(), [""; 0]);
+}
+
+#[test]
+fn a_cancelled_backup_removes_what_it_has_written() {
+    let mut rig = Rig::new();
+    rig.publish(1, 200);
+    rig.options.bytes_per_second_max = 1000;
+    let (host, bucket, progress) = (
+        Arc::clone(&rig.host),
+        rig.bucket.clone(),
+        Progress::default(),
+    );
+    let cancel = host
+        .sleep(Duration::from_secs(15))
+        .map(|()| progress.cancel());
+    let (result, ()) = host.run(futures::future::join(
+        rig.taking(&bucket, &progress),
+        cancel,
+    ));
+    assert_eq!(result, Err(BackupError::Cancelled));
+    assert!(bucket.traffic().bytes_put > 8000);
     assert_eq!(rig.keys(), [""; 0]);
 }
 

@@ -1,4 +1,4 @@
-//! What the trait `Bucket` promises, for both kinds.
+//! What the trait `Bucket` promises, for all kinds.
 
 use bytes::Bytes;
 use millrace_backup::{Bucket, BucketError};
@@ -38,7 +38,7 @@ async fn s3_keeps_the_contract_and_signs_each_request() {
     }
 }
 
-async fn check(bucket: &dyn Bucket) {
+pub(super) async fn check(bucket: &dyn Bucket) {
     for key in ["a/x/2", "a/x/1", "a/y/1", "a-b/1", "a/z", "top"] {
         let parts = ["012", "", "3456"].map(Bytes::from);
         bucket.put(key, parts.to_vec()).await.unwrap();

@@ -11,12 +11,30 @@ use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 
 use super::mock::{Mock, QUICK, Reply, SECRET, bucket, error, response, settings, success};
 use crate::BucketSettings;
-use crate::s3::Patience;
+use crate::cloud::Patience;
 
 const IMPATIENT: Patience = Patience {
     silence: Duration::from_millis(50),
     ..QUICK
 };
+
+/// A server with TLS and a certificate for this name.
+pub(super) async fn serve(name: &str) -> Mock {
+    let made = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
+    let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
+    let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
+    let config = config
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
+    let config = config
+        .with_single_cert(vec![made.cert.der().clone()], key)
+        .unwrap();
+    let tls = Some(Arc::new(config).into());
+    let mut mock = Mock::start(tls, Arc::new(|_, _| success(b"content"))).await;
+    mock.settings.ca_pem = made.cert.pem();
+    mock
+}
 
 /// Makes each of the five calls, which all have to fail for the reason.
 async fn assert_all_fail(settings: &BucketSettings, reason: &str) -> BucketError {
@@ -93,22 +111,6 @@ async fn a_closed_port_and_another_protocol_are_told_apart() {
 
 #[tokio::test]
 async fn an_endpoint_is_trusted_only_with_its_ca_and_its_name() {
-    let serve = async |name: &str| {
-        let made = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
-        let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
-        let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
-        let config = config
-            .with_safe_default_protocol_versions()
-            .unwrap()
-            .with_no_client_auth();
-        let config = config
-            .with_single_cert(vec![made.cert.der().clone()], key)
-            .unwrap();
-        let tls = Some(Arc::new(config).into());
-        let mut mock = Mock::start(tls, Arc::new(|_, _| success(b"content"))).await;
-        mock.settings.ca_pem = made.cert.pem();
-        mock
-    };
     let (mut right, other) = (serve("127.0.0.1").await, serve("other.test").await);
     assert_eq!(
         bucket(&right.settings, QUICK).get("a", None).await.unwrap(),

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::io::{AsyncWriteExt as _, BufReader};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
+use crate::cloud::{CloudBucket, Patience};
 use crate::location::Location;
-use crate::s3::{Patience, S3Bucket};
 use crate::{BucketCredentials, BucketSettings};
 
 /// Every credential of the tests has this text.
@@ -65,6 +65,7 @@ impl Mock {
             while let Ok((socket, _)) = listener.accept().await {
                 let (tls, script, seen) = (tls.clone(), Arc::clone(&script), Arc::clone(&seen));
                 connections.spawn(async move {
+                    let socket = after_connect(socket, &seen).await?;
                     match tls {
                         Some(tls) => serve(tls.accept(socket).await?, &script, &seen).await,
                         None => serve(socket, &script, &seen).await,
@@ -103,11 +104,11 @@ pub(super) fn settings(endpoint: &str) -> BucketSettings {
     }
 }
 
-pub(super) fn bucket(settings: &BucketSettings, patience: Patience) -> S3Bucket {
-    let Ok(Location::S3(place)) = Location::parse(&settings.url) else {
+pub(super) fn bucket(settings: &BucketSettings, patience: Patience) -> CloudBucket {
+    let Ok(Location::Cloud(place)) = Location::parse(&settings.url) else {
         panic!("{settings:?} is not S3");
     };
-    S3Bucket::new(place, settings, patience).unwrap()
+    CloudBucket::new(place, settings, patience, None).unwrap()
 }
 
 /// Each of `headers` ends with a line break.
@@ -128,6 +129,21 @@ pub(super) fn success(body: &[u8]) -> Reply {
 pub(super) fn error(status: u16, code: &str) -> Reply {
     let body = format!("<Error><Code>{code}</Code><Message>{SECRET}-token</Message></Error>");
     Reply::Whole(response(status, "", body.as_bytes()))
+}
+
+/// Answers a `CONNECT` as a proxy would. The tunnel ends at this server.
+async fn after_connect(
+    socket: TcpStream,
+    seen: &Mutex<Vec<Request>>,
+) -> std::io::Result<BufReader<TcpStream>> {
+    let mut socket = BufReader::new(socket);
+    if socket.fill_buf().await?.starts_with(b"C") {
+        let (mut head, body) = (String::new(), Vec::new());
+        while socket.read_line(&mut head).await? > 2 {}
+        seen.lock().unwrap().push(Request { head, body });
+        socket.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await?;
+    }
+    Ok(socket)
 }
 
 async fn serve(
@@ -174,8 +190,9 @@ fn between<'a>(text: &'a str, start: &str, end: char) -> Option<&'a str> {
 
 fn like_s3(objects: &mut BTreeMap<String, Vec<u8>>, request: &Request) -> Reply {
     let words: Vec<&str> = request.head.split(' ').take(2).collect();
-    let Some(key) = words[1].strip_prefix("/backups/") else {
-        return success(listing(objects, &words[1].replace("%2F", "/")).as_bytes());
+    let path = percent_encoding::percent_decode_str(words[1]).decode_utf8_lossy();
+    let Some(key) = path.strip_prefix("/backups/") else {
+        return success(listing(objects, &path).as_bytes());
     };
     match (
         words[0],

@@ -18,7 +18,7 @@ fn a_bad_url_is_refused_and_not_repeated() {
         ("", "is empty"),
         ("backups/hush", "not an absolute path"),
         ("file://user:hush@host/x", "not an absolute path"),
-        ("gs://user:hush@backups", "unknown scheme"),
+        ("ftp://user:hush@backups", "unknown scheme"),
         (
             "https://user:hush@host/backups",
             "give the server as the endpoint",

@@ -4,25 +4,30 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use millrace_backup::{BackupError, Bucket, BucketError, Host, SystemHost};
-use millrace_bucket::{BucketCredentials, BucketSettings};
+use millrace_bucket::{BucketCredentials, BucketSettings, S3Options};
 use millrace_proto::v1::BackupBucket;
 
 use crate::exit::Failure;
 
-/// How a bucket of S3 is reached.
+/// How a bucket is reached.
 #[derive(Debug, clap::Args)]
 pub(super) struct BucketAccess {
-    /// URL of an S3 server other than Amazon's, such as https://minio.storage:9000
-    #[arg(
-        long,
-        value_name = "URL",
-        env = "AWS_ENDPOINT_URL",
-        hide_env_values = true
-    )]
+    /// URL of the server, such as https://minio.storage:9000 or
+    /// https://ACCOUNT.blob.core.windows.net [default: AWS_ENDPOINT_URL for S3, or the provider's]
+    #[arg(long, value_name = "URL")]
     endpoint: Option<String>,
-    /// Region of the bucket [default: us-east-1]
-    #[arg(long, value_name = "NAME", env = "AWS_REGION")]
+    /// Region of an S3 bucket [default: AWS_REGION, or us-east-1]
+    #[arg(long, value_name = "NAME")]
     region: Option<String>,
+    /// Put the name of an S3 bucket before the endpoint's host, and not into the path
+    #[arg(long)]
+    virtual_hosted: bool,
+    /// Have S3 encrypt what is written with this key of KMS
+    #[arg(long, value_name = "KEY")]
+    kms_key_id: Option<String>,
+    /// Send the checksums that Object Lock demands, also to an S3 other than Amazon's
+    #[arg(long)]
+    checksums: bool,
     /// PEM file with certificates that the endpoint is verified with, beside the system's
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
@@ -35,7 +40,7 @@ pub(super) struct BucketAccess {
 /// Options of the commands that read a bucket.
 #[derive(Debug, clap::Args)]
 pub(super) struct Source {
-    /// Where the backups are: s3://BUCKET/PREFIX, or the absolute path of a directory
+    /// Where the backups are: s3://BUCKET/PREFIX, the same with gs or az, or an absolute path
     #[arg(long, value_name = "URL")]
     from: String,
     #[command(flatten)]
@@ -51,17 +56,25 @@ impl BucketAccess {
             endpoint: settings.endpoint,
             region: settings.region,
             ca_pem: settings.ca_pem,
-            workload_identity: settings.credentials == BucketCredentials::WorkloadIdentity,
+            kms_key_id: settings.s3.kms_key_id,
+            virtual_hosted: settings.s3.virtual_hosted,
+            checksums: settings.s3.checksums,
             ..BackupBucket::default()
         };
-        if let BucketCredentials::Keys {
-            id,
-            secret,
-            session_token,
-        } = settings.credentials
-        {
-            (bucket.access_key_id, bucket.secret_access_key) = (id, secret);
-            bucket.session_token = session_token;
+        match settings.credentials {
+            BucketCredentials::Keys {
+                id,
+                secret,
+                session_token,
+            } => {
+                (bucket.access_key_id, bucket.secret_access_key) = (id, secret);
+                bucket.session_token = session_token;
+            }
+            BucketCredentials::GoogleKey(key) => bucket.google_service_account_key = key,
+            BucketCredentials::AzureKey(key) => bucket.azure_storage_key = key,
+            BucketCredentials::AzureSas(token) => bucket.azure_sas_token = token,
+            BucketCredentials::WorkloadIdentity => bucket.workload_identity = true,
+            BucketCredentials::None => {}
         }
         Ok(bucket)
     }
@@ -71,13 +84,11 @@ impl BucketAccess {
             let doing = format!("cannot read certificates from {}", file.display());
             std::fs::read_to_string(file).map_err(|error| Failure::local(&doing, &error))
         };
-        // A key that happens to be in the environment is not sent along with a directory.
-        let credentials = match (url.starts_with("s3://"), self.workload_identity) {
-            (false, _) => BucketCredentials::None,
-            (true, true) => BucketCredentials::WorkloadIdentity,
-            (true, false) => BucketCredentials::from_environment(),
+        let credentials = match self.workload_identity {
+            true => BucketCredentials::WorkloadIdentity,
+            false => BucketCredentials::None,
         };
-        Ok(BucketSettings {
+        let settings = BucketSettings {
             url: url.to_owned(),
             endpoint: self.endpoint.clone().unwrap_or_default(),
             region: self.region.clone().unwrap_or_default(),
@@ -88,7 +99,13 @@ impl BucketAccess {
                 .map(read)
                 .transpose()?
                 .unwrap_or_default(),
-        })
+            s3: S3Options {
+                kms_key_id: self.kms_key_id.clone().unwrap_or_default(),
+                virtual_hosted: self.virtual_hosted,
+                checksums: self.checksums,
+            },
+        };
+        settings.with_environment().map_err(Failure::usage)
     }
 }
 
@@ -106,9 +123,10 @@ pub(super) fn host() -> Arc<dyn Host> {
 pub(super) fn failure(error: BackupError) -> Failure {
     match error {
         BackupError::NotFound { .. } => Failure::not_found(error),
-        BackupError::BadName(_) | BackupError::BadCluster(_) | BackupError::Ambiguous { .. } => {
-            Failure::usage(error)
-        }
+        BackupError::BadName(_)
+        | BackupError::BadCluster(_)
+        | BackupError::Ambiguous { .. }
+        | BackupError::SharedId { .. } => Failure::usage(error),
         BackupError::Bucket(BucketError::Unavailable(_)) => Failure::unreachable(error),
         _ => Failure::failed(error),
     }

@@ -24,15 +24,15 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// Options of `millrace backup create`.
 #[derive(Debug, clap::Args)]
 pub(super) struct CreateArgs {
-    /// Where the backup goes: s3://BUCKET/PREFIX, or the absolute path of a directory on the
-    /// broker's machine
+    /// Where the backup goes: s3://BUCKET/PREFIX, the same with gs or az, or the absolute path of
+    /// a directory on the broker's machine
     #[arg(long, value_name = "URL")]
     to: String,
-    /// After a success, delete all but the latest N backups of this cluster there [default: all
+    /// After a success, delete all but the latest N backups of this series there [default: all
     /// are kept]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep_last: Option<u32>,
-    /// The name under which status and metrics show the backup
+    /// The name under which the backup is shown and pruned
     #[arg(long, value_name = "NAME", default_value = "default")]
     series: String,
     /// When the next backup of the series is due; 15 minutes later it is reported as overdue
@@ -47,6 +47,9 @@ pub(super) struct CreateArgs {
     /// Send all messages, and use no object of an earlier backup
     #[arg(long)]
     full: bool,
+    /// Send messages again before the object that has them is this old [default: 336h]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    max_pack_age: Option<Duration>,
     /// Return as soon as the backup runs
     #[arg(long)]
     no_wait: bool,
@@ -99,7 +102,11 @@ impl CreateArgs {
             next_due: self.next_in.map(due).transpose()?.map(Into::into),
             bytes_per_second_max: self.max_rate.unwrap_or(0),
             full: self.full,
-            pack_age_max: None,
+            pack_age_max: self
+                .max_pack_age
+                .map(TryInto::try_into)
+                .transpose()
+                .map_err(|_| too_long("--max-pack-age"))?,
         })
     }
 }
@@ -150,7 +157,13 @@ fn report(run: &BackupRun) -> Result<(), Failure> {
                     "warning: older backups were not pruned: {cause}"
                 ));
             }
-            Ok(())
+            if run.missing.is_empty() {
+                return Ok(());
+            }
+            let missing = terminal::inline(&run.missing);
+            Err(Failure::failed(format_args!(
+                "the backup was made, but lacks {missing}, whose only replica does not answer"
+            )))
         }
         _ => {
             tell::line("the backup runs; `millrace backup status` tells how far it is");

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use millrace_backup::{BackupName, Bucket, PruneMode, PruneOptions, clusters, prune};
+use millrace_backup::{
+    BackupName, Bucket, PruneMode, PruneOptions, PruneScope, choose, clusters, prune,
+};
 use serde_json::{Value, json};
 
 use super::bucket::{Source, failure, host};
@@ -14,9 +16,17 @@ use crate::tell;
 /// Options of `millrace backup prune`.
 #[derive(Debug, clap::Args)]
 pub(super) struct PruneArgs {
-    /// Number of the latest backups that stay; at least 1
+    /// Number of the latest backups that stay of each series; at least 1
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    keep_last: u32,
+    #[arg(required_unless_present = "backup")]
+    keep_last: Option<u32>,
+    /// Prune only this series
+    #[arg(long, value_name = "NAME")]
+    series: Option<String>,
+    /// Delete exactly this backup, also one that pruning spares; may be repeated
+    #[arg(long, value_name = "CLUSTER-ID/TIME")]
+    #[arg(conflicts_with_all = ["keep_last", "series", "cluster_id"])]
+    backup: Vec<BackupName>,
     /// The cluster whose backups are pruned, if there are several
     #[arg(long, value_name = "ID")]
     cluster_id: Option<String>,
@@ -32,13 +42,31 @@ pub(super) struct PruneArgs {
 /// Runs `millrace backup prune`, and prints the names of the backups that it deletes.
 pub(super) async fn run(args: PruneArgs) -> Result<(), Failure> {
     let bucket = args.source.open()?;
-    let cluster = cluster(&bucket, args.cluster_id).await?;
+    let named = args.backup.first().map(|it| it.cluster().to_owned());
+    let cluster = cluster(&bucket, named.or(args.cluster_id)).await?;
+    for name in &args.backup {
+        if name.cluster() != cluster {
+            return Err(Failure::usage("name backups of one cluster at a time"));
+        }
+        choose(&host(), &bucket, &name.to_string())
+            .await
+            .map_err(failure)?;
+    }
+    let scope = match args.series {
+        Some(series) => PruneScope::Series(series),
+        None if args.backup.is_empty() => PruneScope::EachSeries,
+        None => PruneScope::Named(args.backup),
+    };
     let (mode, verb) = match args.dry_run {
         true => (PruneMode::DryRun, "would be deleted"),
         false => (PruneMode::Delete, "deleted"),
     };
-    let keep_last = args.keep_last;
-    let pruned = prune(&host(), &bucket, &cluster, PruneOptions { keep_last, mode }).await;
+    let options = PruneOptions {
+        scope,
+        keep_last: args.keep_last.unwrap_or(0),
+        mode,
+    };
+    let pruned = prune(&host(), &bucket, &cluster, options).await;
     let pruned = pruned.map_err(failure)?;
     if args.format.is_json() {
         let names = |all: &[BackupName]| all.iter().map(ToString::to_string).collect::<Value>();
@@ -55,6 +83,9 @@ pub(super) async fn run(args: PruneArgs) -> Result<(), Failure> {
         for name in &pruned.removed {
             output::text(&name.to_string())?;
         }
+    }
+    for (name, why) in &pruned.protected {
+        tell::line(format_args!("{name} stays until --backup names it: {why}"));
     }
     for warning in &pruned.warnings {
         tell::line(format_args!("warning: {warning}"));

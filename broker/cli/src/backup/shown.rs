@@ -31,7 +31,11 @@ pub(crate) fn trouble(
             format!("It was due {ago} ago, and was not ordered."),
         ));
     }
-    let cause = &series.last_success.as_ref()?.failure;
+    let success = series.last_success.as_ref()?;
+    if !success.missing.is_empty() {
+        return Some(("BackupFailing", format!("It lacks {}", success.missing)));
+    }
+    let cause = &success.failure;
     let text = format!("Older backups were not pruned: {cause}");
     (!cause.is_empty()).then_some(("BackupFailing", text))
 }
@@ -160,6 +164,7 @@ pub(super) fn run_json(run: &BackupRun) -> Value {
         "bytes_sent": run.bytes_sent,
         "bytes_to_send": run.bytes_to_send,
         "pause_ms": pause.and_then(|it| u64::try_from(it.as_millis()).ok()),
+        "missing": Some(&run.missing).filter(|it| !it.is_empty()),
         "failure": Some(&run.failure).filter(|it| !it.is_empty()),
     })
 }

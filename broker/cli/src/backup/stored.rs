@@ -12,7 +12,7 @@ use crate::describe::FieldTable;
 use crate::exit::Failure;
 use crate::output::{self, TableOrJson};
 use crate::table::{age, bytes, table};
-use crate::{json, tell};
+use crate::{json, tell, terminal};
 
 /// Options of `millrace backup list`.
 #[derive(Debug, clap::Args)]
@@ -56,7 +56,9 @@ pub(super) async fn list(args: ListBackupsArgs) -> Result<(), Failure> {
     } else if listed.is_empty() {
         tell::line(format_args!("{} has no backups", bucket.url()));
     } else {
-        let head = ["BACKUP", "AGE", "MESSAGES", "SIZE", "SENT", "VERSION"];
+        let head = [
+            "BACKUP", "AGE", "MESSAGES", "SIZE", "SENT", "VERSION", "SERIES",
+        ];
         let rows: Vec<_> = manifests.iter().copied().map(row).collect();
         output::text(&table(&head, &rows))?;
     }
@@ -84,6 +86,19 @@ pub(super) async fn show(args: ShowArgs) -> Result<(), Failure> {
     fields.add("Backup", &manifest.name);
     let (moment, ago) = (manifest.moment, age_of(manifest.moment));
     fields.add("Moment", format_args!("{}, {ago} ago", time(moment)));
+    let restored_from = manifest
+        .provenance
+        .as_ref()
+        .and_then(|it| it.restored_from.as_deref());
+    for (name, text) in [
+        ("Series", manifest.series()),
+        ("Lacks", manifest.missing().as_deref()),
+        ("Cluster began with", restored_from),
+    ] {
+        if let Some(text) = text {
+            fields.add(name, terminal::inline(text));
+        }
+    }
     fields.add("Made by version", &manifest.version);
     fields.add("Feature level", manifest.feature_level);
     fields.add("Messages", manifest.messages());
@@ -109,6 +124,11 @@ fn row(manifest: &BackupManifest) -> Vec<String> {
         bytes(manifest.bytes),
         bytes(manifest.bytes_sent),
         manifest.version.clone(),
+        format!(
+            "{}{}",
+            manifest.series().unwrap_or("<none>"),
+            manifest.missing().map_or("", |_| " (incomplete)")
+        ),
     ]
 }
 
@@ -128,6 +148,8 @@ fn manifest_json(manifest: &BackupManifest) -> Value {
         "messages": manifest.messages(),
         "bytes": manifest.bytes,
         "bytes_sent": manifest.bytes_sent,
+        "series": manifest.series(),
+        "missing": manifest.missing(),
         "base": manifest.base,
         "version": manifest.version,
         "feature_level": manifest.feature_level,

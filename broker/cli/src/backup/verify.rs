@@ -49,7 +49,15 @@ pub(super) async fn run(args: VerifyArgs) -> Result<(), Failure> {
         let result = match choose(&host, &bucket, &name).await {
             Ok(backup) => {
                 name = backup.name().to_string();
-                watched(&mut verifier, &backup).await
+                let result = watched(&mut verifier, &backup).await;
+                if let Err(error) = &result
+                    && let Err(why) = backup.mark_damage(error).await
+                {
+                    tell::line(format_args!(
+                        "warning: the damage is not marked, so make a backup with --full: {why}"
+                    ));
+                }
+                result
             }
             Err(error) => Err(error),
         };

@@ -34,6 +34,8 @@ impl AdminLayer {
 /// A run in its wire format.
 #[must_use]
 pub fn encoded_backup_run(run: BackupRun) -> v1::BackupRun {
+    let (missing, failure) = run.missing_and_cause();
+    let (missing, failure) = (missing.to_owned(), failure.to_owned());
     let progress = run.progress;
     let phase = match progress.phase {
         BackupPhase::Cutting => v1::BackupPhase::Cutting,
@@ -57,8 +59,8 @@ pub fn encoded_backup_run(run: BackupRun) -> v1::BackupRun {
         bytes_sent: progress.bytes_sent,
         bytes_to_send: progress.bytes_to_send,
         bytes: progress.bytes,
-        failure: run.failure,
-        missing: String::new(),
+        failure,
+        missing,
         pause: progress.moment.map(|_| pause),
     }
 }

@@ -12,12 +12,13 @@ use std::time::Duration;
 use futures::future::{join_all, try_join_all};
 use futures::stream::{self, FuturesUnordered};
 use futures::{StreamExt as _, TryStreamExt as _};
-use millrace_types::{ErrorCode, NodeId, Refusal, ShardId, Wall};
+use millrace_types::{EMPTY_SHARD_LEVEL, ErrorCode, NodeId, Refusal, ShardId, Wall};
 
 use super::by_node;
 use super::claim::Claim;
 use super::cut::Cut;
 use super::cut_shard::CutShard;
+use super::vacant::Unreplicated;
 use crate::catalogue::placement::standing::ShardStanding;
 use crate::node::Node;
 use crate::peers::calls::cutting::{CutCall, LogEnd, StateFacts};
@@ -82,8 +83,9 @@ impl<'a> Attempt<'a> {
         unavailable(format!("{what} at the deadline"))
     }
 
-    pub(super) async fn run(&mut self) -> Result<Cut, Refusal> {
-        let (survey, vacant) = self.survey().await?;
+    pub(super) async fn run(&mut self, rule: Unreplicated) -> Result<Cut, Refusal> {
+        let (survey, vacant) = self.survey().await;
+        self.node.check_vacant(&vacant, rule)?;
         let claims = self.find_keepers(&survey).await?;
         self.stage = AttemptStage::Pausing;
         let (moment, pause) = self.append_to_all(&survey).await?;
@@ -98,16 +100,15 @@ impl<'a> Attempt<'a> {
             .try_collect()
             .await;
         let mut shards: Vec<CutShard> = shards.map_err(|fault| self.blame(fault))?;
+        let mut absent = BTreeMap::new();
         if let Some(catalogue) = shards.first().filter(|_| !vacant.is_empty()) {
-            self.node.check_vacant_at(catalogue, &vacant).await?;
-            tracing::warn!(
-                ?vacant,
-                "a backup has unused shards without a leader as empty"
-            );
+            absent = self.node.check_vacant_at(catalogue, &vacant, rule).await?;
+            tracing::warn!(?absent, "a backup has shards without a leader as empty");
             let own = self.node.disk.data_dir.node();
             shards.extend(vacant.into_iter().map(|it| CutShard::vacant(it, own)));
             shards.sort_by_key(CutShard::shard);
         }
+        let roster = Arc::clone(self.node.catalogue.view.borrow().roster());
         match shards.first().map(CutShard::facts) {
             Some(&StateFacts::Catalogue {
                 data_shards,
@@ -118,14 +119,16 @@ impl<'a> Attempt<'a> {
                 pause,
                 feature_level,
                 shards,
+                absent,
+                emptied: roster.emptied().collect(),
             }),
             _ => Err(unavailable("a shard was added meanwhile".into())),
         }
     }
 
     /// Asks all nodes what they lead, until each shard has a leader. A node that is down makes
-    /// nobody wait if it leads nothing. Also returns the shards without a leader, all vacant.
-    async fn survey(&self) -> Result<(LeaderSurvey, Vec<ShardId>), Refusal> {
+    /// nobody wait if it leads nothing. Also returns the shards without a leader.
+    async fn survey(&self) -> (LeaderSurvey, Vec<ShardId>) {
         let (node, own) = (self.node, self.node.disk.data_dir.node());
         let last = ShardId::new(node.data_shards());
         let roster = Arc::clone(node.catalogue.view.borrow().roster());
@@ -158,8 +161,7 @@ impl<'a> Attempt<'a> {
         };
         node.within(ANSWER_WITHIN, gather).await;
         let leaderless = missing(&survey);
-        node.check_vacant(&leaderless)?;
-        Ok((survey, leaderless))
+        (survey, leaderless)
     }
 
     /// Chooses a keeper for each shard, and has it expect the cut's entry.
@@ -171,8 +173,15 @@ impl<'a> Attempt<'a> {
         let term = |claim: &Claim| survey[&claim.shard].1.term;
         let calls = by_node(claims.iter().map(|it| (it.keeper, (it.shard, term(it)))));
         let (node, cut) = (self.node, self.id);
+        let level = node.catalogue.view.borrow().roster().feature_level();
+        let faults = &*self.faults;
         let keep = |(keeper, shards)| async move {
-            let kept = node.call_for_cut::<()>(keeper, cut, CutCall::Keep(shards));
+            // A keeper that has failed is chosen only after all the others have.
+            let call = match faults.contains_key(&keeper) && level >= EMPTY_SHARD_LEVEL {
+                true => CutCall::KeepOnShortDisk(shards),
+                false => CutCall::Keep(shards),
+            };
+            let kept = node.call_for_cut::<()>(keeper, cut, call);
             kept.await.map_err(|refusal| (keeper, refusal))
         };
         // All calls are awaited, so that none comes after its keeper was told to let go.

@@ -1,13 +1,14 @@
 //! [`Cut`], the state of all shards at one moment, and the retries until there is one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use millrace_types::{ErrorCode, Refusal, Wall};
+use millrace_types::{ErrorCode, Refusal, ShardId, Wall};
 
 use super::NEEDS;
 use super::attempt::Attempt;
 use super::cut_shard::CutShard;
+use super::vacant::Unreplicated;
 use crate::Broker;
 
 /// Time after the first attempt that fails. It doubles with each further one.
@@ -18,6 +19,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// No attempt begins later than this, so that people learn the cause while a distant deadline is
 /// still hours away. A rolling restart of a node takes less.
 const RETRIES_FOR: Duration = Duration::from_secs(300);
+/// How long a shard with one replica is waited for, if a third of the time is not less.
+const UNREPLICATED_WAIT: Duration = Duration::from_secs(60);
 
 /// The state of all shards at one moment. It has everything that was acknowledged before that, and
 /// with each change all changes in any shard that have led to it.
@@ -31,9 +34,13 @@ pub struct Cut {
     pub pause: Duration,
     /// The cluster's feature level at the moment.
     pub feature_level: u32,
-    /// Shard 0 and all data shards, in order of their ids. An added shard that has no leader and
-    /// hosts nothing is here as an empty one.
+    /// Shard 0 and all data shards, in order of their ids.
     pub shards: Vec<CutShard>,
+    /// The shards that are here as empty ones because they had no leader, with a text that names
+    /// their queues and topics, if they have any.
+    pub absent: BTreeMap<ShardId, Option<String>>,
+    /// When shards have last begun empty after the loss of their only replica.
+    pub emptied: BTreeSet<(ShardId, Wall)>,
 }
 
 impl Broker {
@@ -50,11 +57,16 @@ impl Broker {
         node.await_level(Some(NEEDS)).await?;
         let (began, mut backoff) = (host.now(), BACKOFF_MIN);
         let (mut faults, mut attempts, mut earlier) = (BTreeMap::new(), 0_u32, None);
+        let patient_until = began + UNREPLICATED_WAIT.min(left() / 3);
         loop {
             node.check_serving()?;
             attempts += 1;
             let mut attempt = Attempt::new(node, node.random_id()?, &mut faults);
-            let cause = match node.within(left(), attempt.run()).await {
+            let rule = match host.now() < patient_until {
+                true => Unreplicated::Await,
+                false => Unreplicated::LeaveOut,
+            };
+            let cause = match node.within(left(), attempt.run(rule)).await {
                 Some(Ok(cut)) => return Ok(cut),
                 Some(Err(cause)) => cause,
                 None => return Err(no_cut(attempts, &earlier.unwrap_or(attempt.unfinished()))),

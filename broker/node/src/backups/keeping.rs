@@ -1,6 +1,6 @@
 //! The task that keeps one shard as it was at a cut. It waits for the replica to freeze, makes that
 //! readable, and lets go: when the coordinator says so or is silent, when the node stops, when the
-//! replica is removed, and before the disk reaches its reserve.
+//! replica is removed, and when the free space falls below a floor.
 
 use std::error::Error as _;
 use std::sync::Arc;
@@ -41,6 +41,7 @@ struct KeptShardTask {
     node: Arc<Node>,
     shard: ShardId,
     cut: u64,
+    floor_bytes: u64,
     export: watch::Sender<Exporting>,
 }
 
@@ -50,9 +51,10 @@ impl Node {
         self: &Arc<Self>,
         cut: u64,
         shards: Vec<(ShardId, Term)>,
+        floor_bytes: u64,
     ) -> Result<(), Refusal> {
         self.check_serving()?;
-        self.check_room_to_keep()?;
+        self.check_room_to_keep(floor_bytes)?;
         let mut pending = Vec::new();
         for (shard, term) in shards {
             let (export, seen) = watch::channel(None);
@@ -70,6 +72,7 @@ impl Node {
                 node: Arc::clone(self),
                 shard,
                 cut,
+                floor_bytes,
                 export,
             };
             Pumps::errand(self, keeping.run(awaited, unwanted));
@@ -77,11 +80,25 @@ impl Node {
         self.answers_of_cut(pending, "answered").await.map(drop)
     }
 
-    /// Refuses while the disk is near its reserve. A kept shard frees no room, and publishers must
+    /// The free bytes below which a keeper lets go. A kept shard frees no room, and publishers must
     /// not be refused for a backup.
-    fn check_room_to_keep(&self) -> Result<(), Refusal> {
+    pub(crate) fn usual_floor(&self) -> u64 {
+        let reserve = self.disk_reserve_bytes();
+        reserve.saturating_add(reserve / 2)
+    }
+
+    /// The floor if no other replica has room. Where publishers are refused already, or are about
+    /// to be, only the node's own need counts.
+    pub(crate) fn short_floor(&self) -> u64 {
         let (free, reserve) = (self.disk_free_bytes(), self.disk_reserve_bytes());
-        let needed = reserve.saturating_add(reserve / 2);
+        match free.saturating_sub(reserve) {
+            spare if spare > reserve / 4 => self.usual_floor().min(reserve + spare / 4),
+            _ => reserve / 4,
+        }
+    }
+
+    fn check_room_to_keep(&self, needed: u64) -> Result<(), Refusal> {
+        let free = self.disk_free_bytes();
         if free >= needed {
             return Ok(());
         }
@@ -145,7 +162,7 @@ impl KeptShardTask {
     async fn until_short(&self) -> Refusal {
         loop {
             self.node.host.sleep(LOOK_EVERY).await;
-            if let Err(refusal) = self.node.check_room_to_keep() {
+            if let Err(refusal) = self.node.check_room_to_keep(self.floor_bytes) {
                 return refusal;
             }
         }

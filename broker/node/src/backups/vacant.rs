@@ -1,14 +1,16 @@
-//! Shards that a cut can do without: those that were added after the founding, and host no queue
-//! and no partition. Groups, client sessions and last values are only on the founding shards.
+//! Shards that a cut can do without: those that were added after the founding, and host nothing, or
+//! only queues and topics with one replica. Groups, client sessions and last values are only on the
+//! founding shards.
 //!
-//! Guarantees: a shard is left out only if it hosts nothing in the catalogue at the cut.
+//! Guarantees: what a cut lacks is named according to the catalogue at the cut.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
 use millrace_engine::Catalogue;
-use millrace_engine::catalogue::{ObjectKind, Roster, Topology};
-use millrace_types::{ErrorCode, Refusal, ShardId};
+use millrace_engine::catalogue::{Roster, Topology};
+use millrace_types::{EMPTY_SHARD_LEVEL, ErrorCode, Refusal, ShardId};
 
 use super::cut_shard::CutShard;
 use crate::host;
@@ -17,27 +19,48 @@ use crate::node::Node;
 /// Upper bound of the queues and topics that a refusal names.
 const NAMED_MAX: usize = 3;
 
+/// What a cut does about a shard whose only replica does not answer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unreplicated {
+    /// It fails, since the node may only be restarting.
+    Await,
+    LeaveOut,
+}
+
+/// Shards, each with the names of its queues and topics, if it has any.
+type AbsentShards = BTreeMap<ShardId, Option<String>>;
+
 impl Node {
-    /// Refuses unless these shards without a leader are vacant in this node's view.
-    pub(super) fn check_vacant(&self, shards: &[ShardId]) -> Result<(), Refusal> {
+    /// Refuses unless these shards without a leader can be left out in this node's view.
+    pub(super) fn check_vacant(
+        &self,
+        shards: &[ShardId],
+        rule: Unreplicated,
+    ) -> Result<(), Refusal> {
         let Some(first) = shards.first() else {
             return Ok(());
         };
         let view = Arc::clone(&self.catalogue.view.borrow());
         let topology = view.topology().map_err(|_| leaderless(*first, ""))?;
-        check(topology, view.roster(), shards)
+        check(topology, view.roster(), shards, rule).map(drop)
     }
 
-    /// Refuses unless these shards are vacant in the catalogue of a cut.
+    /// Refuses unless these shards can be left out in the catalogue of a cut.
     pub(super) async fn check_vacant_at(
         &self,
         catalogue: &CutShard,
         shards: &[ShardId],
-    ) -> Result<(), Refusal> {
+        rule: Unreplicated,
+    ) -> Result<AbsentShards, Refusal> {
         let (state, shards) = (catalogue.state().await?, shards.to_vec());
         let decode = move || {
             let catalogue = Catalogue::restore(&state).ok()?;
-            Some(check(catalogue.topology(), catalogue.roster(), &shards))
+            Some(check(
+                catalogue.topology(),
+                catalogue.roster(),
+                &shards,
+                rule,
+            ))
         };
         let checked = host::blocking(&self.host, decode).await.flatten();
         let text = "the catalogue at the cut cannot be read";
@@ -46,41 +69,40 @@ impl Node {
 }
 
 /// Names the first of the shards that a backup needs, and what it hosts.
-fn check(topology: &Topology, roster: &Roster, shards: &[ShardId]) -> Result<(), Refusal> {
-    for &shard in shards {
+fn check(
+    topology: &Topology,
+    roster: &Roster,
+    shards: &[ShardId],
+    rule: Unreplicated,
+) -> Result<AbsentShards, Refusal> {
+    let may_lack = rule == Unreplicated::LeaveOut && roster.feature_level() >= EMPTY_SHARD_LEVEL;
+    let checked = shards.iter().map(|&shard| {
         let is_added = roster.is_founded() && shard.get() > roster.founding_shards();
-        let remedy = ". If the shard is lost for good, delete what it hosts, and backups go on";
-        match (hosted(topology, shard), is_added) {
-            (None, true) => {}
-            (None, false) => return Err(leaderless(shard, "")),
-            (Some(hosted), true) => return Err(leaderless(shard, &(hosted + remedy))),
-            (Some(hosted), false) => return Err(leaderless(shard, &hosted)),
+        let is_unreplicated = roster
+            .shard(shard)
+            .is_some_and(|it| it.class().replication == Some(1));
+        match hosted(topology, shard) {
+            None if is_added => Ok((shard, None)),
+            None => Err(leaderless(shard, "")),
+            names if is_added && is_unreplicated && may_lack => Ok((shard, names)),
+            Some(names) => Err(leaderless(shard, &format!("; it hosts {names}"))),
         }
-    }
-    Ok(())
+    });
+    checked.collect()
 }
 
-/// Counts the queues and topics of a shard, also orphans, and names the first; `None` if it has
-/// none.
+/// Names the first queues and topics of a shard, also orphans; `None` if it has none.
 fn hosted(topology: &Topology, shard: ShardId) -> Option<String> {
-    let mut all = topology.iter().filter(|(_, object)| match object.kind {
-        ObjectKind::Queue { shard: home, .. } => home == shard,
-        ObjectKind::Topic { partitions } => partitions.iter().any(|(home, _)| *home == shard),
-    });
+    let mut all = topology.hosted_by(shard);
     let named = all.by_ref().take(NAMED_MAX);
     // Names are users' text, so they are quoted and escaped.
-    let named: Vec<_> = named.map(|it| format!("{:?}", it.0.to_string())).collect();
+    let named: Vec<_> = named.map(|it| format!("{:?}", it.to_string())).collect();
     let more = all.count();
-    let mut text = match named.len() + more {
-        0 => return None,
-        1 => "; it hosts 1 queue or topic: ".to_owned(),
-        count => format!("; it hosts {count} queues or topics: "),
-    };
-    text += &named.join(", ");
+    let mut text = named.join(", ");
     if more > 0 {
         write!(text, " and {more} more").ok();
     }
-    Some(text)
+    (!named.is_empty()).then_some(text)
 }
 
 fn leaderless(shard: ShardId, rest: &str) -> Refusal {

@@ -6,21 +6,22 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::future::{FusedFuture as _, FutureExt as _};
 use millrace_backup::{
-    Bucket, Progress, PruneMode, PruneOptions, Stage, TakeOptions, Taken, prune, take,
+    Bucket, Progress, PruneMode, PruneOptions, PruneScope, Stage, TakeOptions, Taken, prune, take,
 };
 use millrace_cluster::Stop;
 use millrace_node::{BackupPhase, BackupProgress, BackupRun, BackupVerdict, Broker};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
-use crate::convert::backups::BackupPlan;
-
 /// Time between two reports. Each is an entry of the catalogue, and tells whether the run was
 /// cancelled.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// At its timeout, `take` ends by itself, and has this long to delete what it has uploaded.
 const CLEAN_UP_WITHIN: Duration = Duration::from_secs(30);
+/// A node that stops waits only this long for that.
+const CLEAN_UP_AT_STOP_WITHIN: Duration = Duration::from_secs(1);
 /// The end of a run is offered to the catalogue for this long, which covers several elections.
 const RECORD_WITHIN: Duration = Duration::from_secs(30);
 /// A node that stops waits only this long for it.
@@ -32,7 +33,7 @@ pub(super) struct BackupJob {
     broker: Broker,
     run: BackupRun,
     bucket: Arc<dyn Bucket>,
-    plan: BackupPlan,
+    plan: TakeOptions,
     progress: Progress,
     /// Set once the backup is complete.
     taken: OnceLock<Taken>,
@@ -43,7 +44,7 @@ impl BackupJob {
         broker: Broker,
         run: BackupRun,
         bucket: Arc<dyn Bucket>,
-        plan: BackupPlan,
+        plan: TakeOptions,
     ) -> Self {
         Self {
             broker,
@@ -59,7 +60,8 @@ impl BackupJob {
         let (run, series, url) = (self.run.id, &self.run.series, &self.run.url);
         info!(run, series, url, "a backup begins");
         let (node, seconds) = (self.run.node, self.plan.timeout.as_secs());
-        let failure = tokio::select! {
+        let mut work = Box::pin(self.work().fuse());
+        let mut failure = tokio::select! {
             biased;
             () = stop.draining() => {
                 Some(format!("node {node} was stopped while it made the backup"))
@@ -67,10 +69,23 @@ impl BackupJob {
             () = sleep(self.plan.timeout + CLEAN_UP_WITHIN) => {
                 Some(format!("the backup has not finished within its timeout of {seconds} s"))
             }
-            done = Box::pin(self.work()) => done.err(),
+            done = &mut work => done.err(),
             cause = self.keep_reporting() => Some(cause),
         };
+        if !work.is_terminated() && self.taken.get().is_none() {
+            self.progress.cancel();
+            tokio::select! {
+                biased;
+                () = stop.draining().then(|()| sleep(CLEAN_UP_AT_STOP_WITHIN)) => {}
+                _ = timeout(CLEAN_UP_WITHIN, &mut work) => {}
+            }
+        }
+        drop(work);
         self.log_end(failure.as_deref());
+        if let Some(missing) = self.taken.get().and_then(|it| it.missing.as_ref()) {
+            warn!(run, series, missing, "a backup lacks queues or topics");
+            failure = Some(BackupRun::lacking(missing) + &failure.unwrap_or_default());
+        }
         let stopped = async {
             stop.draining().await;
             sleep(RECORD_AT_STOP_WITHIN).await;
@@ -86,23 +101,19 @@ impl BackupJob {
     }
 
     async fn work(&self) -> Result<(), String> {
-        let options = TakeOptions {
-            full: self.plan.is_full,
-            bytes_per_second_max: self.plan.bytes_per_second_max,
-            timeout: self.plan.timeout,
-            ..TakeOptions::default()
-        };
+        let options = self.plan.clone();
         let taken = take(&self.broker, &self.bucket, options, &self.progress).await;
         let taken = taken.map_err(|error| error.to_string())?;
-        let cluster = self.taken.get_or_init(|| taken).name.cluster();
+        let name = &self.taken.get_or_init(|| taken).name;
         // The success is on record before older backups go, and a cancelled run deletes none.
         self.report().await?;
         // Also without `keep_last`, this removes what failed backups have left.
         let options = PruneOptions {
+            scope: PruneScope::SeriesOf(name.clone()),
             keep_last: self.plan.keep_last,
             mode: PruneMode::Delete,
         };
-        let pruned = prune(&self.broker.host(), &self.bucket, cluster, options).await;
+        let pruned = prune(&self.broker.host(), &self.bucket, name.cluster(), options).await;
         let warnings = pruned.map_err(|error| error.to_string())?.warnings;
         match warnings.is_empty() {
             true => Ok(()),

@@ -2,19 +2,21 @@
 
 use std::time::Duration;
 
-use millrace_bucket::{BucketCredentials, BucketSettings};
+use millrace_backup::TakeOptions;
+use millrace_bucket::{BucketCredentials, BucketSettings, S3Options};
 use millrace_cluster::argument::{invalid, length, millis, wall};
 use millrace_node::BackupOrder;
 use millrace_proto::v1;
 use millrace_types::Refusal;
 
 const SERIES_DEFAULT: &str = "default";
-/// The name is a label of ten metrics.
+/// The name is a label of many metrics.
 const SERIES_BYTES_MAX: usize = 128;
 const TIMEOUT_DEFAULT: Duration = Duration::from_hours(6);
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// What a killed backup has uploaded is protected from pruning for its timeout.
 const TIMEOUT_MAX: Duration = Duration::from_hours(7 * 24);
+const PACK_AGE_MAX: Duration = Duration::from_hours(3650 * 24);
 
 /// An order whose fields are valid. Its bucket has not been checked.
 #[derive(Debug)]
@@ -22,18 +24,7 @@ pub(crate) struct WantedBackup {
     /// What the catalogue records.
     pub(crate) order: BackupOrder,
     pub(crate) bucket: BucketSettings,
-    pub(crate) plan: BackupPlan,
-}
-
-/// How a backup is taken.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct BackupPlan {
-    /// 0 keeps all backups.
-    pub(crate) keep_last: u32,
-    pub(crate) timeout: Duration,
-    /// 0 for no limit.
-    pub(crate) bytes_per_second_max: u64,
-    pub(crate) is_full: bool,
+    pub(crate) plan: TakeOptions,
 }
 
 impl TryFrom<v1::StartBackupRequest> for WantedBackup {
@@ -60,12 +51,17 @@ impl TryFrom<v1::StartBackupRequest> for WantedBackup {
             next_due: next_due.transpose()?,
         };
         order.check()?;
-        let plan = BackupPlan {
+        let mut plan = TakeOptions {
+            series: order.series.clone(),
             keep_last: request.keep_last,
             timeout,
             bytes_per_second_max: request.bytes_per_second_max,
-            is_full: request.full,
+            full: request.full,
+            ..TakeOptions::default()
         };
+        if let Some(age) = &request.pack_age_max {
+            plan.pack_age_max = Duration::from_millis(millis("pack_age_max", age, PACK_AGE_MAX)?);
+        }
         Ok(Self {
             order,
             bucket,
@@ -97,25 +93,38 @@ pub(crate) fn series(name: String) -> Result<String, Refusal> {
 pub(crate) fn bucket(bucket: Option<v1::BackupBucket>) -> Result<BucketSettings, Refusal> {
     let bucket = bucket.ok_or_else(|| invalid("bucket", "is missing"))?;
     let has_keys = !bucket.access_key_id.is_empty() || !bucket.secret_access_key.is_empty();
-    let credentials = match (has_keys, bucket.workload_identity) {
-        (true, true) => {
-            let why = "has an access key and asks for workload identity; give one of them";
-            return Err(invalid("bucket", why));
-        }
-        (true, false) => BucketCredentials::Keys {
+    let text = |text: String| Some(text).filter(|it| !it.is_empty());
+    let given = [
+        has_keys.then_some(BucketCredentials::Keys {
             id: bucket.access_key_id,
             secret: bucket.secret_access_key,
             session_token: bucket.session_token,
-        },
-        (false, true) => BucketCredentials::WorkloadIdentity,
-        (false, false) => BucketCredentials::None,
-    };
+        }),
+        text(bucket.google_service_account_key).map(BucketCredentials::GoogleKey),
+        text(bucket.azure_storage_key)
+            .map(BucketCredentials::AzureKey)
+            .or(text(bucket.azure_sas_token).map(BucketCredentials::AzureSas)),
+        bucket
+            .workload_identity
+            .then_some(BucketCredentials::WorkloadIdentity),
+    ];
+    let mut given = given.into_iter().flatten();
+    let credentials = given.next().unwrap_or_default();
+    if given.next().is_some() {
+        let why = "has two ways to log in; give one key, or ask for workload identity";
+        return Err(invalid("bucket", why));
+    }
     Ok(BucketSettings {
         url: bucket.url,
         endpoint: bucket.endpoint,
         region: bucket.region,
         credentials,
         ca_pem: bucket.ca_pem,
+        s3: S3Options {
+            kms_key_id: bucket.kms_key_id,
+            virtual_hosted: bucket.virtual_hosted,
+            checksums: bucket.checksums,
+        },
     })
 }
 

@@ -95,6 +95,7 @@ pub(crate) fn peer(answer: wire::IdentifyResponse) -> Result<Peer, Refusal> {
             backup: it.backup,
             bytes_done: it.bytes_done,
             bytes: it.bytes,
+            bucket_is_empty: it.bucket_is_empty,
             failure: Some(it.failure).filter(|failure| !failure.is_empty()),
         }),
     })
@@ -107,7 +108,7 @@ pub(crate) fn restoring(report: RestoreReport) -> wire::Restoring {
         backup: report.backup,
         bytes_done: report.bytes_done,
         bytes: report.bytes,
-        bucket_is_empty: false,
+        bucket_is_empty: report.bucket_is_empty,
         failure: report.failure.unwrap_or_default(),
     }
 }

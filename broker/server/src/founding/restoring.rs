@@ -13,13 +13,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use millrace_backup::{
-    Backup, BackupError, RestoreError, RestoreOptions, RestoreProgress, choose, restore_into,
+    Backup, BackupError, RestoreError, RestoreOptions, RestoreProgress, choose, is_unused,
+    restore_into,
 };
 use millrace_bucket::BucketSettings;
 use millrace_node::{Host, SystemHost};
 use millrace_storage::DataDir;
 use tokio::time::{Instant, sleep};
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 use self::plan::{RestoreReport, RestoreTerms};
 use crate::config::{Config, RestoreConfig};
@@ -130,6 +131,7 @@ struct Attempt {
     failure: String,
     /// The progress at that time. More than that shows that the cause is gone.
     failed_at: u64,
+    bucket_is_empty: bool,
 }
 
 impl Restorer {
@@ -162,6 +164,7 @@ impl Restorer {
             backup: attempt.backup,
             bytes_done: progress.bytes_done(),
             bytes: progress.bytes(),
+            bucket_is_empty: attempt.bucket_is_empty,
             failure: Some(attempt.failure).filter(|_| has_failed),
         }
     }
@@ -249,6 +252,12 @@ impl Restorer {
         let backup = self.choose(&host).await?;
         let name = backup.name().to_string();
         info!(backup = name, from = options.source, "restores a backup");
+        if let Some(missing) = backup.manifest().missing() {
+            warn!(
+                missing,
+                "the backup lacks queues or topics; they begin empty"
+            );
+        }
         self.attempt().backup = name;
         let restored = restore_into(&host, dir, &backup, options, &self.0.progress).await;
         restored.map_err(|error| self.failure(error))
@@ -267,9 +276,14 @@ impl Restorer {
             ca_pem: ca_pem.transpose()?.unwrap_or_default(),
             ..config.bucket.clone()
         };
-        let bucket = millrace_bucket::open(&settings);
+        let bucket = settings
+            .with_environment()
+            .and_then(|it| millrace_bucket::open(&it));
         let bucket = bucket.map_err(|error| RestoreFailure::Settings(error.to_string()))?;
         let chosen = choose(host, &bucket, &config.backup).await;
+        let is_missing = matches!(chosen, Err(BackupError::NotFound { .. }));
+        let is_empty = is_missing && is_unused(&bucket).await == Ok(true);
+        self.attempt().bucket_is_empty = is_empty;
         chosen.map_err(|error| self.failure(error.into()))
     }
 

@@ -9,7 +9,7 @@ use prost_types::Timestamp;
 use super::tables::{Kind, Metric, count, gauge};
 use super::{Labels, describe, family, plain};
 
-const SERIES: [Metric<BackupSeries>; 8] = [
+const SERIES: [Metric<BackupSeries>; 9] = [
     gauge(
         "backup_moment_timestamp_seconds",
         "Moment of the last successful backup; what was acknowledged later is not in it",
@@ -50,6 +50,11 @@ const SERIES: [Metric<BackupSeries>; 8] = [
         "backup_prune_failed",
         "1 if older backups could not be deleted after the last success",
         |it| count((!it.last_success.as_ref()?.failure.is_empty()).into()),
+    ),
+    gauge(
+        "backup_incomplete",
+        "1 if the last backup lacks queues or topics whose only replica was away",
+        |it| count((!it.last_success.as_ref()?.missing.is_empty()).into()),
     ),
     gauge(
         "backup_next_due_timestamp_seconds",

@@ -178,10 +178,17 @@ async fn one_backup_runs_at_a_time_until_it_is_cancelled_or_its_node_stops() {
     assert_metrics(&node, &[r#"millrace_backup_running{series="default"} 1.0"#]).await;
     node.publish(QUEUE, vec![message("meanwhile")]).await;
 
+    let has_objects = async || {
+        to.read_dir()
+            .unwrap()
+            .any(|it| it.unwrap().path().join("running").exists())
+    };
+    first(&has_objects, |it| *it).await;
     let cancelled = backups.cancel(v1::CancelBackupRequest::default()).await;
     assert!(cancelled.unwrap().into_inner().was_running);
     let failure = ended(&backups).await.last_failure.unwrap().failure;
     assert!(failure.contains("cancelled"), "{failure}");
+    first(&has_objects, |it| !it).await;
 
     backups.start(slow(&to)).await.unwrap();
     drop(backups);

@@ -66,3 +66,19 @@ kind: BrokerCluster
 metadata: {name: bad-choice}
 spec:
   restore: {from: {url: "s3://backups", secretName: s3}, backup: a/b/c}
+---
+# error: spec.to.url
+# error: spec.to.endpoint
+apiVersion: millrace.dev/v1alpha1
+kind: BrokerBackup
+metadata: {name: azure-like-s3}
+spec:
+  cluster: {name: main}
+  to: {url: "az://backups", secretName: azure, kmsKeyId: alias/backups}
+---
+# error: spec.restore.ifMissing
+apiVersion: millrace.dev/v1alpha1
+kind: BrokerCluster
+metadata: {name: named-or-empty}
+spec:
+  restore: {from: {url: "s3://backups", secretName: s3}, backup: a/latest, ifMissing: StartEmpty}

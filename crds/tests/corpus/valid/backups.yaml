@@ -30,3 +30,17 @@ kind: BrokerCluster
 metadata: {name: restored}
 spec:
   restore: {from: {url: "s3://backups", endpoint: "", secretName: s3}, backup: 0a1b/latest}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: BrokerBackup
+metadata: {name: azure}
+spec:
+  cluster: {name: main}
+  maxPackAge: 168h
+  to: {url: "az://backups", endpoint: "https://a.blob.core.windows.net", workloadIdentity: true, caSecretName: ca}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: BrokerCluster
+metadata: {name: restored-or-empty}
+spec:
+  restore: {from: {url: "gs://backups", secretName: google}, ifMissing: StartEmpty}

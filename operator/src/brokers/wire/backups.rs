@@ -78,6 +78,7 @@ impl BackupCalls for Wire {
             bytes_done: restoring.bytes_done,
             bytes: restoring.bytes,
             failure: restoring.failure,
+            bucket_is_empty: restoring.bucket_is_empty,
             shards: answer.founding.map(|founding| founding.shards),
         })
     }

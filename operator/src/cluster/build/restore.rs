@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{
 };
 
 use super::pod;
-use crate::bucket::{CA_KEY, LOGIN_KEYS};
+use crate::bucket::{CA_KEY, login_keys};
 use crate::cluster::desired::Desired;
 use crate::cluster::restore::Beginning;
 use crate::labels;
@@ -34,6 +34,10 @@ pub(super) fn settings(desired: &Desired) -> BTreeMap<String, String> {
         ("MILLRACE_RESTORE_REGION", from.region.clone()),
         ("MILLRACE_RESTORE_CA_FILE", ca_file),
         (
+            "MILLRACE_RESTORE_VIRTUAL_HOSTED",
+            from.virtual_hosted.map(|it| it.to_string()),
+        ),
+        (
             "MILLRACE_RESTORE_WORKLOAD_IDENTITY",
             identity.map(|it| it.to_string()),
         ),
@@ -55,14 +59,16 @@ pub(super) fn add_to(template: &mut PodTemplateSpec, desired: &Desired) {
     let annotations = meta.annotations.get_or_insert_default();
     annotations.insert(labels::RESTORE_HASH.to_owned(), hash);
     let spec = template.spec.get_or_insert_default();
-    let (Some(name), Some(broker)) = (&restore.from.secret_name, spec.containers.first_mut())
-    else {
+    let (from, Some(broker)) = (&restore.from, spec.containers.first_mut()) else {
         return;
     };
-    let variables = broker.env.get_or_insert_default();
-    variables.retain(|variable| !LOGIN_KEYS.contains(&variable.name.as_str()));
-    variables.extend(LOGIN_KEYS.map(|key| from_secret(name, key)));
-    if secret.has_ca {
+    if let Some(name) = &from.secret_name {
+        let (variables, keys) = (broker.env.get_or_insert_default(), login_keys(from));
+        variables.retain(|variable| !keys.contains(&variable.name.as_str()));
+        variables.extend(keys.iter().map(|key| from_secret(name, key)));
+    }
+    let with_ca = from.ca_secret_name.as_ref().or(from.secret_name.as_ref());
+    if let Some(name) = with_ca.filter(|_| secret.has_ca) {
         let mut volume = pod::secret(CA_VOLUME, name.clone(), &[CA_KEY]);
         volume.secret.get_or_insert_default().optional = Some(true);
         spec.volumes.get_or_insert_default().push(volume);

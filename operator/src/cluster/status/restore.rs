@@ -1,9 +1,11 @@
 //! Derives what status says of a restore and its hold. Pure.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use millrace_crds::{Restore, RestoreStatus};
+use millrace_crds::{IfMissing, Restore, RestoreStatus};
 
 use super::Inputs;
+use crate::cluster::desired::Desired;
+use crate::cluster::facts::Observed;
 use crate::cluster::plan::is_founded;
 use crate::cluster::restore::{Beginning, RestoreReport, state};
 use crate::condition::cut;
@@ -30,6 +32,13 @@ pub(super) fn restore(inputs: Inputs<'_>) -> Option<RestoreStatus> {
     if desired.beginning != Beginning::Plain && !is_founded {
         let url = desired.restore.as_ref().map(|it| it.from.url.clone());
         let url = url.or_else(|| before?.url);
+        if starts_empty(desired, observed) {
+            return Some(RestoreStatus {
+                state: state::STARTED_EMPTY.to_owned(),
+                url,
+                ..RestoreStatus::default()
+            });
+        }
         return Some(restoring(url, observed.restore.download()));
     }
     // A restore that has no founding record never began.
@@ -44,6 +53,18 @@ pub(super) fn restore(inputs: Inputs<'_>) -> Option<RestoreStatus> {
             ..RestoreStatus::default()
         }),
     }
+}
+
+/// True if the spec allows it, and a broker with the present settings has found the bucket empty.
+fn starts_empty(desired: &Desired, observed: &Observed) -> bool {
+    let Beginning::Backup(restore, _) = &desired.beginning else {
+        return false;
+    };
+    let hash = desired.beginning.hash();
+    let current = observed.pods.iter().filter(|pod| pod.restore_hash == hash);
+    let mut reports = current.filter_map(|pod| observed.restore.reports.get(&pod.name));
+    restore.if_missing == Some(IfMissing::StartEmpty)
+        && reports.any(|it| it.bucket_is_empty && it.backup.is_empty())
 }
 
 fn restoring(url: Option<String>, report: Option<&RestoreReport>) -> RestoreStatus {
@@ -86,7 +107,8 @@ pub(super) fn hold(inputs: Inputs<'_>) -> Option<(&'static str, String)> {
 pub(super) fn warning(inputs: Inputs<'_>) -> Option<(&'static str, String)> {
     let (asked, status) = (inputs.desired?.restore.as_ref()?, restore(inputs)?);
     let began = match (status.state.as_str(), &status.backup) {
-        (state::IGNORED, _) => "was founded without it".to_owned(),
+        _ if asked.if_missing == Some(IfMissing::StartEmpty) => return None,
+        (state::IGNORED | state::STARTED_EMPTY, _) => "was founded without it".to_owned(),
         (state::RESTORED, Some(backup)) if !is_chosen(asked, &status, backup) => {
             format!("began with backup {backup}")
         }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::{Either, select};
 use millrace_backup::{
-    Bucket, BucketFate, BucketOperation, Progress, PruneMode, PruneOptions, TakeOptions, prune,
-    take,
+    Bucket, BucketFate, BucketOperation, Progress, PruneMode, PruneOptions, PruneScope,
+    TakeOptions, prune, take,
 };
 use millrace_node::{BackupBegun, BackupOrder, BackupProgress, Host};
 
@@ -90,7 +90,12 @@ impl Client {
             return;
         };
         let (host, mode): (Arc<dyn Host>, _) = (Arc::new(self.host.clone()), PruneMode::Delete);
-        let pruned = prune(&host, bucket, &cluster.id, PruneOptions { keep_last, mode }).await;
+        let options = PruneOptions {
+            scope: PruneScope::EachSeries,
+            keep_last,
+            mode,
+        };
+        let pruned = prune(&host, bucket, &cluster.id, options).await;
         self.tell_backup(format!("{pruned:?}"));
     }
 

@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use super::{BACKUP_NAME_BYTES_MAX, BACKUP_TEXT_BYTES_MAX};
 use crate::refusal;
 
+/// Begins the first line of `failure` in a success that lacks something.
+const LACKS: &str = "the backup lacks ";
+
 /// What the catalogue keeps of an order for a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupOrder {
@@ -89,7 +92,7 @@ pub struct BackupRun {
     pub deadline: Wall,
     /// `None` while it runs.
     pub ended: Option<Wall>,
-    /// Why the run failed; of a success, why pruning failed. Otherwise empty.
+    /// Why the run failed; of a success, what [`Self::missing_and_cause`] reads. Otherwise empty.
     pub failure: String,
     /// What the node has reported last.
     pub progress: BackupProgress,
@@ -115,6 +118,23 @@ impl BackupOrder {
 }
 
 impl BackupRun {
+    /// The `failure` of a success that lacks these queues and topics, up to pruning's own cause.
+    #[must_use]
+    pub fn lacking(missing: &str) -> String {
+        let missing = &missing[..missing.floor_char_boundary(BACKUP_TEXT_BYTES_MAX / 2)];
+        format!("{LACKS}{missing}\n")
+    }
+
+    /// What the backup lacks, and why the run or its pruning has failed. Either may be empty.
+    #[must_use]
+    pub fn missing_and_cause(&self) -> (&str, &str) {
+        let both = self
+            .failure
+            .strip_prefix(LACKS)
+            .and_then(|it| it.split_once('\n'));
+        both.unwrap_or(("", &self.failure))
+    }
+
     /// True if the run is for an order with the same series and id.
     pub(super) fn is_for(&self, order: &BackupOrder) -> bool {
         !order.order_id.is_empty() && self.order_id == order.order_id && self.series == order.series

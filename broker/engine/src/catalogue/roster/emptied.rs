@@ -68,6 +68,11 @@ impl Topology {
 }
 
 impl Roster {
+    /// The shards that have begun empty, each with the last time that it has.
+    pub fn emptied(&self) -> impl Iterator<Item = (ShardId, Wall)> {
+        self.emptied.iter().map(|(shard, it)| (*shard, it.at))
+    }
+
     /// The voter of a data shard that has exactly one.
     #[must_use]
     pub fn only_copy(&self, shard: ShardId) -> Option<Assigned> {

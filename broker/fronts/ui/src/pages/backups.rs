@@ -34,6 +34,13 @@ impl Trouble {
         } else if status.is_overdue(series, SystemTime::now()) {
             let text = format!("It was due {} ago. {at_risk}", age(series.next_due?));
             ("Overdue", format!("The backup “{name}” is overdue"), text)
+        } else if let Some(run) = success.filter(|it| !it.missing.is_empty()) {
+            let text = format!("{at_risk} It lacks {}.", run.missing);
+            (
+                "Incomplete",
+                format!("The backup “{name}” is incomplete"),
+                text,
+            )
         } else {
             let cause = success.map(|it| &it.failure).filter(|it| !it.is_empty())?;
             let text = format!("{at_risk} Pruning has failed: {cause}");

@@ -50,6 +50,8 @@ pub(crate) enum CutCall {
     Renew(Vec<ShardId>),
     /// These shards are not needed any more. Answer: `()`.
     LetGo(Vec<ShardId>),
+    /// As `Keep`, also on a disk near or within its reserve. Needs feature level 5.
+    KeepOnShortDisk(Vec<(ShardId, Term)>),
 }
 
 /// The last entry of a leader's log.
@@ -171,7 +173,12 @@ impl Node {
         let keeper = &self.backups.keeper;
         let done = || encode_answer(&Ok(()));
         match call {
-            CutCall::Keep(shards) => encode_answer(&self.keep(cut, shards).await),
+            CutCall::Keep(shards) => {
+                encode_answer(&self.keep(cut, shards, self.usual_floor()).await)
+            }
+            CutCall::KeepOnShortDisk(shards) => {
+                encode_answer(&self.keep(cut, shards, self.short_floor()).await)
+            }
             CutCall::Pause(shards) => encode_answer(&self.pause(cut, shards).await),
             CutCall::Append(ends) => encode_answer(&self.append_cut(cut, ends).await),
             CutCall::Resume(shards) => {

@@ -24,6 +24,8 @@ pub(crate) struct RestoreReport {
     pub(crate) bytes: u64,
     /// Why the last attempt failed.
     pub(crate) failure: Option<String>,
+    /// The last attempt has found nothing at all in the bucket.
+    pub(crate) bucket_is_empty: bool,
 }
 
 /// The backup that this node was started with.

@@ -19,7 +19,7 @@ async fn control(broker: &Broker, line: &str) -> Result<Said> {
 }
 
 /// Runs a verb for clients, and returns its output.
-async fn client(broker: &Broker, line: &str) -> Result<String> {
+pub(super) async fn client(broker: &Broker, line: &str) -> Result<String> {
     let command = program::command(&format!("{line} --server {}", broker.url()))?;
     let said = program::run(command, "").await?;
     ensure!(said.code == Some(0), "{line}: {said:?}");

@@ -4,6 +4,8 @@ mod bad_input;
 mod compaction;
 mod gate;
 mod kills;
+mod lost;
+mod providers;
 mod rounds;
 
 use anyhow::Result;

@@ -16,11 +16,13 @@ use serde_json::Value;
 
 use super::traffic::LIMIT;
 
-/// A directory, or a prefix in the bucket of MinIO.
+/// A directory, or a prefix in a bucket on loopback.
 #[derive(Clone, Debug)]
 pub(super) struct Place {
     pub(super) url: String,
     pub(super) endpoint: Option<String>,
+    /// Credentials for a provider other than S3.
+    pub(super) login: Option<(&'static str, String)>,
 }
 
 /// A backup that has succeeded.
@@ -37,6 +39,7 @@ impl Place {
         Self {
             url,
             endpoint: None,
+            login: None,
         }
     }
 
@@ -44,6 +47,7 @@ impl Place {
         Self {
             url: format!("s3://{BUCKET}/{prefix}"),
             endpoint: Some(format!("http://{server}")),
+            login: None,
         }
     }
 
@@ -84,6 +88,9 @@ impl Place {
     pub(super) fn restore_on(&self, node: &mut Node, backup: &str) {
         node.set(["--restore-from", &self.url]);
         node.set(["--restore-backup", backup]);
+        if let Some((name, value)) = &self.login {
+            node.set_variable([name, value]);
+        }
         if let Some(endpoint) = &self.endpoint {
             node.set(["--restore-endpoint", endpoint]);
             node.set(["--restore-region", REGION]);
@@ -99,7 +106,9 @@ impl Place {
         command
             .arg(&self.url)
             .env_remove("AWS_ENDPOINT_URL")
-            .env_remove("AWS_REGION");
+            .env_remove("AWS_REGION")
+            .env_remove("AZURE_STORAGE_KEY")
+            .envs(self.login.clone());
         if let Some(endpoint) = &self.endpoint {
             command.args(["--endpoint", endpoint]);
             command.envs(CREDENTIALS.map(|[name, value]| (name, value)));

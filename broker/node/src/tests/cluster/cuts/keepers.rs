@@ -97,6 +97,32 @@ fn a_keeper_lets_go_before_publishers_are_refused_and_the_next_cut_finds_another
 }
 
 #[test]
+fn disks_that_are_all_short_or_full_are_backed_up() {
+    let reserve = |options: &mut NodeOptions| {
+        STEADY(options);
+        options.disk_reserve_bytes = RESERVE;
+    };
+    live(729, reserve, |cluster| async move {
+        cluster.two_queues().await;
+        cluster.publish(1, FIRST, "kept").await.unwrap();
+        for left in [RESERVE + RESERVE / 3, RESERVE - RESERVE / 8] {
+            for disk in [0, 1, 2].map(|node| cluster.disk(node)) {
+                disk.set_capacity(Some(1 << 40));
+                let free = millrace_storage::Disk::free_bytes(&disk, Path::new("data")).unwrap();
+                disk.set_capacity(Some((1 << 40) - free + left));
+            }
+            cluster.host.sleep(4 * PAUSE_MAX).await;
+            let cut = cluster.cut(1, SOON).await.unwrap();
+            cluster.host.sleep(4 * PAUSE_MAX).await;
+            assert!(has(
+                &frames(cluster.shard_in(&cut, FIRST)).await.unwrap(),
+                "kept"
+            ));
+        }
+    });
+}
+
+#[test]
 fn a_draining_node_coordinates_no_cut_and_ends_although_it_keeps_shards() {
     live(724, STEADY, |cluster| async move {
         cluster.two_queues().await;

@@ -52,22 +52,21 @@ impl Cluster {
 }
 
 #[test]
-fn a_lost_shard_fails_cuts_until_its_queue_is_deleted_and_is_empty_then() {
+fn a_lost_shard_is_awaited_and_then_left_out_with_the_name_of_its_queue() {
     live(731, STEADY, |cluster| async move {
         let (shard, node) = cluster.lose_single().await;
         let leader = cluster.leader(cluster.shard(FIRST), &cluster.alive()).await;
         cluster.publish(leader, FIRST, "kept").await.unwrap();
 
-        let refusal = cluster.cut(node, 4 * PAUSE_MAX).await.unwrap_err();
-        let cause = format!(
-            "shard {shard} has no leader that answers; it hosts 1 queue or topic: \"{SINGLE}\". \
-             If the shard is lost for good, delete what it hosts, and backups go on"
-        );
-        assert!(refusal.message.ends_with(&cause), "{refusal}");
+        let began = cluster.host.now();
+        let absent = cluster.cut(node, SOON).await.unwrap().absent;
+        assert_eq!(absent, [(shard, Some(format!("{SINGLE:?}")))].into());
+        assert!(cluster.host.now() >= began + SOON / 3);
 
         cluster.delete_single(node).await;
         let cut = cluster.cut(node, SOON).await.unwrap();
 
+        assert_eq!(cut.absent, [(shard, None)].into());
         let ids = cut.shards.iter().map(|it| it.shard().get());
         assert!(ids.eq(0..=shard.get()), "{cut:?}");
         let kept = frames(cluster.shard_in(&cut, FIRST)).await.unwrap();
@@ -80,7 +79,7 @@ fn a_lost_shard_fails_cuts_until_its_queue_is_deleted_and_is_empty_then() {
 }
 
 #[test]
-fn a_lost_shard_is_not_left_out_if_it_gets_a_queue_during_the_cut() {
+fn a_lost_shard_is_named_if_it_gets_a_queue_during_the_cut() {
     live(732, STEADY, |cluster| async move {
         let (shard, node) = cluster.lose_single().await;
         cluster.delete_single(node).await;
@@ -96,11 +95,10 @@ fn a_lost_shard_is_not_left_out_if_it_gets_a_queue_during_the_cut() {
             cluster.change_catalogue(node, upserts, Vec::new()).await;
         };
 
-        let (cut, ()) = futures::join!(cluster.cut(other, 4 * PAUSE_MAX), declared);
+        let (cut, ()) = futures::join!(cluster.cut(other, SOON), declared);
 
         assert_eq!(cluster.shard(SINGLE), shard);
-        let refusal = cut.unwrap_err();
-        assert!(refusal.message.contains(SINGLE), "{refusal}");
+        assert_eq!(cut.unwrap().absent[&shard], Some(format!("{SINGLE:?}")));
     });
 }
 

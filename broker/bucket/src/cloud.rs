@@ -1,25 +1,32 @@
-//! A bucket of S3. `object_store` signs requests and reads listings; the connections, time limits,
-//! repetitions and the words of errors are ours.
+//! A bucket of S3, Google Cloud Storage or Azure. `object_store` signs requests and reads listings;
+//! the connections, time limits, repetitions and the words of errors are ours.
 
+mod azure;
 mod failure;
+mod google;
+mod proxy;
+mod s3;
 mod store;
 mod transport;
 
 use std::fmt;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{FutureExt as _, TryStreamExt as _};
 use millrace_backup::{Bucket, BucketCall, BucketError, ListedObject};
-use object_store::aws::AmazonS3;
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectStore as _, ObjectStoreExt as _, PutPayload};
 
 use self::failure::{Failure, Target};
-use crate::location::S3Place;
+use self::store::CloudStore;
+use crate::location::CloudPlace;
 use crate::{BucketSettings, key};
+
+pub(crate) use proxy::Proxy;
 
 /// The most that S3 takes in one request.
 const OBJECT_BYTES_MAX: u64 = 5 << 30;
@@ -60,8 +67,8 @@ const ONCE_IT_WORKED: Attempts = Attempts {
     timed_out: 4,
 };
 
-pub(crate) struct S3Bucket {
-    store: AmazonS3,
+pub(crate) struct CloudBucket {
+    store: CloudStore,
     url: String,
     /// Empty, or ends with `/`.
     prefix: String,
@@ -70,19 +77,20 @@ pub(crate) struct S3Bucket {
     has_worked: AtomicBool,
 }
 
-impl S3Bucket {
+impl CloudBucket {
     pub(crate) fn new(
-        place: S3Place,
+        place: CloudPlace,
         settings: &BucketSettings,
         patience: Patience,
+        proxy: Option<Proxy>,
     ) -> Result<Self, BucketError> {
         let url = place.to_string();
-        let S3Place { bucket, mut prefix } = place;
+        let mut prefix = place.prefix.clone();
         if !prefix.is_empty() {
             prefix.push('/');
         }
         let (store, target) =
-            store::build(bucket, settings, patience).map_err(BucketError::Refused)?;
+            store::build(place, settings, patience, proxy).map_err(BucketError::Refused)?;
         Ok(Self {
             store,
             url,
@@ -110,9 +118,9 @@ impl S3Bucket {
         };
         loop {
             // Asked first, to tell a failure of the identity's server from one of the bucket.
-            let failure = match self.store.credentials().get_credential().await {
+            let failure = match (self.store.log_in)().await {
                 Err(error) => Failure::Identity(Box::new(Failure::of(&error))),
-                Ok(_) => match request().await {
+                Ok(()) => match request().await {
                     Err(error) => Failure::of(&error),
                     Ok(answer) => {
                         self.has_worked.store(true, Ordering::Relaxed);
@@ -137,7 +145,7 @@ impl S3Bucket {
     }
 
     async fn upload(&self, path: Path, payload: PutPayload) -> object_store::Result<()> {
-        let store = self.store.clone();
+        let store = Arc::clone(&self.store.objects);
         let mut upload = async move { store.put(&path, payload).await.map(drop) }.boxed();
         // The first poll hashes the whole payload, which must not hold up a thread of clients.
         let begin = move || ((&mut upload).now_or_never(), upload);
@@ -153,13 +161,13 @@ impl S3Bucket {
         range: Option<Range<u64>>,
     ) -> object_store::Result<Bytes> {
         let options = GetOptions::new().with_range(range);
-        let answer = self.store.get_opts(path, options).await?;
+        let answer = self.store.objects.get_opts(path, options).await?;
         let length = answer.range.end - answer.range.start;
         let mut content = Vec::new();
         let capacity = usize::try_from(length).unwrap_or(usize::MAX);
         if length > OBJECT_BYTES_MAX || content.try_reserve_exact(capacity).is_err() {
             return Err(object_store::Error::Generic {
-                store: "S3",
+                store: "bucket",
                 source: Box::new(Failure::TooLarge(length)),
             });
         }
@@ -171,7 +179,7 @@ impl S3Bucket {
     }
 }
 
-impl Bucket for S3Bucket {
+impl Bucket for CloudBucket {
     fn url(&self) -> &str {
         &self.url
     }
@@ -227,6 +235,7 @@ impl Bucket for S3Bucket {
             };
             let list = || {
                 self.store
+                    .objects
                     .list(Some(&path))
                     .try_filter_map(listed)
                     .try_collect()
@@ -242,7 +251,7 @@ impl Bucket for S3Bucket {
         Box::pin(async move {
             let path = self.path(key::of_directory(directory)?)?;
             let listing = (self
-                .repeat(|| self.store.list_with_delimiter(Some(&path)))
+                .repeat(|| self.store.objects.list_with_delimiter(Some(&path)))
                 .await)
                 .map_err(|failure| self.explain(&failure, "list", directory))?;
             let names = listing.common_prefixes.iter().filter_map(Path::filename);
@@ -255,7 +264,7 @@ impl Bucket for S3Bucket {
     fn delete<'a>(&'a self, key: &'a str) -> BucketCall<'a, ()> {
         Box::pin(async move {
             let path = self.path(key::of_object(key)?)?;
-            match self.repeat(|| self.store.delete(&path)).await {
+            match self.repeat(|| self.store.objects.delete(&path)).await {
                 Err(failure) if !failure.is_missing() => Err(self.explain(&failure, "delete", key)),
                 _ => Ok(()),
             }
@@ -263,8 +272,8 @@ impl Bucket for S3Bucket {
     }
 }
 
-impl fmt::Debug for S3Bucket {
+impl fmt::Debug for CloudBucket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("S3Bucket").field(&self.url).finish()
+        f.debug_tuple("CloudBucket").field(&self.url).finish()
     }
 }

@@ -27,6 +27,7 @@ use tokio_rustls::rustls::ClientConfig;
 
 use super::Patience;
 use super::failure::Failure;
+use super::proxy::{Proxy, ProxyConnector};
 
 /// A body is handed to the connection in pieces of this size, each of which counts as progress.
 const PIECE_BYTES: usize = 64 << 10;
@@ -42,16 +43,17 @@ const AGENT: &str = concat!("millrace/", env!("CARGO_PKG_VERSION"));
 
 #[derive(Clone, Debug)]
 pub(super) struct Transport {
-    client: Client<HttpsConnector<TcpConnector>, Upload>,
+    client: Client<HttpsConnector<ProxyConnector>, Upload>,
     silence: Duration,
 }
 
 impl Transport {
-    pub(super) fn new(tls: ClientConfig, patience: Patience) -> Self {
+    pub(super) fn new(tls: ClientConfig, patience: Patience, proxy: Option<Proxy>) -> Self {
         let mut tcp = TcpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(patience.connect));
+        let tcp = ProxyConnector { tcp, proxy };
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls);
         let connector = connector.https_or_http().enable_http1().wrap_connector(tcp);
         let client = Client::builder(TokioExecutor::new())

@@ -11,6 +11,8 @@ use millrace_backup::BucketError;
 use object_store::client::{HttpError, HttpErrorKind};
 use tokio_rustls::rustls::{self, CertificateError};
 
+use crate::location::Provider;
+
 /// Codes of answers with status 4xx after which the same request may succeed.
 const PASSING_CODES: [&str; 5] = [
     "RequestTimeout",
@@ -22,6 +24,7 @@ const PASSING_CODES: [&str; 5] = [
 
 /// The settings that errors name.
 pub(super) struct Target {
+    pub(super) provider: Provider,
     pub(super) bucket: String,
     pub(super) endpoint: String,
     pub(super) region: String,
@@ -36,6 +39,8 @@ pub(super) enum Failure {
     UnknownHost,
     #[error("cannot be reached: {0}")]
     Unreachable(io::ErrorKind),
+    #[error("cannot be reached through HTTPS_PROXY: {0}")]
+    Proxy(String),
     #[error("is not trusted: {0}")]
     Untrusted(&'static str),
     #[error("does not complete a TLS handshake; check its port, and whether it is http://")]
@@ -64,10 +69,33 @@ impl Failure {
     /// The failure that the transport has put into the error.
     pub(super) fn of(error: &object_store::Error) -> Self {
         let found = causes(error).find_map(|cause| cause.downcast_ref::<Self>());
-        found.cloned().unwrap_or(Self::Unreadable)
+        found
+            .cloned()
+            .or_else(|| Self::of_batch(error))
+            .unwrap_or(Self::Unreadable)
+    }
+
+    /// Azure deletes in batches, and has the status of a deletion in the body of a success.
+    fn of_batch(error: &object_store::Error) -> Option<Self> {
+        let text = error.to_string();
+        let status = text.rsplit_once("(code: ")?.1.get(..3)?.parse().ok()?;
+        let code = match status {
+            403 => "AccessDenied",
+            404 => "BlobNotFound",
+            _ => "DeleteFailed",
+        };
+        let (code, region) = (code.to_owned(), String::new());
+        Some(Self::Answer {
+            status,
+            code,
+            region,
+        })
     }
 
     pub(super) fn of_request(error: &hyper_util::client::legacy::Error) -> Self {
+        if let Some(own) = causes(error).find_map(|cause| cause.downcast_ref::<Self>()) {
+            return own.clone();
+        }
         if let Some(tls) = causes(error).find_map(|cause| cause.downcast_ref::<rustls::Error>()) {
             return match tls {
                 rustls::Error::InvalidCertificate(why) => Self::Untrusted(distrust(why)),
@@ -105,7 +133,7 @@ impl Failure {
     }
 
     pub(super) fn is_missing(&self) -> bool {
-        matches!(self, Self::Answer { code, .. } if code == "NoSuchKey")
+        matches!(self, Self::Answer { code, .. } if code == "NoSuchKey" || code == "BlobNotFound")
     }
 
     pub(super) fn is_timeout(&self) -> bool {
@@ -120,7 +148,11 @@ impl Failure {
     /// True if the same request may succeed later.
     pub(super) fn may_pass(&self) -> bool {
         match self {
-            Self::UnknownHost | Self::Unreachable(_) | Self::Silent | Self::Broken => true,
+            Self::UnknownHost
+            | Self::Unreachable(_)
+            | Self::Proxy(_)
+            | Self::Silent
+            | Self::Broken => true,
             Self::Untrusted(_) | Self::NoTls | Self::Unreadable | Self::TooLarge(_) => false,
             Self::Identity(failure) => failure.may_pass(),
             Self::Answer { status, code, .. } => {
@@ -131,7 +163,7 @@ impl Failure {
 
     /// `action` is a verb and its object, such as `read s3://backups/main/x`.
     pub(super) fn explain(&self, target: &Target, action: &str) -> BucketError {
-        let endpoint = &target.endpoint;
+        let (endpoint, name) = (&target.endpoint, target.provider.name());
         let text = match self {
             Self::Identity(failure) if matches!(**failure, Self::Unreadable) => {
                 "workload identity gives no credentials: its token or answer cannot be read".into()
@@ -146,7 +178,7 @@ impl Failure {
             Self::UnknownHost | Self::Unreachable(_) | Self::Untrusted(_) | Self::NoTls => {
                 format!("the endpoint {endpoint} {self}")
             }
-            Self::Unreadable => format!("the endpoint {endpoint} {self}; check that it is S3"),
+            Self::Unreadable => format!("the endpoint {endpoint} {self}; check that it is {name}"),
             Self::TooLarge(bytes) => format!("cannot {action}: {bytes} bytes are too many"),
             _ => (self.wrong_setting(target, action))
                 .unwrap_or_else(|| format!("cannot {action}: the endpoint {endpoint} {self}")),
@@ -172,6 +204,7 @@ impl Failure {
             region: given,
             ..
         } = target;
+        let name = target.provider.name();
         let is_elsewhere = !region.is_empty() && region != given;
         Some(match code.as_str() {
             "SignatureDoesNotMatch" => format!("the secret access key is wrong for {endpoint}"),
@@ -179,12 +212,22 @@ impl Failure {
             "ExpiredToken" | "InvalidToken" | "InvalidTokenId" => {
                 format!("the session token is wrong or has expired for {endpoint}")
             }
-            "NoSuchBucket" => format!("the bucket {bucket} does not exist at {endpoint}"),
+            "AuthenticationRequired" | "AuthenticationFailed" | "AuthorizationFailure" => {
+                format!("{endpoint} does not accept the credentials ({code})")
+            }
+            "InvalidObjectState" | "BlobArchived" => {
+                format!("cannot {action}: it is archived, and has to be thawed first")
+            }
+            "NoSuchBucket" | "ContainerNotFound" => {
+                format!("the bucket {bucket} does not exist at {endpoint}")
+            }
             "InvalidBucketName" => format!("{bucket} is not a valid name of a bucket"),
             "RequestTimeTooSkewed" => {
                 format!("the clocks of this machine and of {endpoint} differ too much")
             }
-            "AccessDenied" => format!("the credentials have no right to {action}"),
+            "AccessDenied" | "AuthorizationPermissionMismatch" => {
+                format!("the credentials have no right to {action}")
+            }
             _ if is_elsewhere && matches!(status, 301 | 307 | 400) => {
                 format!("the bucket {bucket} is in the region {region}, not in {given}")
             }
@@ -192,7 +235,7 @@ impl Failure {
                 format!("the bucket {bucket} is not in the region {given}")
             }
             "" if *status < 500 && !self.may_pass() => format!(
-                "the endpoint {endpoint} does not answer like S3 (status {status}); \
+                "the endpoint {endpoint} does not answer like {name} (status {status}); \
                  check its port, and whether it is https://"
             ),
             _ => return None,
