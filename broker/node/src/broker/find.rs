@@ -160,7 +160,8 @@ impl Node {
             let pause = Duration::from_millis(RETRY_AFTER_MS);
             tokio::select! {
                 biased;
-                Ok(()) = leaders.changed() => {}
+                // Without a replica, each failed question changes the guess of who leads.
+                Ok(()) = leaders.changed(), if self.hosts(ShardId::METADATA) => {}
                 () = self.host.sleep(pause) => {}
             }
         }
