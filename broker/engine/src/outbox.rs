@@ -14,7 +14,9 @@ mod lanes;
 #[cfg(test)]
 mod tests;
 
+use alloc::collections::BTreeMap;
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use millrace_types::{Address, ErrorCode, LogId, Offset, Refusal, Stamp, Wall};
@@ -75,6 +77,20 @@ pub struct Unrouted {
     /// Size of the body.
     pub bytes: u32,
     cause: Cause,
+    #[serde(skip)]
+    origin: WillOrigin,
+}
+
+/// The hash of a will's session, and an epoch between those of its connection and of the next one.
+/// Only the leader reads this. It is no part of the state, and is unknown after a checkpoint is
+/// loaded.
+#[derive(Clone, Copy, Debug, Default, Eq)]
+struct WillOrigin(Option<(u64, u64)>);
+
+impl PartialEq for WillOrigin {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,6 +104,12 @@ enum Cause {
 }
 
 impl Unrouted {
+    /// For a will: an epoch above that of its connection, and not above that of the next one.
+    #[must_use]
+    pub fn will_epoch(&self) -> Option<u64> {
+        self.origin.0.map(|(_, epoch)| epoch)
+    }
+
     /// The time at which a will became due; `None` for other messages.
     #[must_use]
     pub const fn will_due(&self) -> Option<Wall> {
@@ -129,6 +151,43 @@ impl Outbox {
     #[must_use]
     pub fn has_routed(&self, number: u64) -> bool {
         !self.unrouted.contains_key(&number)
+    }
+
+    /// All messages below this number have been routed.
+    #[must_use]
+    pub fn routed_end(&self) -> u64 {
+        self.unrouted.first_key().unwrap_or(self.next)
+    }
+
+    /// Number of the latest message that has not been routed.
+    #[must_use]
+    pub fn last_unrouted(&self) -> Option<u64> {
+        self.unrouted.last_key()
+    }
+
+    /// The same for each of these client ids. A will of unknown origin counts for all clients of its
+    /// exchange. Examines every unrouted message.
+    #[must_use]
+    pub fn last_unrouted_of(&self, clients: &[(Address, String)]) -> Vec<Option<u64>> {
+        if clients.is_empty() || self.unrouted.is_empty() {
+            return alloc::vec![None; clients.len()];
+        }
+        let hashes = Vec::from_iter(clients.iter().map(|(at, id)| session_hash(at, id)));
+        let mut own = BTreeMap::from_iter(hashes.iter().map(|hash| (*hash, None)));
+        let mut unknown = BTreeMap::new();
+        for (&number, message) in self.unrouted.iter() {
+            match (message.cause, message.origin.0) {
+                (Cause::Publish(hash), _) | (_, Some((hash, _))) => {
+                    own.entry(hash).and_modify(|last| *last = Some(number));
+                }
+                (Cause::Will(_), None) => drop(unknown.insert(&message.exchange, number)),
+            }
+        }
+        let each = clients.iter().zip(hashes).map(|((exchange, _), hash)| {
+            let own = own.get(&hash).copied().flatten();
+            own.max(unknown.get(exchange).copied())
+        });
+        each.collect()
     }
 
     /// The target of each lane, and one past the number of its last message.
@@ -200,6 +259,7 @@ impl Outbox {
             body: message.body,
             bytes: message.bytes,
             cause,
+            origin: WillOrigin::default(),
         };
         self.enter(message, stamp.wall, changes);
     }
@@ -235,6 +295,13 @@ impl Outbox {
             }
         }
         held.drop_unheld(first..held.end(), changes);
+    }
+
+    /// Notes whose will the latest message is.
+    pub(crate) fn note_will_origin(&mut self, client_id: &str, epoch: u64) {
+        if let Some((_, will)) = self.unrouted.last_mut() {
+            will.origin = WillOrigin(Some((session_hash(&will.exchange, client_id), epoch)));
+        }
     }
 
     /// Applies `Routed` and `Arrived`.

@@ -6,6 +6,7 @@
 //! - `link`: all that this node has for one home shard
 //! - `sending`: sends the changes of all those connections in batches, in order and exactly once
 //! - `polling`: fetches their messages and endings, and closes them if the shard is out of reach
+//! - `behind`: lets publishes wait for the shard's outbox
 //! - `mailbox`: what was fetched for one connection
 //!
 //! On the leader of the shard:
@@ -17,6 +18,7 @@
 //! except after a failure.
 
 pub(crate) mod api;
+mod behind;
 pub(crate) mod calls;
 mod connecting;
 pub(crate) mod feeds;
@@ -103,6 +105,7 @@ impl Node {
         drop(links);
         Pumps::errand(self, sending::run(Arc::clone(self), Arc::clone(&link)));
         Pumps::errand(self, polling::run(Arc::clone(self), Arc::clone(&link)));
+        Pumps::errand(self, behind::run(Arc::clone(self), Arc::clone(&link)));
         let guard = polling::guard_lease(Arc::clone(self), Arc::clone(&link));
         Pumps::errand(self, guard);
         link

@@ -77,6 +77,12 @@ impl ClientSession {
         self.session.epoch()
     }
 
+    /// If the will or messages of the client's earlier connections are not routed yet: resolves when
+    /// they are. The connection must publish nothing before that.
+    pub const fn take_predecessors(&mut self) -> Option<ClientConfirm> {
+        self.session.take_predecessors()
+    }
+
     /// True if the connection continues an earlier session.
     #[must_use]
     pub const fn is_resumed(&self) -> bool {

@@ -10,7 +10,7 @@ use millrace_types::{Address, Elapsed, LiveSource, Wall};
 use super::limits::SESSION_WORK;
 use super::session::Will;
 use super::stored::HostLoss;
-use super::{ClientHost, ClientTable, ConnectionEnd, Farewell, StoredClients, Work};
+use super::{ClientHost, ClientTable, ConnectionEnd, Farewell, StoredClients, StoredSession, Work};
 use crate::outbox::Outgoing;
 use crate::shard::NUMBERS_PER_MS;
 
@@ -174,10 +174,12 @@ impl ClientTable {
             work.counts.sessions_expired += u64::from(session.expiry_ms > 0);
             return self.end_session(number, work);
         }
-        let (exchange, is_sweep_due) = (session.exchange, is_due(session.inbox.sweep_at()));
+        let is_sweep_due = is_due(session.inbox.sweep_at());
         if is_due(session.will_due()) {
             let will = self.edit(number, |session| session.will.take());
-            self.send_will(exchange, will.flatten(), work);
+            if let Some(session) = self.get(number) {
+                self.send_will(session, will.flatten(), work);
+            }
         }
         if is_sweep_due {
             self.edit(number, |session| session.inbox.sweep(work));
@@ -192,7 +194,7 @@ impl ClientTable {
         let deleted = ConnectionEnd::Deleted;
         let ended = session.link().map(|it| (it.host.node, it.epoch, deleted));
         work.news.ended.extend(ended);
-        self.send_will(session.exchange, session.will, work);
+        self.send_will(&session, session.will, work);
         if !work.is_spent() {
             session.inbox.bodies().for_each(|body| work.release(body));
         } else if session.inbox.len() > 0 {
@@ -208,11 +210,11 @@ impl ClientTable {
     }
 
     /// Moves a will into the outbox, unless its exchange is removed.
-    fn send_will(&self, exchange: u64, will: Option<Will>, work: &mut Work<'_>) {
+    fn send_will(&self, session: &StoredSession, will: Option<Will>, work: &mut Work<'_>) {
         let Some(Will { body, bytes, .. }) = will else {
             return;
         };
-        let exchange = self.stored.exchanges.get(&exchange);
+        let exchange = self.stored.exchanges.get(&session.exchange);
         let Some(exchange) = exchange.filter(|it| !it.is_removed) else {
             return work.release(body);
         };
@@ -223,6 +225,7 @@ impl ClientTable {
             bytes,
         };
         work.outbox.push(will, work.stamp, work.changes);
+        (work.outbox).note_will_origin(&session.client_id, self.stored.epoch + 1);
         work.counts.wills += 1;
     }
 }

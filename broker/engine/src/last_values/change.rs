@@ -54,7 +54,8 @@ pub struct NewValue {
     pub expires: Option<Wall>,
     /// A hash of the publisher's client id.
     pub publisher: u64,
-    /// The epoch of the publisher's connection; `None` for a will, and without a client session.
+    /// The epoch of the publisher's connection; `None` without a client session. A will counts as
+    /// later than its connection.
     pub epoch: Option<u64>,
     /// When a node took the message.
     pub published_at: Wall,

@@ -13,6 +13,7 @@ use millrace_engine::outcome::Outcome;
 use millrace_types::{Address, Offset, Refusal, ShardId, SubjectSubscription};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::behind::{MarkQuestion, OutboxMarks};
 use super::feeds::PollResult;
 use super::managing::{ClientDetails, ClientPage, ClientSearch};
 use super::order::unexpected;
@@ -42,6 +43,8 @@ pub(crate) enum SessionCall {
     Describe(Address, String),
     /// Deletes the session with a client id, unless its number is higher than this one.
     Delete(Address, String, u64),
+    /// Waits a moment until the message with this number in the outbox has been routed.
+    Routed(u64),
 }
 
 /// The answer to a [`SessionCall`].
@@ -54,6 +57,10 @@ pub(crate) enum SessionReply {
     Page(ClientPage),
     Details(Option<Box<ClientDetails>>),
     Deleted,
+    /// As `Batch`, for one with connects or publishes, from feature level 5 on.
+    MarkedBatch(ClientOutcome, Vec<ClientHost>, OutboxMarks),
+    /// The outbox has routed all messages below this number.
+    RoutedEnd(u64),
 }
 
 /// Asks for news of a node's connections.
@@ -167,6 +174,9 @@ impl Node {
                 changes,
             } => self.take_batch(shard, host, number, changes, body).await?,
             SessionCall::Poll(poll) => SessionReply::Feed(self.answer_poll(shard, poll).await?),
+            SessionCall::Routed(number) => {
+                SessionReply::RoutedEnd(self.await_routed(shard, number).await?)
+            }
             SessionCall::Exchanges => SessionReply::Exchanges(self.exchanges_here(shard).await?),
             SessionCall::Search(search) => {
                 SessionReply::Page(self.search_here(shard, *search).await?)
@@ -204,6 +214,7 @@ impl Node {
         let left = changes.iter();
         let left = left.filter(|it| matches!(it, ClientChange::Disconnect { .. }));
         let left: Vec<u64> = left.filter_map(ClientChange::epoch).collect();
+        let question = MarkQuestion::of(self, &changes);
         let batch = ClientCommand::Batch {
             host,
             number,
@@ -233,7 +244,11 @@ impl Node {
                 self.await_wills(shard).await;
             }
         }
-        Ok(SessionReply::Batch(outcome, silent.into_iter().collect()))
+        let silent = silent.into_iter().collect();
+        Ok(match question {
+            Some(it) => SessionReply::MarkedBatch(outcome, silent, it.ask(self, shard).await?),
+            None => SessionReply::Batch(outcome, silent),
+        })
     }
 
     async fn answer_poll(&self, shard: ShardId, mut poll: FeedPoll) -> Result<FeedAnswer, Refusal> {

@@ -17,7 +17,7 @@ use millrace_types::{ErrorCode, Refusal};
 use tokio::sync::oneshot;
 
 use super::NEEDS;
-use super::api::{ConnectClient, SessionEnd};
+use super::api::{ClientConfirm, ConnectClient, SessionEnd};
 use super::link::{HomeLink, millis};
 use super::mailbox::Mailbox;
 use super::order::{OrderReply, SessionOrder};
@@ -56,6 +56,8 @@ pub(super) struct Attachment {
     pub(super) link: Arc<HomeLink>,
     pub(super) epoch: u64,
     pub(super) mailbox: Arc<Mailbox>,
+    /// See [`ClientSession::take_predecessors`].
+    pub(super) predecessors: Option<ClientConfirm>,
     /// `Normal` until the connect has returned: a client that was never accepted has no will.
     farewell: Farewell,
 }
@@ -72,6 +74,7 @@ impl Attachment {
             link: Arc::clone(link),
             epoch,
             mailbox,
+            predecessors: None,
             farewell: Farewell::Normal,
         }
     }

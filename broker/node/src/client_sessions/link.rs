@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use millrace_engine::client_sessions::{ClientChange, ClientHost, Farewell};
 use millrace_types::{ErrorCode, Refusal, ShardId};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
-use super::api::SessionEnd;
+use super::api::{Confirmed, SessionEnd};
 use super::calls::Fetch;
 use super::lock;
 use super::mailbox::Mailbox;
@@ -30,6 +30,7 @@ pub(super) struct HomeLink {
     pub(super) has_orders: Notify,
     pub(super) has_fetches: Notify,
     pub(super) has_connections: Notify,
+    pub(super) awaits_outbox: Notify,
     is_flushed: Notify,
     /// Memory of the messages in mailboxes.
     pub(super) fetched_bytes: Arc<AtomicUsize>,
@@ -77,6 +78,7 @@ impl HomeLink {
             has_orders: Notify::new(),
             has_fetches: Notify::new(),
             has_connections: Notify::new(),
+            awaits_outbox: Notify::new(),
             is_flushed: Notify::new(),
             fetched_bytes: Arc::default(),
             fetched_bytes_max,
@@ -136,6 +138,17 @@ impl HomeLink {
         state.orders.push(order);
         drop(state);
         self.has_orders.notify_one();
+    }
+
+    /// Confirms with `result` once the message with this number in the outbox has been routed.
+    pub(super) fn confirm_after(
+        &self,
+        number: u64,
+        reply: oneshot::Sender<Confirmed>,
+        result: bool,
+    ) {
+        self.state().orders.await_routing(number, reply, result);
+        self.awaits_outbox.notify_one();
     }
 
     pub(super) fn acknowledge(&self, epoch: u64, number: u64) {

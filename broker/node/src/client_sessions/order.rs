@@ -34,6 +34,8 @@ pub(super) enum OrderReply {
     Nobody,
     Answer(oneshot::Sender<Result<ClientAnswer, Refusal>>),
     Confirm(oneshot::Sender<Confirmed>),
+    /// As `Confirm`, but only when the message has been routed.
+    Routed(oneshot::Sender<Confirmed>),
     Connect(oneshot::Sender<Result<ConnectStep, Refusal>>),
 }
 
@@ -48,6 +50,8 @@ pub(super) struct OrderQueue {
     /// By epoch: the refusal of a publish, until the connection has taken it. Later publishes are
     /// refused too, because they would overtake a message that the client may send again.
     refused: BTreeMap<u64, Weak<Refusal>>,
+    /// Confirmations with their results, by the number in the outbox that they wait for.
+    unrouted: BTreeMap<u64, Vec<(oneshot::Sender<Confirmed>, bool)>>,
 }
 
 impl SessionOrder {
@@ -81,7 +85,7 @@ impl OrderReply {
         match (self, answer) {
             (Self::Nobody, _) => {}
             (Self::Answer(reply), answer) => drop(reply.send(answer)),
-            (Self::Confirm(reply), answer) => {
+            (Self::Confirm(reply) | Self::Routed(reply), answer) => {
                 let answer = answer.map(|it| it == ClientAnswer::Changed(true));
                 drop(reply.send(answer.map_err(Arc::new)));
             }
@@ -117,7 +121,7 @@ impl OrderQueue {
                 self.refused.insert(epoch, Arc::downgrade(&refusal));
                 kept.push(Arc::clone(&refusal));
             }
-            if let OrderReply::Confirm(reply) = order.reply {
+            if let OrderReply::Confirm(reply) | OrderReply::Routed(reply) = order.reply {
                 drop(reply.send(Err(refusal)));
             }
         }
@@ -201,8 +205,37 @@ impl OrderQueue {
         std::mem::take(&mut self.sent)
     }
 
+    pub(super) fn await_routing(
+        &mut self,
+        number: u64,
+        reply: oneshot::Sender<Confirmed>,
+        result: bool,
+    ) {
+        self.unrouted
+            .entry(number)
+            .or_default()
+            .push((reply, result));
+    }
+
+    /// The lowest number in the outbox that a confirmation waits for.
+    pub(super) fn first_awaited(&self) -> Option<u64> {
+        self.unrouted.keys().next().copied()
+    }
+
+    /// Sends the confirmations that wait for numbers below `end`.
+    pub(super) fn routed(&mut self, end: u64) {
+        let later = self.unrouted.split_off(&end);
+        let due = std::mem::replace(&mut self.unrouted, later);
+        for (reply, result) in due.into_values().flatten() {
+            drop(reply.send(Ok(result)));
+        }
+    }
+
     /// Refuses all callers that are connected. Their changes may still be made.
     pub(super) fn refuse_connected(&mut self, refusal: &Refusal) {
+        for (reply, _) in std::mem::take(&mut self.unrouted).into_values().flatten() {
+            drop(reply.send(Err(Arc::new(refusal.clone().unknown()))));
+        }
         for order in self.sent.iter_mut().chain(&mut self.waiting) {
             if !matches!(order.reply, OrderReply::Connect(_)) {
                 std::mem::take(&mut order.reply).answer(Err(refusal.clone().unknown()));
@@ -210,8 +243,12 @@ impl OrderQueue {
         }
     }
 
-    /// Frees the memory of cancelled connects.
+    /// Frees the memory of cancelled connects, and of confirmations that nobody awaits.
     pub(super) fn drop_cancelled(&mut self) {
+        self.unrouted.retain(|_, waiting| {
+            waiting.retain(|(reply, _)| !reply.is_closed());
+            !waiting.is_empty()
+        });
         self.waiting.retain(|order| !order.is_cancelled());
     }
 }

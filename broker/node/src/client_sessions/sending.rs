@@ -10,6 +10,8 @@ use millrace_engine::client_sessions::{ClientAnswer, ClientChange, ClientHost, C
 use millrace_storage::records::push_record;
 use millrace_types::{Applied, Refusal};
 
+use super::api::ClientConfirm;
+use super::behind::OutboxMarks;
 use super::calls::{Fetch, SessionCall, SessionReply};
 use super::connecting::{Attachment, ConnectStep};
 use super::link::HomeLink;
@@ -25,6 +27,7 @@ struct DecidedBatch {
     answers: Vec<Result<ClientAnswer, Refusal>>,
     /// Nodes with occupied client ids that are not worth waiting for.
     silent: Vec<ClientHost>,
+    marks: OutboxMarks,
     /// When the successful attempt began.
     sent: Instant,
 }
@@ -58,16 +61,23 @@ async fn decide(node: &Node, link: &HomeLink, number: &mut u64) -> DecidedBatch 
             changes,
         };
         let sent = node.host.now();
-        let refusal = match node.call_home(link.shard, call, Bytes::from(body)).await {
-            Ok(SessionReply::Batch(ClientOutcome::Answers(answers), silent)) => {
+        let reply = node.call_home(link.shard, call, Bytes::from(body)).await;
+        let reply = reply.and_then(|reply| match reply {
+            SessionReply::Batch(outcome, silent) => Ok((outcome, silent, OutboxMarks::default())),
+            SessionReply::MarkedBatch(outcome, silent, marks) => Ok((outcome, silent, marks)),
+            _ => Err(unexpected()),
+        });
+        let refusal = match reply {
+            Ok((ClientOutcome::Answers(answers), silent, marks)) => {
                 return DecidedBatch {
                     answers,
                     silent,
+                    marks,
                     sent,
                 };
             }
             // Only an earlier start of the node that had the same name can have used the number.
-            Ok(SessionReply::Batch(ClientOutcome::Fenced { last }, _)) => {
+            Ok((ClientOutcome::Fenced { last }, ..)) => {
                 *number = last + 1;
                 continue;
             }
@@ -86,7 +96,7 @@ async fn decide(node: &Node, link: &HomeLink, number: &mut u64) -> DecidedBatch 
 
 fn answer(node: &Arc<Node>, link: &Arc<HomeLink>, orders: Vec<SessionOrder>, batch: DecidedBatch) {
     let mut refused = Vec::new();
-    for (order, answer) in orders.into_iter().zip(batch.answers) {
+    for (position, (order, answer)) in orders.into_iter().zip(batch.answers).enumerate() {
         if let (ClientChange::PublishOnce { .. }, Err(refusal)) = (&order.change, &answer) {
             refused.push((order, refusal.clone()));
             continue;
@@ -108,8 +118,14 @@ fn answer(node: &Arc<Node>, link: &Arc<HomeLink>, orders: Vec<SessionOrder>, bat
                     false => Fetch::Nothing,
                 };
                 let mailbox = link.add(epoch, fetch, batch.sent);
+                let mut attachment = Attachment::new(node, link, epoch, mailbox);
+                attachment.predecessors = batch.marks.connects.get(&position).map(|number| {
+                    let (reply, confirm) = ClientConfirm::channel();
+                    link.confirm_after(*number, reply, true);
+                    confirm
+                });
                 let step = ConnectStep::Connected {
-                    attachment: Attachment::new(node, link, epoch, mailbox),
+                    attachment,
                     is_resumed,
                     expiry: Duration::from_millis(expiry_ms),
                 };
@@ -120,6 +136,12 @@ fn answer(node: &Arc<Node>, link: &Arc<HomeLink>, orders: Vec<SessionOrder>, bat
                     true => ConnectStep::OccupiedBySilent,
                     false => ConnectStep::Occupied,
                 })));
+            }
+            (OrderReply::Routed(reply), Ok(ClientAnswer::Changed(is_new))) => {
+                match batch.marks.last {
+                    Some(number) => link.confirm_after(number, reply, is_new),
+                    None => drop(reply.send(Ok(is_new))),
+                }
             }
             (reply, answer) => reply.answer(answer),
         }

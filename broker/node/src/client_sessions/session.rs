@@ -87,6 +87,12 @@ impl ClientSession {
         self.attachment.epoch
     }
 
+    /// If the will or messages of the client's earlier connections are not routed yet: resolves when
+    /// they are. The connection must publish nothing before that.
+    pub const fn take_predecessors(&mut self) -> Option<ClientConfirm> {
+        self.attachment.predecessors.take()
+    }
+
     /// True if the connection continues an earlier session.
     #[must_use]
     pub const fn is_resumed(&self) -> bool {
@@ -138,11 +144,15 @@ impl ClientSession {
     /// Publishes a message through the shard's outbox, unless the session has its packet id
     /// already; then it confirms with false. Waits only for capacity. If the future is dropped,
     /// nothing is published. After a refusal, publishes are refused until its confirmation has been
-    /// awaited.
+    /// awaited. A retained message is confirmed when it has become the last value.
     pub async fn publish_once(&mut self, packet_id: u16, message: LiveMessage) -> ClientConfirm {
         let (bytes, record) = match record_of(&message) {
             Ok(encoded) => encoded,
             Err(refusal) => return ClientConfirm::decided(Err(refusal)),
+        };
+        let kind = match message.retain {
+            true => OrderReply::Routed,
+            false => OrderReply::Confirm,
         };
         drop(message);
         let Attachment {
@@ -158,7 +168,7 @@ impl ClientSession {
             packet_id,
             bytes,
         };
-        let mut order = SessionOrder::new(change, OrderReply::Confirm(reply));
+        let mut order = SessionOrder::new(change, kind(reply));
         let permit = tokio::select! {
             biased;
             permit = link.admit(node, record.len()) => permit,

@@ -56,12 +56,13 @@ struct Turn {
 }
 
 impl Conversation {
-    pub(super) fn new(socket: Socket, welcome: Welcome) -> Self {
+    pub(super) fn new(socket: Socket, mut welcome: Welcome) -> Self {
         let ids = match welcome.session.is_lasting() {
             true => IdStore::Session,
             false => IdStore::Connection,
         };
-        let requests = Requests::new(ids, welcome.session.epoch());
+        let predecessors = welcome.session.take_predecessors();
+        let requests = Requests::new(ids, welcome.session.epoch(), predecessors);
         Self {
             session: welcome.session,
             lapse: welcome.lapse,

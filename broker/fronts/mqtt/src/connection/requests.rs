@@ -10,7 +10,9 @@ use std::task::{Context, Poll};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_cluster::argument::invalid;
-use millrace_cluster::{AnswerAddress, Entries, LiveMessage, LiveOptions, LivePublisher};
+use millrace_cluster::{
+    AnswerAddress, ClientConfirm, Entries, LiveMessage, LiveOptions, LivePublisher,
+};
 use millrace_front::{Purpose, Reservation};
 use millrace_proto::v1;
 use millrace_types::{ErrorCode, Qos, Refusal, SUBJECT_BYTES_MAX};
@@ -74,10 +76,14 @@ pub(super) struct Requests {
     ids: IdStore,
     /// The epoch of the connection in its session.
     epoch: u64,
+    /// Publishes wait for this, so that they follow the will of the client's earlier connection.
+    predecessors: Option<ClientConfirm>,
+    /// True if the latest retained publish went through the session; `None` before the first.
+    retained_in_session: Option<bool>,
 }
 
 impl Requests {
-    pub(super) fn new(ids: IdStore, epoch: u64) -> Self {
+    pub(super) fn new(ids: IdStore, epoch: u64, predecessors: Option<ClientConfirm>) -> Self {
         Self {
             waiting: VecDeque::new(),
             waiting_bytes: 0,
@@ -87,6 +93,8 @@ impl Requests {
             aliases: InboundAliases::default(),
             ids,
             epoch,
+            predecessors,
+            retained_in_session: None,
         }
     }
 
@@ -144,7 +152,8 @@ impl Requests {
         out: &mut Output,
     ) -> Result<Option<SessionCall>, Fault> {
         loop {
-            if let Err(fault) = self.replies.advance(context, &client.link, out) {
+            let advanced = self.replies.advance(context, &client.link, out);
+            if let Err(fault) = advanced.and_then(|()| self.follow_predecessors(context)) {
                 self.waiting.clear();
                 (self.waiting_bytes, self.admitting) = (0, None);
                 return Err(fault);
@@ -201,6 +210,16 @@ impl Requests {
         }
     }
 
+    fn follow_predecessors(&mut self, context: &mut Context<'_>) -> Result<(), Fault> {
+        if let Some(routed) = &mut self.predecessors
+            && let Poll::Ready(result) = routed.poll_unpin(context)
+        {
+            self.predecessors = None;
+            result?;
+        }
+        Ok(())
+    }
+
     fn push(&mut self, request: Request, bytes: usize) {
         self.waiting_bytes += bytes;
         self.waiting.push_back((request, bytes));
@@ -218,6 +237,15 @@ impl Requests {
                 Request::Session(SessionCall::Subscribe(_) | SessionCall::Unsubscribe(_)),
                 _,
             )) => self.replies.is_empty(),
+            Some((Request::Publish(..), _)) if self.predecessors.is_some() => false,
+            // Messages through the session and past it could overtake each other.
+            Some((Request::Publish(publish, _), _)) if publish.retain => {
+                let way = Some(publish.qos == Qos::ExactlyOnce && self.ids == IdStore::Session);
+                if self.replies.is_empty() || self.retained_in_session.is_none() {
+                    self.retained_in_session = way;
+                }
+                self.retained_in_session == way && self.replies.has_room()
+            }
             Some(_) => self.replies.has_room(),
         };
         let next = self.waiting.pop_front_if(|_| is_due)?;

@@ -116,6 +116,11 @@ impl<'a> Routes<'a> {
             true => delayed::wake(&mut message, self.now)?,
             false => Vec::new(),
         };
+        // A frozen node may still have publishes of the connection, which must not replace its will.
+        message.epoch = entry
+            .will_epoch()
+            .filter(|_| message.retain)
+            .or(message.epoch);
         let (decoded, message) = (message.message()?, Arc::new(message));
         let routes = match entry.was_delayed() {
             true => due_routes(view, exchange, &decoded, &more_keys)?,

@@ -1,5 +1,6 @@
 //! Lets a connect wait for the wills that became due before it. A device that returns publishes
-//! "online" at once, and the "offline" of its earlier connection must not come after that.
+//! "online" at once, and the "offline" of its earlier connection must not come after that. If the
+//! wait runs out, the publishes of that device wait instead (`client_sessions::behind`).
 
 use std::pin::pin;
 use std::time::Duration;
@@ -31,22 +32,35 @@ impl Node {
         tokio::select! {
             biased;
             // After a refusal, nothing can be waited for.
-            _ = self.wills_sent(shard, last) => {}
+            _ = self.sent(shard, last) => {}
             () = self.host.sleep(WAIT_MAX) => {
                 self.pumps.lock(shard).stalled_outboxes.insert(shard, first);
             }
         }
     }
 
-    async fn wills_sent(&self, shard: ShardId, last: u64) -> Result<(), Refusal> {
+    /// Waits in the same way for one message. Returns the number below which all are routed.
+    pub(crate) async fn await_routed(&self, shard: ShardId, number: u64) -> Result<u64, Refusal> {
+        tokio::select! {
+            biased;
+            end = self.sent(shard, number) => end,
+            () = self.host.sleep(WAIT_MAX) => self.ask(shard, |it| it.outbox().routed_end()).await,
+        }
+    }
+
+    async fn sent(&self, shard: ShardId, last: u64) -> Result<u64, Refusal> {
         let is_routed = move |shard: &Shard| shard.outbox().has_routed(last);
         self.await_outbox(shard, None, is_routed).await?;
-        let ends = |shard: &Shard| Vec::from_iter(shard.outbox().lane_ends());
-        for (log, end) in self.ask(shard, ends).await? {
+        let ends = |shard: &Shard| {
+            let outbox = shard.outbox();
+            (outbox.routed_end(), Vec::from_iter(outbox.lane_ends()))
+        };
+        let (routed_end, lanes) = self.ask(shard, ends).await?;
+        for (log, end) in lanes {
             let has_arrived = move |shard: &Shard| shard.outbox().has_arrived(log, end);
             self.await_outbox(shard, Some(log), has_arrived).await?;
         }
-        Ok(())
+        Ok(routed_end)
     }
 
     /// Waits until a pump has made a condition true, or cannot go on.

@@ -150,3 +150,81 @@ fn a_node_that_stops_commits_acknowledgements_and_holds_back_wills_for_clients_t
         assert_eq!(fleet.watched(&wills, SOON).await, None);
     });
 }
+
+#[test]
+fn only_the_client_of_a_delayed_will_waits_for_it() {
+    with_fleet(447, |fleet| async move {
+        let [leader, lost, other] = fleet.around("c").await;
+        let ids = (0..).map(|number| format!("other-{number}"));
+        let mut ids = ids.filter(|id| fleet.home(id) == fleet.home("c"));
+        let mut stalling = fleet.connect(other, lasting(&ids.next().unwrap())).await;
+        let old = fleet.connect(other, fleet.with_will("c")).await;
+        let (_silent, wills) = (
+            fleet.watch(lost, "#").await,
+            fleet.watch(leader, "will").await,
+        );
+        fleet.isolate(lost);
+        let first = fleet.live_message("a.x", "first", Qos::ExactlyOnce);
+        stalling.publish_once(1, first).await.await.unwrap();
+        drop(old);
+
+        let bystander = fleet.connect(leader, lasting(&ids.next().unwrap()));
+        let back = fleet.connect(other, lasting("c"));
+        let (mut back, mut bystander) = futures::future::join(back, bystander).await;
+
+        assert!(bystander.take_predecessors().is_none());
+        assert_eq!(wills.try_next(), Ok(None));
+        back.take_predecessors().unwrap().await.unwrap();
+        assert_eq!(text_of(&wills.try_next().unwrap().unwrap().message), "c");
+    });
+}
+
+#[test]
+fn a_retained_message_with_qos_2_is_the_last_value_when_it_is_confirmed() {
+    with_fleet(448, |fleet| async move {
+        let [leader, lost, other] = fleet.around("c").await;
+        let mut session = fleet.connect(other, lasting("c")).await;
+        let _silent = fleet.watch(lost, "#").await;
+        fleet.isolate(lost);
+
+        for (packet_id, text) in [(1, "first"), (2, "second")] {
+            let mut message = fleet.live_message("a.x", text, Qos::ExactlyOnce);
+            message.retain = true;
+            session
+                .publish_once(packet_id, message)
+                .await
+                .await
+                .unwrap();
+        }
+
+        assert_eq!(fleet.last_value(leader, "a.x").await, "second");
+    });
+}
+
+#[test]
+fn a_late_publish_of_a_connection_does_not_replace_its_will() {
+    with_fleet(449, |fleet| async move {
+        let (wills, mut connect) = (fleet.watch(0, "will").await, fleet.with_will("c"));
+        connect.will.as_mut().unwrap().message.retain = true;
+        let epoch = fleet.connect(0, connect).await.epoch();
+        fleet.watched(&wills, SOON).await.unwrap();
+
+        let mut late = fleet.live_message("will", "online", Qos::AtLeastOnce);
+        (late.retain, late.epoch) = (true, Some(epoch));
+        let kept = fleet
+            .broker(0)
+            .keep_last_value(&exchange(), Arc::new(late))
+            .await;
+
+        assert_eq!(kept.await.unwrap_err().code, ErrorCode::RevisionConflict);
+        assert_eq!(fleet.last_value(1, "will").await, "c");
+    });
+}
+
+impl Fleet {
+    async fn last_value(&self, node: usize, subject: &str) -> String {
+        let filter = SubjectFilter::parse_pattern(subject).unwrap();
+        let mut values = self.broker(node).last_values(&exchange(), filter);
+        text_of(&values.next_page().await.unwrap().unwrap()[0])
+    }
+}
