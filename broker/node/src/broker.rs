@@ -4,6 +4,7 @@
 pub(crate) mod api;
 pub(crate) mod browse;
 pub(crate) mod bundle;
+mod claims;
 pub(crate) mod clients;
 mod consume;
 mod declare;

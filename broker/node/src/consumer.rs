@@ -109,7 +109,7 @@ impl Consumer {
     pub fn introduce(&mut self, queue: &Address, name: &str, mut client: ConsumerClient) {
         client.since = self.node.system_time();
         let (queue, name) = (queue.clone(), name.to_owned());
-        let attendee = Arc::new(Attendee::new(queue, self.session(), name, client));
+        let attendee = Arc::new(Attendee::new(queue, &self.connection, name, client));
         self.node.figures.attendance.enter(&attendee);
         self.attendee = Some(attendee);
     }

@@ -1,5 +1,5 @@
 //! The clients that consume from the queues that this node leads: connected sessions, pollers, and
-//! the last consumer that has left. Only for people; the engine's sessions decide about messages.
+//! the last consumer that has left. The engine's sessions, not these, decide about messages.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -8,6 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use millrace_proto::v1::ConsumerCount;
 use millrace_types::{Address, SessionId, Wall};
+
+use crate::consumer::connection::Connection;
 
 /// Upper bound of the hosts whose polls are kept for one queue. The longest silent one gives way.
 const POLLING_HOSTS_MAX: usize = 256;
@@ -64,6 +66,7 @@ pub(crate) struct Attendance(Mutex<BTreeMap<Address, Attendees>>);
 pub(crate) struct Attendee {
     queue: Address,
     session: SessionId,
+    connection: Arc<Connection>,
     name: String,
     client: ConsumerClient,
     /// In milliseconds; 0 if the client has settled nothing.
@@ -103,13 +106,14 @@ impl ConsumerClient {
 impl Attendee {
     pub(crate) fn new(
         queue: Address,
-        session: SessionId,
+        connection: &Arc<Connection>,
         name: String,
         client: ConsumerClient,
     ) -> Self {
         Self {
             queue,
-            session,
+            session: connection.session,
+            connection: Arc::clone(connection),
             name,
             client,
             last_settled: AtomicU64::new(0),
@@ -157,6 +161,15 @@ impl Attendance {
                 is_lost: !attendee.is_closed.load(Ordering::Relaxed),
             });
         }
+    }
+
+    pub(crate) fn connections(&self, queue: &Address) -> Vec<Arc<Connection>> {
+        let all = self.lock();
+        let attendees = all
+            .get(queue)
+            .into_iter()
+            .flat_map(|it| it.sessions.values());
+        attendees.map(|it| Arc::clone(&it.connection)).collect()
     }
 
     pub(crate) fn client(&self, queue: &Address, session: SessionId) -> Option<ConsumerClient> {

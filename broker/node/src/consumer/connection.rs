@@ -371,6 +371,12 @@ impl Connection {
         self.changed.notify_one();
     }
 
+    /// True if the client is connected to this node, or has been heard at this time or later.
+    pub(crate) fn is_present(&self, since: Instant) -> bool {
+        let state = self.lock();
+        !state.is_relayed || state.heard >= since
+    }
+
     /// Notes a sign of life from the client.
     pub(crate) fn touch(&self, now: Instant) {
         let was_silent = self.lock().hear(now);

@@ -504,3 +504,32 @@ async fn the_queues_of_a_node_that_stays_away_are_deleted() {
     assert_eq!(counts(&nodes[0], OWN).await, Err(ErrorCode::InUse));
     deleted(&nodes[0]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_claim_waits_for_the_verdict_on_an_owner_whose_node_is_silent() {
+    let mut nodes = three().await;
+    let [old, new] = [1, 0].map(|node| cluster(&nodes[node]).queue_owner());
+    declare(&nodes[1], &client().with_owner(&old), exclusive())
+        .await
+        .unwrap();
+
+    nodes[1].stop().await;
+
+    let (there, caller) = (cluster(&nodes[0]), client().with_owner(&new));
+    there.declare_queue(&caller, exclusive()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_claim_waits_for_the_end_of_an_exclusive_session_that_has_lost_its_node() {
+    let mut node = one().await;
+    node.declare(vec![queue("orders")]).await;
+    let mut open = opening(QUEUE, 1);
+    (open.options.exclusive, open.options.session_ttl) = (true, Some(Duration::from_secs(3)));
+    let old = consume(&node, open.clone()).await.unwrap();
+    node.stop().await;
+    drop(old);
+
+    node.restart().await;
+
+    consume(&node, open).await.unwrap();
+}

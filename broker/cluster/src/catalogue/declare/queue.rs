@@ -102,7 +102,7 @@ impl CatalogueLayer {
             };
             match refusal.code {
                 _ if attempts == ATTEMPTS_MAX => return Err(refusal),
-                ErrorCode::InUse if attempts == 1 => self.delete_if_ended(&queue.address).await,
+                ErrorCode::InUse if attempts == 1 => self.delete_if_ended(&queue.address).await?,
                 ErrorCode::NoSuchQueue => {}
                 _ => return Err(refusal),
             }

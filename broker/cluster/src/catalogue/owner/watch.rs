@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use super::{delete, owner_of, with_log};
 use crate::base::caller::Caller;
 use crate::base::system::lock;
-use crate::base::tasks::Kind;
+use crate::base::tasks::{Kind, draining};
 use crate::catalogue::CatalogueLayer;
 use crate::forward::operation::{Operation, Place, operate};
 
@@ -28,6 +28,8 @@ const REPLY_WITHIN: Duration = Duration::from_secs(2);
 /// `UNANSWERED_MIN` questions in a row, so that a pause of the leader itself ends none.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 const UNANSWERED_MIN: u32 = 4;
+/// How long a new claim waits for the fate of a silent owner: an election, and then the above.
+const VERDICT_WITHIN: Duration = Duration::from_secs(30);
 
 /// What the leader of the catalogue remembers between its questions.
 #[derive(Default)]
@@ -60,16 +62,41 @@ impl CatalogueLayer {
         });
     }
 
-    /// Deletes a queue if its owner's node says that the connection has ended.
-    pub(crate) async fn delete_if_ended(&self, queue: &Address) {
-        let view = self.broker().catalogue().borrow().clone();
+    /// Deletes a queue if its owner's node says that the connection has ended. While that node is
+    /// silent, this waits until it answers or the catalogue's leader has deleted the queue.
+    ///
+    /// # Errors
+    /// `SHARD_UNAVAILABLE` if neither happens in time; `DRAINING`.
+    pub(crate) async fn delete_if_ended(&self, queue: &Address) -> Result<(), Refusal> {
+        let (mut views, until) = (self.broker().catalogue(), Instant::now() + VERDICT_WITHIN);
+        let view = views.borrow().clone();
         let Some(owner) = owner_of(&view, queue).filter(|_| !view.is_held()) else {
-            return;
+            return Ok(());
         };
-        let ended = self.ended(owner.node, vec![owner]).await;
-        if ended.is_ok_and(|ended| !ended.is_empty()) {
+        let asking = async {
+            while Instant::now() < until {
+                match self.ended(owner.node, vec![owner]).await {
+                    Ok(ended) => return Ok(!ended.is_empty()),
+                    Err(_) => sleep(ASK_EVERY).await,
+                }
+            }
+            let text = format!(
+                "{queue} belongs to a connection of node {}, which has not answered for \
+                 {VERDICT_WITHIN:?}; nothing was declared",
+                owner.node
+            );
+            Err(Refusal::new(ErrorCode::ShardUnavailable, text).with("address", queue.to_string()))
+        };
+        let has_ended = tokio::select! {
+            biased;
+            has_ended = asking => has_ended?,
+            _ = views.wait_for(|view| owner_of(view, queue) != Some(owner)) => false,
+            () = self.tasks().stop().draining() => return Err(draining()),
+        };
+        if has_ended {
             delete(self, with_log(&view, queue).as_slice()).await;
         }
+        Ok(())
     }
 
     /// Asks a node which of its connections have ended.

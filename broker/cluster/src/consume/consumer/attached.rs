@@ -35,7 +35,7 @@ impl AtLeader for Opening<'_> {
     type Answer = (Attached, Opened);
 
     async fn here(&mut self, broker: &Broker) -> Result<Self::Answer, Refusal> {
-        let opening = broker.open_consumer_as(self.open.clone(), self.user);
+        let opening = broker.claim_consumer(self.open, self.user);
         let (mut consumer, events) = opening.await?;
         consumer.introduce(&self.open.address, self.name, self.client.clone());
         let opened = Opened {

@@ -107,6 +107,11 @@ impl WallClock {
         self.lock().witnesses.nodes(now).collect()
     }
 
+    /// True if a node has reported its clock at this time or later.
+    pub(crate) fn has_heard(&self, node: NodeId, since: Instant) -> bool {
+        self.lock().witnesses.has_heard(node, since)
+    }
+
     /// Whether the clocks of most nodes show this time. A node alone has no such proof.
     pub(crate) fn is_shared(&self, time: TimeOfDay, now: Instant) -> bool {
         let majority = self.lock().witnesses.majority(time.wall, now);

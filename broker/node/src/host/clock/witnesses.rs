@@ -63,6 +63,10 @@ impl Witnesses {
         all.filter_map(move |(node, told)| (!told.is_older(HEARD_WITHIN, now)).then_some(*node))
     }
 
+    pub(super) fn has_heard(&self, node: NodeId, since: Instant) -> bool {
+        self.0.get(&node).is_some_and(|told| told.at >= since)
+    }
+
     fn walls(&self, now: Instant) -> impl Iterator<Item = Wall> {
         let heard = self.0.values();
         let heard = heard.filter(move |told| !told.is_older(HEARD_WITHIN, now));
