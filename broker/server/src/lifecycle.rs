@@ -364,12 +364,12 @@ fn credentials(
 
 /// Creates the cluster API. Other nodes are called with the token of the guard.
 fn cluster(broker: &Broker, guard: &Arc<Guard>, access: Access, config: &Config) -> Cluster {
-    let credential = Arc::clone(guard) as Arc<_>;
     let tasks = Tasks::new(Stop::default());
     access.belongs_to(broker.map().cluster_id, broker.node_id().to_string());
-    let cluster = Cluster::new(broker.clone(), credential, access, tasks);
+    let cluster = Cluster::new(broker.clone(), Arc::clone(guard) as Arc<_>, access, tasks);
     cluster.allow_clients(config.client_quotas.clone());
     cluster.watch_owners();
+    cluster.watch_majority();
     cluster.start_sampling(config.verdict_hold);
     cluster
 }

@@ -2,6 +2,7 @@
 //! acceptor adds and removes them, and a call that proves an identity names the user.
 
 mod everywhere;
+mod majority;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -15,13 +16,13 @@ use futures::task::AtomicWaker;
 use millrace_access::{Mode, Principal};
 use millrace_proto::v1;
 use millrace_types::NodeId;
-use tracing::info;
 
 use crate::auth::AuthLayer;
 use crate::base::caller::{Caller, ClientOrigin};
 use crate::base::system::lock;
 
 pub(crate) use everywhere::{ConnectionSearch, EndConnection, FindConnections};
+pub use majority::{NO_MAJORITY, WhenCutOff};
 
 /// Upper bound for the name that a client gives itself. Longer ones are cut.
 const CLIENT_NAME_CHARS_MAX: usize = 128;
@@ -37,6 +38,29 @@ pub struct Arrival {
     pub client: SocketAddr,
     /// True if the client uses TLS.
     pub is_encrypted: bool,
+    /// The rule of the listener.
+    pub when_cut_off: WhenCutOff,
+}
+
+/// Why the cluster closes a connection.
+#[derive(Debug, PartialEq, Eq)]
+pub enum CloseRequest {
+    /// By `Cluster::close_connection`, with the caller's reason, which may be empty.
+    Asked(String),
+    /// The node reaches no majority.
+    CutOff,
+}
+
+impl CloseRequest {
+    /// The reason for the client.
+    #[must_use]
+    pub fn text(&self) -> &str {
+        match self {
+            Self::Asked(reason) if reason.is_empty() => "closed on request",
+            Self::Asked(reason) => reason,
+            Self::CutOff => NO_MAJORITY,
+        }
+    }
 }
 
 /// An open connection of a client. It is in the table, and counts for quotas, until it is dropped.
@@ -49,6 +73,7 @@ pub struct OpenConnection {
 pub(crate) struct ConnectionTable {
     rows: Mutex<ConnectionRows>,
     last_id: AtomicU64,
+    is_cut_off: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -69,8 +94,7 @@ struct ConnectionRow {
     requests: AtomicU64,
     received_bytes: AtomicU64,
     sent_bytes: AtomicU64,
-    /// Set when a caller has asked to close the connection.
-    close_reason: OnceLock<String>,
+    close_reason: OnceLock<CloseRequest>,
     /// True if the front closes the connection on request, in the words of its protocol.
     is_closed_by_front: AtomicBool,
     front: AtomicWaker,
@@ -168,20 +192,38 @@ impl OpenConnection {
         counter.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// True if reads and writes have to fail, because of `Cluster::close_connection`.
+    /// The name that the client has given itself.
+    #[must_use]
+    pub fn client_name(&self) -> Option<&str> {
+        self.row.client_name.get().map(String::as_str)
+    }
+
+    /// The user that the client has proven to be.
+    #[must_use]
+    pub fn user(&self) -> Option<&str> {
+        self.row.user.get().map(String::as_str)
+    }
+
+    /// Set once the cluster wants the connection closed.
+    #[must_use]
+    pub fn close_request(&self) -> Option<&CloseRequest> {
+        self.row.close_reason.get()
+    }
+
+    /// True if reads and writes have to fail, because of a [`CloseRequest`].
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.row.close_reason.get().is_some()
             && !self.row.is_closed_by_front.load(Ordering::Relaxed)
     }
 
-    /// Polls for the reason given to `Cluster::close_connection`. From the first poll on, the
-    /// front has to close the connection itself. For one task only.
-    pub fn poll_close_request(&self, context: &Context<'_>) -> Poll<&str> {
+    /// Polls for a [`CloseRequest`]. From the first poll on, the front has to close the connection
+    /// itself. For one task only.
+    pub fn poll_close_request(&self, context: &Context<'_>) -> Poll<&CloseRequest> {
         self.row.is_closed_by_front.store(true, Ordering::Relaxed);
         self.row.front.register(context.waker());
         let reason = self.row.close_reason.get();
-        reason.map_or(Poll::Pending, |reason| Poll::Ready(reason.as_str()))
+        reason.map_or(Poll::Pending, Poll::Ready)
     }
 
     /// Has a task woken when the connection is closed; a reader also when the client logs in.
@@ -219,6 +261,7 @@ impl Default for ConnectionTable {
         let first = u64::try_from(now.unwrap_or_default().as_micros());
         Self {
             rows: Mutex::default(),
+            is_cut_off: AtomicBool::new(false),
             last_id: AtomicU64::new(first.unwrap_or(0)),
         }
     }
@@ -254,9 +297,7 @@ impl ConnectionRow {
         }
     }
 
-    fn close(&self, reason: String) {
-        let (client, protocol) = (self.arrival.client, self.arrival.protocol);
-        info!(%client, protocol, "closing a connection on request");
+    fn close(&self, reason: CloseRequest) {
         self.close_reason.get_or_init(|| reason);
         self.front.wake();
         self.wakers.iter().for_each(AtomicWaker::wake);

@@ -19,7 +19,6 @@ use millrace_types::ErrorCode;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tracing::debug;
 
 use crate::client::{Client, general_fault, patient};
 use crate::fault::{Code, Fault};
@@ -81,14 +80,14 @@ pub(crate) async fn serve(
         };
         if let Ending::Failed(fault) = &ending {
             fault.count(&link);
+            link.closing(fault);
         }
         outbox.seal(match &ending {
             Ending::Closed => Some(Reply::CloseOk),
             Ending::Failed(fault) => Some(Reply::Close(fault)),
             Ending::Lost => None,
         });
-        if let Ending::Failed(fault) = ending {
-            debug!(reason = ?fault.to_string(), "closing an AMQP connection");
+        if matches!(ending, Ending::Failed(_)) {
             // A socket with unread bytes is reset at its close, which may hide the reason.
             Box::pin(timeout(FAREWELL_MAX, source.skip_to_close()))
                 .await
@@ -131,7 +130,9 @@ async fn converse(welcome: Welcome, source: &mut FrameSource) -> Ending {
             () = client.lost.cancelled() => Err(Ending::Lost),
             fault = client.failed() => Err(fault.into()),
             () = &mut draining => Err(Fault::shutdown().into()),
-            reason = client.link.close_requested() => Err(closed_on_request(reason).into()),
+            request = client.link.close_requested() => {
+                Err(Fault::new(Code::ConnectionForced, request.text()).into())
+            }
             refusal = lapse.ended() => {
                 Err(Fault::new(Code::ConnectionForced, refusal.message).into())
             }
@@ -152,18 +153,11 @@ async fn converse(welcome: Welcome, source: &mut FrameSource) -> Ending {
     client.locks.forget(&client.outbox);
     // Otherwise, and if the catalogue does not answer in time, the deletion goes on in the
     // background. A lost client may be back already, and need the place of its old connection.
-    if !matches!(ending, Ending::Lost) || client.cluster.tasks().stop().is_draining() {
+    let waits = !matches!(ending, Ending::Lost) || client.cluster.tasks().stop().is_draining();
+    if waits && !client.cluster.is_cut_off() {
         Box::pin(timeout(FINISH_MAX, owner.close())).await.ok();
     }
     ending
-}
-
-fn closed_on_request(reason: &str) -> Fault {
-    let reason = Some(reason).filter(|reason| !reason.is_empty());
-    Fault::new(
-        Code::ConnectionForced,
-        reason.unwrap_or("closed on request"),
-    )
 }
 
 /// Lets the channels finish, and returns the ending that the client is told.
@@ -177,6 +171,11 @@ async fn finish(
     let given_up = async {
         match ending {
             Ending::Closed => source.skip_to_end().await,
+            // No channel can finish, and the client should not wait for that.
+            Ending::Failed(ref fault) if client.cluster.is_cut_off() => {
+                client.link.closing(fault);
+                client.outbox.seal(Some(Reply::Close(fault)));
+            }
             Ending::Failed(_) => sleep(FINISH_MAX).await,
             Ending::Lost => client.outbox.seal(None),
         }

@@ -4,11 +4,11 @@
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
-use millrace_cluster::Stop;
+use millrace_cluster::{Stop, WhenCutOff};
 use millrace_front::{Connection, Listener};
 use millrace_http2::Coalescing;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -18,7 +18,10 @@ use tonic::transport::server::Connected;
 
 /// Number of bytes that every client sends first: the preface and the 9 bytes of the header of a
 /// `SETTINGS` frame (RFC 9113 §3.4). After that, keep-alive finds out whether it is still there.
-const GREETING_BYTES: usize = 24 + 9;
+const GREETING_BYTES: usize = PREFACE.len() + 9;
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// The header of a `GOAWAY` frame without debug data. A stream id and an error code follow.
+const GO_AWAY: [u8; 9] = [0, 0, 8, 7, 0, 0, 0, 0, 0];
 /// Flow-control window of a stream. It has 32 times the default size, with which one stream carries
 /// only about 1 MB/s at a round trip of 64 ms.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
@@ -64,6 +67,7 @@ pub struct ClientPort {
 
 impl millrace_front::Front for ClientPort {
     fn serve(&self, listener: Listener) -> BoxFuture<'static, Result<(), String>> {
+        let listener = listener.when_cut_off(WhenCutOff::CloseOld);
         let connections = listener.into_acceptor().map(|connection| {
             let link = connection.link().clone();
             link.multiplex(STREAM_WINDOW_BYTES.into());
@@ -83,6 +87,10 @@ pub struct Http2Connection<I> {
     info: I,
     /// Number of bytes of the greeting that have not arrived.
     greeting_left: usize,
+    /// When the last read has ended; `None` before the first.
+    heard: Option<Instant>,
+    /// The error code, if the last write has ended with `GOAWAY`.
+    go_away: Option<u8>,
 }
 
 impl<I> Http2Connection<I> {
@@ -92,6 +100,29 @@ impl<I> Http2Connection<I> {
             connection,
             info,
             greeting_left: GREETING_BYTES,
+            heard: None,
+            go_away: None,
+        }
+    }
+
+    fn note_write(&mut self, bytes: &[u8]) {
+        let frame = bytes.last_chunk::<{ GO_AWAY.len() + 8 }>();
+        self.go_away = frame
+            .filter(|it| it.starts_with(&GO_AWAY))
+            .map(|[.., code]| *code);
+    }
+}
+
+/// The server does not report why it ends a connection, so the reason is taken from the traffic.
+impl<I> Drop for Http2Connection<I> {
+    fn drop(&mut self) {
+        let (link, silence_max) = (self.connection.link(), KEEP_ALIVE_EVERY + KEEP_ALIVE_WITHIN);
+        if let Some(code @ 1..) = self.go_away {
+            link.closing(&format_args!(
+                "the client has caused error {code} of HTTP/2"
+            ));
+        } else if self.heard.is_some_and(|at| at.elapsed() >= silence_max) {
+            link.closing(&"the client has not answered a ping");
         }
     }
 }
@@ -112,7 +143,15 @@ impl<I: Unpin> AsyncRead for Http2Connection<I> {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.connection).poll_read(context, buffer))?;
+        self.heard = Some(Instant::now());
         if self.greeting_left > 0 {
+            let expected = PREFACE.iter().skip(GREETING_BYTES - self.greeting_left);
+            let mut pairs = expected.zip(buffer.filled().iter().skip(before));
+            // At the other ports, nodes try TLS first as a matter of course.
+            if self.connection.link().is_of_client() && pairs.any(|(a, b)| a != b) {
+                let reason = "the client does not speak HTTP/2, or uses TLS at a port without it";
+                self.connection.link().closing(&reason);
+            }
             let read = buffer.filled().len() - before;
             self.greeting_left = self.greeting_left.saturating_sub(read);
             if self.greeting_left == 0 {
@@ -129,6 +168,7 @@ impl<I: Unpin> AsyncWrite for Http2Connection<I> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.note_write(bytes);
         Pin::new(&mut self.connection).poll_write(context, bytes)
     }
 
@@ -137,6 +177,9 @@ impl<I: Unpin> AsyncWrite for Http2Connection<I> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        if let Some(last) = slices.iter().rfind(|it| !it.is_empty()) {
+            self.note_write(last);
+        }
         Pin::new(&mut self.connection).poll_write_vectored(context, slices)
     }
 

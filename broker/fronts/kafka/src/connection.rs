@@ -116,15 +116,19 @@ async fn write_all(
     link: &Link,
     mut queued: mpsc::Receiver<Queued>,
 ) -> io::Result<()> {
+    let stalled = |_| io::Error::new(io::ErrorKind::TimedOut, "the client reads no responses");
     while let Some((response, _place)) = queued.recv().await {
         let mut rest = response.await?;
         let _memory = link.unread().map(|it| it.enter(rest.remaining() as u64));
         while rest.has_remaining() {
-            if timeout(STALL_MAX, socket.write_buf(&mut rest)).await?? == 0 {
+            let written = timeout(STALL_MAX, socket.write_buf(&mut rest)).await;
+            if written.map_err(stalled)?? == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
         }
-        timeout(STALL_MAX, socket.flush()).await??;
+        timeout(STALL_MAX, socket.flush())
+            .await
+            .map_err(stalled)??;
     }
     Ok(())
 }
@@ -135,17 +139,18 @@ impl Requests {
         let mut draining = pin!(link.draining());
         let login_until = Instant::now() + LOGIN_WITHIN;
         while !self.session.has_failed() {
-            let until = match self.session.identity().is_none() && link.is_unauthenticated() {
-                true => login_until,
-                false => Instant::now() + IDLE_MAX,
+            let (until, late) = match self.session.identity().is_none() && link.is_unauthenticated()
+            {
+                true => (login_until, "the client has not logged in in time"),
+                false => (Instant::now() + IDLE_MAX, "the client is idle"),
             };
             let is_token = self.session.expects_token();
             let head = tokio::select! {
                 biased;
                 () = &mut draining => return Ok(()),
                 refusal = self.session.ended() => return Err(io::Error::other(refusal)),
-                () = sleep_until(until) => return Err(io::ErrorKind::TimedOut.into()),
-                head = Head::read(&mut self.socket, is_token) => head?,
+                () = sleep_until(until) => return Err(io::Error::new(io::ErrorKind::TimedOut, late)),
+                head = Head::read(&mut self.socket, &link, is_token) => head?,
             };
             let queued = match head {
                 None => return Ok(()),
@@ -270,6 +275,7 @@ impl Head {
     /// Returns `None` if the client has closed the connection between two requests.
     async fn read(
         socket: &mut BufReader<ReadHalf<Connection>>,
+        link: &Link,
         is_token: bool,
     ) -> io::Result<Option<Self>> {
         if socket.fill_buf().await?.is_empty() {
@@ -283,7 +289,11 @@ impl Head {
         let length = length.ok_or(Malformed("it has no header"))?;
         let (key, version) = (socket.read_i16().await?, socket.read_i16().await?);
         let api = apis::find(key, version).ok_or_else(|| {
-            let text = format!("version {version} of the API with the key {key} is not served");
+            if let Some(name) = client_id(socket.buffer()) {
+                link.name_client(name);
+            }
+            let name = ApiKey::try_from(key).map_or("unknown".into(), |it| format!("{it:?}"));
+            let text = format!("version {version} of the API {key} ({name}) is not served");
             io::Error::new(io::ErrorKind::Unsupported, text)
         })?;
         Ok(Some(Self::Request {
@@ -292,6 +302,12 @@ impl Head {
             length,
         }))
     }
+}
+
+/// The client id in what has arrived of a header, from its correlation id on.
+fn client_id(header: &[u8]) -> Option<&[u8]> {
+    let (length, rest) = header.get(size_of::<i32>()..)?.split_first_chunk()?;
+    rest.get(..usize::try_from(i16::from_be_bytes(*length)).ok()?)
 }
 
 /// True if a request is malformed, too large or not served. Only a closed connection refuses it.

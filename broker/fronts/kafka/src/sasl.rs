@@ -141,6 +141,10 @@ impl Session {
             _ => (Exchange::Failed, ResponseError::IllegalSaslState.code()),
         };
         if error != 0 {
+            link.closing(&format_args!(
+                "the SASL mechanism {} is not offered now",
+                wanted.as_str()
+            ));
             link.count_refusals(ErrorCode::Unauthenticated, 1);
         }
         (self.exchange, self.is_bare) = (exchange, version == 0);
@@ -182,7 +186,10 @@ impl Session {
         token: &[u8],
     ) -> Result<Vec<u8>, Refusal> {
         let stepped = self.try_step(cluster, link, token).await;
-        stepped.inspect_err(|refusal| link.count_refusals(refusal.code, 1))
+        stepped.inspect_err(|refusal| {
+            link.count_refusals(refusal.code, 1);
+            link.closing(refusal);
+        })
     }
 
     async fn try_step(

@@ -15,7 +15,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use millrace_cluster::Cluster;
+use millrace_cluster::{Cluster, WhenCutOff};
 use millrace_front::{Connection, Front, Link, Listener, Mount, Portion};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -67,6 +67,7 @@ impl AsRef<[u8]> for CountedText {
 impl Front for HttpFront {
     fn serve(&self, listener: Listener) -> BoxFuture<'static, Result<(), String>> {
         let (front, namespace) = (self.clone(), listener.settings().namespace.clone());
+        let listener = listener.when_cut_off(WhenCutOff::CloseOld);
         listener.serve_each(move |it| front.clone().converse(namespace.clone(), it))
     }
 }
@@ -88,7 +89,10 @@ impl HttpFront {
         tokio::select! {
             biased;
             () = link.draining() => serving.as_mut().graceful_shutdown(),
-            _gone = &mut serving => return Ok(()),
+            served = &mut serving => return match served {
+                Err(it) if it.is_parse() || it.is_timeout() => Err(io::Error::other(it)),
+                _ => Ok(()),
+            },
         }
         let _gone = timeout(LEAVE_WITHIN, serving).await;
         Ok(())

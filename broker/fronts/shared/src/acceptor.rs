@@ -24,7 +24,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, Stream, StreamExt as _};
-use millrace_cluster::{Arrival, Direction, Mode, Stop};
+use millrace_cluster::{Arrival, Direction, Mode, NO_MAJORITY, Stop, WhenCutOff};
 use millrace_crds::listeners::TlsMode;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::{Instant, Sleep, sleep};
@@ -34,9 +34,10 @@ use tracing::{debug, info, warn};
 use self::greeting::GreetingLimits;
 use self::handshake::{Arriving, Failure};
 use self::places::ConnectionPlaces;
+use crate::close_log::CloseLog;
 use crate::connection::{Connection, LINGER_MAX, Socket, peer_certificates};
 use crate::counters::{Dropped, ProtocolCounters};
-use crate::link::{Account, Link, LinkState};
+use crate::link::{Account, Link, LinkState, is_client_gone};
 use crate::listener::{ListenerSettings, Services};
 use crate::memory::{Buffered, Unread};
 
@@ -69,6 +70,7 @@ pub struct Acceptor {
     tls: Vec<Arc<dyn Encryption>>,
     /// `None` if the connections are not those of clients.
     clients: Option<Clients>,
+    close_log: Arc<CloseLog>,
     greeting: GreetingLimits,
     linger_max: Duration,
     /// Number of connections that know of the drain.
@@ -91,6 +93,7 @@ struct Clients {
     settings: Arc<ListenerSettings>,
     services: Services,
     counters: Arc<ProtocolCounters>,
+    when_cut_off: WhenCutOff,
 }
 
 /// Time of the last occurrence of a problem. Near a limit, a problem can come and go with every
@@ -117,7 +120,9 @@ impl Acceptor {
     /// Accepts connections without TLS. `stop` shortens their time for the greeting.
     #[must_use]
     pub fn new(listener: TcpListener, stop: &Stop) -> Self {
+        let name = listener.local_addr().map(|it| it.to_string());
         Self {
+            close_log: Arc::new(CloseLog::new(name.unwrap_or_default())),
             listener,
             stop: stop.clone(),
             places: ConnectionPlaces::new(CONNECTIONS_DEFAULT),
@@ -151,12 +156,25 @@ impl Acceptor {
 
     pub(crate) fn for_clients(self, settings: Arc<ListenerSettings>, services: &Services) -> Self {
         let places = settings.connections_max;
+        let close_log = Arc::new(CloseLog::new(settings.kind.name.to_owned()));
         let clients = Some(Clients {
+            when_cut_off: WhenCutOff::Refuse,
             counters: services.counters.of(settings.kind.protocol),
             settings,
             services: services.clone(),
         });
-        Self { clients, ..self }.with_places(places)
+        Self {
+            clients,
+            close_log,
+            ..self
+        }
+        .with_places(places)
+    }
+
+    pub(crate) const fn set_when_cut_off(&mut self, rule: WhenCutOff) {
+        if let Some(clients) = &mut self.clients {
+            clients.when_cut_off = rule;
+        }
     }
 
     pub(crate) fn is_on_loopback(&self) -> bool {
@@ -196,7 +214,11 @@ impl Acceptor {
     }
 
     /// Takes a place for one more connection, if there is one.
-    fn place(&mut self) -> Option<Arc<ConnectionPlace>> {
+    fn place(&mut self, address: SocketAddr) -> Option<Arc<ConnectionPlace>> {
+        if self.clients.as_ref().is_some_and(Clients::are_refused) {
+            self.refuse(address, Dropped::NoMajority, NO_MAJORITY);
+            return None;
+        }
         if let Some(place) = self.places.take_free() {
             if self.full.is_over() {
                 info!("there is room for new connections again");
@@ -211,8 +233,20 @@ impl Acceptor {
             true => self.places.take_from_stranger(),
             false => None,
         };
-        self.count_dropped(place.as_ref().map_or(Dropped::Full, |_| Dropped::Evicted));
+        match place {
+            Some(_) => self.count_dropped(Dropped::Evicted),
+            None => self.refuse(
+                address,
+                Dropped::Full,
+                "the listener has too many connections",
+            ),
+        }
         place
+    }
+
+    fn refuse(&self, address: SocketAddr, reason: Dropped, text: &str) {
+        self.count_dropped(reason);
+        self.close_log.write(address, None, &text);
     }
 
     fn count_dropped(&self, reason: Dropped) {
@@ -235,7 +269,7 @@ impl Acceptor {
                 let has_certificate = self.tls.iter().any(|tls| tls.acceptor().is_some());
                 warn!(listener, %address, has_certificate, "closing connections without TLS");
             }
-            self.count_dropped(Dropped::TlsRequired);
+            self.refuse(address, Dropped::TlsRequired, "the listener requires TLS");
             return None;
         }
         let certificate = peer_certificates(&arriving.socket)
@@ -246,6 +280,8 @@ impl Acceptor {
             is_encrypted,
             certificate,
             has_greeted: AtomicBool::new(false),
+            close_log: Arc::clone(&self.close_log),
+            is_close_logged: AtomicBool::new(false),
             stop: self.stop.clone(),
             drained: Arc::clone(&self.drained),
             account: clients.map(|clients| clients.account(&arriving)),
@@ -265,7 +301,12 @@ impl Acceptor {
     fn failed(&mut self, failure: Failure) {
         match failure {
             Failure::Gone => {}
-            Failure::Late => self.count_dropped(Dropped::Silent),
+            Failure::Evicted(address, error) => self.close_log.write(address, None, &error),
+            Failure::Late(address) => self.refuse(
+                address,
+                Dropped::Silent,
+                "the client sent no request in time",
+            ),
             Failure::Tls(address, error) => {
                 self.count_dropped(Dropped::TlsFailed);
                 self.insecure.is_over();
@@ -273,6 +314,10 @@ impl Acceptor {
                     Some(text) if self.insecure.is_new() => {
                         let error = format!("{address}: {text}");
                         warn!(%error, "no encrypted connection with a node");
+                    }
+                    None if !is_client_gone(&error) => {
+                        self.close_log
+                            .write(address, None, &handshake::explain(&error))
                     }
                     _ => debug!(%address, %error, "a TLS handshake has failed"),
                 }
@@ -282,6 +327,10 @@ impl Acceptor {
 }
 
 impl Clients {
+    fn are_refused(&self) -> bool {
+        self.when_cut_off == WhenCutOff::Refuse && self.services.cluster.is_cut_off()
+    }
+
     fn must_log_in(&self) -> bool {
         self.services.cluster.access().mode() == Mode::Enforce
     }
@@ -302,6 +351,7 @@ impl Clients {
             protocol: kind.protocol,
             listener: kind.name,
             client: arriving.address,
+            when_cut_off: self.when_cut_off,
             is_encrypted: matches!(arriving.socket, Either::Right(_)),
         };
         Account {
@@ -356,7 +406,7 @@ impl Stream for Acceptor {
                 }
             }
             let (socket, address) = ready!(self.poll_accept(context));
-            let Some(place) = self.place() else {
+            let Some(place) = self.place(address) else {
                 continue;
             };
             let arriving = Arriving {
@@ -371,7 +421,7 @@ impl Stream for Acceptor {
                 self.handshakes.push(Box::pin(poll_fn(move |context| {
                     let polled = shaking.poll_unpin(context).map(Ok);
                     let polled = place.unless_lost(context, Direction::Read, polled);
-                    polled.map(|done| done.unwrap_or(Err(Failure::Gone)))
+                    polled.map(|done| done.unwrap_or_else(|it| Err(Failure::Evicted(address, it))))
                 })));
             } else if let Some(connection) = self.admit(arriving.plain()) {
                 return Poll::Ready(Some(connection));

@@ -18,7 +18,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use millrace_cluster::Direction;
+use millrace_cluster::{CloseRequest, Direction};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
@@ -107,6 +107,7 @@ impl Connection {
 
     fn fail<T>(&mut self, reason: Dropped, error: io::Error) -> Poll<io::Result<T>> {
         self.dropped = Some(reason);
+        self.link.closing(&error);
         Poll::Ready(Err(error))
     }
 
@@ -121,12 +122,19 @@ impl Connection {
             if polled.is_pending() {
                 account.row.wake_on_close(direction, context.waker());
             }
-            if account.row.is_closed() {
-                let text = "the connection was closed on request";
+            if account.row.is_closed()
+                && let Some(request) = account.row.close_request()
+            {
+                let text = request.text();
+                self.link.closing(&text);
                 return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, text)));
             }
         }
-        self.place.unless_lost(context, direction, polled)
+        let polled = self.place.unless_lost(context, direction, polled);
+        if let Poll::Ready(Err(error)) = &polled {
+            self.link.failed(error);
+        }
+        polled
     }
 
     /// Ends the writing, and waits for the end of the client's bytes or of its time.
@@ -247,7 +255,14 @@ impl Drop for Connection {
     fn drop(&mut self) {
         if let Some(account) = self.link.account() {
             account.counters.ended.fetch_add(1, Ordering::Relaxed);
-            if let Some(reason) = self.dropped {
+            let request = account.row.close_request();
+            match request {
+                Some(request) => self.link.closing(&request.text()),
+                None if self.link.0.stop.is_draining() => self.link.closing(&"the broker stops"),
+                None => {}
+            }
+            let sent_away = (request == Some(&CloseRequest::CutOff)).then_some(Dropped::NoMajority);
+            if let Some(reason) = self.dropped.or(sent_away) {
                 account.counters.count_dropped(reason);
             }
         }

@@ -59,15 +59,18 @@ pub(crate) enum Dropped {
     /// The client did not use TLS, or the node has no certificate.
     TlsRequired,
     TlsFailed,
+    /// The node reached no majority of its cluster.
+    NoMajority,
 }
 
 impl Dropped {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self::Full,
         Self::Evicted,
         Self::Silent,
         Self::TlsRequired,
         Self::TlsFailed,
+        Self::NoMajority,
     ];
 
     const fn label(self) -> &'static str {
@@ -77,6 +80,7 @@ impl Dropped {
             Self::Silent => "silent",
             Self::TlsRequired => "tls_required",
             Self::TlsFailed => "tls_failed",
+            Self::NoMajority => "no_majority",
         }
     }
 }

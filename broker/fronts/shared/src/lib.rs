@@ -5,6 +5,7 @@
 //! through the connection's [`Link`] what these bytes were.
 
 mod acceptor;
+mod close_log;
 mod connection;
 mod counters;
 mod link;

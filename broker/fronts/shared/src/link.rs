@@ -1,6 +1,7 @@
 //! A front's handle to one connection: it tells what is known about the client, and takes the
 //! front's reports about greeting, requests and memory.
 
+use std::fmt;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
@@ -10,11 +11,12 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use millrace_cluster::{Caller, ClientCertificate, Delivered, OpenConnection, Stop};
+use millrace_cluster::{Caller, ClientCertificate, CloseRequest, Delivered, OpenConnection, Stop};
 use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::close_log::CloseLog;
 use crate::counters::ProtocolCounters;
 use crate::memory::{Backlog, Budget, Buffered, Charge, Reservation, Unread};
 
@@ -52,6 +54,8 @@ pub(crate) struct LinkState {
     pub(crate) is_encrypted: bool,
     pub(crate) certificate: Option<ClientCertificate>,
     pub(crate) has_greeted: AtomicBool,
+    pub(crate) close_log: Arc<CloseLog>,
+    pub(crate) is_close_logged: AtomicBool,
     pub(crate) stop: Stop,
     /// Number of the listener's connections that know of the drain.
     pub(crate) drained: Arc<AtomicU64>,
@@ -74,6 +78,12 @@ impl Link {
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.0.address
+    }
+
+    /// False at the control port and the peer port.
+    #[must_use]
+    pub fn is_of_client(&self) -> bool {
+        self.account().is_some()
     }
 
     /// True if the client uses TLS.
@@ -226,7 +236,10 @@ impl Link {
             let step = STEP_BYTES.min(length - request.len());
             request.reserve(step);
             let mut part = (&mut request).limit(step);
-            match timeout(SILENCE_MAX, socket.read_buf(&mut part)).await?? {
+            let read = timeout(SILENCE_MAX, socket.read_buf(&mut part)).await;
+            match read
+                .inspect_err(|_| self.closing(&"the client has paused within a request"))??
+            {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
                 bytes if is_trusted => self.consumed(bytes),
                 _ => {}
@@ -301,10 +314,25 @@ impl Link {
         sleep(Duration::from_millis(turn % DRAIN_SPREAD_MS)).await;
     }
 
-    /// Resolves to the reason when a caller asks to close this connection. A front that awaits this
+    /// Logs that the broker closes this connection. Only the first reason counts.
+    pub fn closing(&self, reason: &dyn fmt::Display) {
+        if !self.0.is_close_logged.swap(true, Ordering::Relaxed) {
+            let row = self.account().map(|account| &account.row);
+            self.0.close_log.write(self.0.address, row, reason);
+        }
+    }
+
+    /// As `closing`, unless the error only says that the client has gone.
+    pub fn failed(&self, error: &io::Error) {
+        if !is_client_gone(error) {
+            self.closing(error);
+        }
+    }
+
+    /// Resolves when the cluster wants this connection closed. A front that awaits this
     /// closes the connection in the words of its protocol; otherwise reads and writes just fail.
     /// Cancel-safe; for one task only.
-    pub async fn close_requested(&self) -> &str {
+    pub async fn close_requested(&self) -> &CloseRequest {
         poll_fn(|context| match self.account() {
             Some(account) => account.row.poll_close_request(context),
             None => Poll::Pending,
@@ -315,4 +343,12 @@ impl Link {
     pub(crate) fn account(&self) -> Option<&Account> {
         self.0.account.as_ref()
     }
+}
+
+pub(crate) fn is_client_gone(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, NotConnected, UnexpectedEof};
+    matches!(
+        error.kind(),
+        BrokenPipe | ConnectionReset | NotConnected | UnexpectedEof
+    )
 }

@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
-use millrace_cluster::{Cluster, Kind};
+use millrace_cluster::{Cluster, Kind, WhenCutOff};
 use millrace_crds::listeners::{AnonymousAccess, ListenerKind, TlsMode};
-use tracing::debug;
 
 use crate::acceptor::Acceptor;
 use crate::connection::Connection;
@@ -122,6 +121,13 @@ impl Listener {
         }
     }
 
+    /// Replaces [`WhenCutOff::Refuse`].
+    #[must_use]
+    pub const fn when_cut_off(mut self, rule: WhenCutOff) -> Self {
+        self.acceptor.set_when_cut_off(rule);
+        self
+    }
+
     /// The configuration, which all connections share.
     #[must_use]
     pub const fn settings(&self) -> &Arc<ListenerSettings> {
@@ -143,7 +149,7 @@ impl Listener {
 
     /// Runs a task for each connection, and closes the port when the node drains. The drain waits
     /// for these tasks, which watch [`crate::Link::draining`]; after its time limit they are
-    /// dropped. An error ends only its own connection.
+    /// dropped. An error ends only its own connection, and is logged.
     pub fn serve_each<F>(
         mut self,
         serve: impl Fn(Connection) -> F + Send + 'static,
@@ -159,6 +165,7 @@ impl Listener {
                     () = tasks.stop().draining() => return Ok(()),
                     Some(connection) = self.acceptor.next() => connection,
                 };
+                let link = connection.link().clone();
                 // Boxed, because each wrapper of a future doubles its size.
                 let (serving, stop) = (Box::pin(serve(connection)), tasks.stop().clone());
                 tasks.spawn(Kind::Stream, protocol, async move {
@@ -166,7 +173,7 @@ impl Listener {
                         biased;
                         () = stop.ended() => {}
                         served = serving => if let Err(error) = served {
-                            debug!(%error, protocol, "a connection has failed");
+                            link.failed(&error);
                         },
                     }
                     Ok::<(), Infallible>(())

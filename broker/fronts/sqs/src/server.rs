@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use millrace_cluster::{Caller, Cluster};
+use millrace_cluster::{Caller, CloseRequest, Cluster, WhenCutOff};
 use millrace_front::{Connection, Link, Listener, ListenerSettings, Mount, Services};
 use tokio::time::sleep;
 
@@ -70,6 +70,7 @@ impl millrace_front::Front for SqsFront {
             cluster: self.cluster.clone(),
             settings: Arc::clone(listener.settings()),
         };
+        let listener = listener.when_cut_off(WhenCutOff::Close);
         listener.serve_each(move |connection| front.clone().converse(connection))
     }
 }
@@ -98,8 +99,16 @@ impl Front {
         let mut serving = pin!(server.serve_connection(TokioIo::new(connection), service));
         // An error on this connection affects no other client.
         tokio::select! {
-            _gone = &mut serving => return Ok(()),
+            served = &mut serving => return match served {
+                Err(it) if it.is_parse() || it.is_timeout() => Err(io::Error::other(it)),
+                _ => Ok(()),
+            },
             () = stop.draining() => serving.as_mut().graceful_shutdown(),
+            request = link.close_requested() => match request {
+                // A request that runs is answered, and its next attempt takes a new connection.
+                CloseRequest::CutOff => serving.as_mut().graceful_shutdown(),
+                CloseRequest::Asked(_) => return Ok(()),
+            },
         }
         loop {
             tokio::select! {

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use millrace_cluster::Cluster;
+use millrace_cluster::{Cluster, WhenCutOff};
 use millrace_front::{Connection, Front, Link, Listener, ListenerSettings, Mount};
 use tokio::time::timeout;
 
@@ -58,6 +58,7 @@ impl Front for PageFront {
             is_on_loopback: listener.is_on_loopback(),
             turns: Turns::new(),
         });
+        let listener = listener.when_cut_off(WhenCutOff::Serve);
         listener.serve_each(move |connection| converse(Arc::clone(&site), connection))
     }
 }
@@ -83,7 +84,10 @@ async fn converse(site: Arc<Site>, connection: Connection) -> io::Result<()> {
     tokio::select! {
         biased;
         () = link.draining() => serving.as_mut().graceful_shutdown(),
-        _gone = &mut serving => return Ok(()),
+        served = &mut serving => return match served {
+            Err(it) if it.is_parse() || it.is_timeout() => Err(io::Error::other(it)),
+            _ => Ok(()),
+        },
     }
     let _gone = timeout(LEAVE_WITHIN, serving).await;
     Ok(())

@@ -241,11 +241,23 @@ impl Broker {
         leaderless.collect()
     }
 
-    /// Whether this node knows the leader of any shard. If not, it cannot serve clients.
+    /// Whether this node knows the leader of any shard. If not, it cannot serve clients. The leader
+    /// of a shard without a replica here is a guess, which counts while most replicas answer.
     #[must_use]
     pub fn knows_leaders(&self) -> bool {
+        let is_in_reach = |shard| {
+            let (answering, view) = (self.answering_peers(), self.node.catalogue.view.borrow());
+            view.roster().shard(shard).is_some_and(|replicas| {
+                let heard = replicas.nodes().filter(|node| answering.contains(node));
+                2 * heard.count() > replicas.nodes().count()
+            })
+        };
         let mut shards = (0..=self.node.data_shards()).map(ShardId::new);
-        shards.any(|shard| self.node.led(shard) != Led::Nobody)
+        shards.any(|shard| match self.node.led(shard) {
+            Led::Here => true,
+            Led::There(_) => self.node.hosts(shard) || is_in_reach(shard),
+            Led::Nobody => false,
+        })
     }
 
     /// The damage that keeps this node from serving any queue or topic: that of the catalogue, or

@@ -34,9 +34,9 @@ use millrace_cluster::{Kind, Stop, Tasks};
 /// A starting node waits this long for leaders of all shards. After that, one leader is enough,
 /// because a shard without a majority must not keep clients from the other shards.
 const ALL_LED_WITHIN: Duration = Duration::from_secs(10);
-/// Pause between two checks whether outdated replicas have been replaced.
-const REPLACED_LOOK_EVERY: Duration = Duration::from_millis(500);
 const FENCE_LOOK_EVERY: Duration = Duration::from_millis(20);
+/// Pause between two checks whether outdated replicas have been replaced, or peers answer.
+const PEERS_LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Pause between two checks for damage that reads or the scrubber have found.
 const DAMAGE_LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Longer than an election, so that readiness does not change with each election.
@@ -225,6 +225,7 @@ impl Readiness {
             tokio::select! {
                 () = changes.next() => {}
                 () = sleep_until(until), if !is_late => {}
+                () = sleep(LEADERLESS_MAX) => {}
             }
         }
         if broker.is_fenced() {
@@ -283,13 +284,16 @@ impl Readiness {
                 .await;
                 told = outdated;
             }
-            sleep(REPLACED_LOOK_EVERY).await;
+            sleep(PEERS_LOOK_EVERY).await;
         }
     }
 
     async fn wait(&self, why: &str) {
-        info!("{why}");
-        self.tell(State::Waiting(why.to_owned())).await;
+        let state = State::Waiting(why.to_owned());
+        if self.state.now() != state {
+            info!("{why}");
+            self.tell(state).await;
+        }
     }
 
     async fn keep(&self, broker: &Broker) -> Infallible {
@@ -318,6 +322,8 @@ impl Readiness {
                     warn!("{why}");
                     self.tell(State::Waiting(why.to_owned())).await;
                 }
+                // Peers can answer again without a change of leaders.
+                () = sleep(PEERS_LOOK_EVERY) => {}
             }
         }
     }

@@ -304,7 +304,8 @@ impl Operation for EndConnection {
         let number = parse(&request.id).map_or(0, |(_, number)| number);
         let table = cluster.connection_table();
         let row = lock(&table.rows).by_number.get(&number).cloned();
-        let closed = row.map(|row| row.close(request.reason)).is_some();
+        let reason = super::CloseRequest::Asked(request.reason);
+        let closed = row.map(|row| row.close(reason)).is_some();
         Ok(v1::CloseConnectionResponse { closed })
     }
 }

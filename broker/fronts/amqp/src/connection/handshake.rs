@@ -88,6 +88,7 @@ impl Greeting {
         if !source.has_protocol_header().await? {
             let header = |out: &mut bytes::BytesMut| out.extend_from_slice(PROTOCOL_HEADER);
             self.outbox.put(Traffic::Replies, header);
+            self.link.closing(&"the client does not speak AMQP 0-9-1");
             return Err(Ending::Lost);
         }
         let visitor = self.login(source).await?;
@@ -180,6 +181,7 @@ impl Greeting {
             return Err(general_fault(&refusal).uncounted().into());
         }
         if !habits.takes_failure_close {
+            self.link.closing(&refusal);
             return Err(Ending::Lost);
         }
         let why = refusal.message;

@@ -11,7 +11,6 @@ use bytes::BytesMut;
 use millrace_front::{Connection, Link};
 use tokio::io::{AsyncReadExt as _, ReadHalf};
 use tokio::time::timeout;
-use tracing::debug;
 
 use super::Ending;
 use crate::wire::{Frame, FrameKind, Method, PROTOCOL_HEADER};
@@ -105,9 +104,8 @@ impl FrameSource {
                 self.is_busy = self.is_open && self.buffer.len() == self.buffer.capacity();
                 return Ok(());
             }
-            Ok(Ok(0)) => {}
-            Ok(Err(error)) => debug!(%error, "an AMQP connection has failed"),
-            Err(_) => debug!(client = %self.link.address(), "an AMQP client is silent"),
+            Ok(Ok(0) | Err(_)) => {}
+            Err(_) => self.link.closing(&"the client has missed its heartbeats"),
         }
         Err(Ending::Lost)
     }

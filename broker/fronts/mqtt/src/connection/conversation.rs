@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use millrace_cluster::{ClientEvent, ClientSession, Farewell, Lapse, Want, draining};
+use millrace_cluster::{
+    ClientEvent, ClientSession, CloseRequest, Farewell, Lapse, SessionEnd, Want, draining,
+};
 use tokio::time::timeout;
-use tracing::debug;
 
 use super::client::Client;
 use super::deliveries::{Awaited, Deliveries, Source};
@@ -87,11 +88,12 @@ impl Conversation {
             tokio::select! {
                 biased;
                 () = link.draining() => Ending::Drain,
-                reason = link.close_requested() => {
-                    let text = Some(reason).filter(|it| !it.is_empty());
-                    let text = text.unwrap_or("closed on request");
-                    Fault::new(ReasonCode::AdministrativeAction, text).into()
-                }
+                request = link.close_requested() => match request {
+                    CloseRequest::CutOff => SessionEnd::CutOff.into(),
+                    CloseRequest::Asked(_) => {
+                        Fault::new(ReasonCode::AdministrativeAction, request.text()).into()
+                    }
+                },
             }
         });
         loop {
@@ -299,6 +301,7 @@ impl Conversation {
         let reason = fault.as_ref().map(|it| it.reason);
         let limit = match reason {
             Some(ReasonCode::SessionTakenOver) => HANDOVER_MAX,
+            _ if self.traffic.client.cluster.is_cut_off() => Duration::ZERO,
             _ => FINISH_MAX,
         };
         let finished = timeout(limit, self.finish_requests()).await;
@@ -312,14 +315,14 @@ impl Conversation {
             ..
         } = traffic;
         session.disconnect(farewell, expiry).await;
-        if !is_lost && reason != Some(ReasonCode::KeepAliveTimeout) {
+        if !is_lost && !limit.is_zero() && reason != Some(ReasonCode::KeepAliveTimeout) {
             timeout(FINISH_MAX, members.leave()).await.ok();
         }
         drop(members);
         if let Some(fault) = fault {
             count_refusal(socket.link(), &fault);
             let Fault { reason, text, .. } = fault;
-            debug!(?reason, ?text, "closing an MQTT connection");
+            socket.link().closing(&text);
             if socket.output.dialect.version == Version::V5 {
                 socket.output.reply(Packet::Disconnect(Disconnect {
                     reason,

@@ -11,7 +11,6 @@ use millrace_cluster::{
 };
 use millrace_front::{Connection, Link};
 use millrace_types::{ErrorCode, MESSAGE_BYTES_MAX, Refusal};
-use tracing::debug;
 
 use super::aliases::{ALIASES_MAX, OutboundAliases};
 use super::client::Client;
@@ -72,6 +71,7 @@ pub(super) async fn open(
         },
         Ok(None) => None,
         Err(malformed) => {
+            socket.link().closing(&malformed.text);
             let is_version = malformed.reason == ReasonCode::UnsupportedProtocolVersion;
             let version = (malformed.connect_version).filter(|it| *it == Version::V5 || is_version);
             socket.output.dialect.version = version.unwrap_or_default();
@@ -81,7 +81,7 @@ pub(super) async fn open(
     if let Some(fault) = fault {
         count_refusal(socket.link(), &fault);
         let Fault { reason, text, .. } = fault;
-        debug!(?reason, ?text, "refusing an MQTT connection");
+        socket.link().closing(&text);
         socket.output.reply(Packet::ConnAck(Box::new(ConnAck {
             reason,
             diagnostics: Diagnostics::text(text),
@@ -97,7 +97,10 @@ async fn first_packet(socket: &mut Socket) -> Result<Option<Box<Connect>>, Malfo
     while poll_fn(|it| socket.poll_readable(it)).await.is_ok() {
         match socket.packet(CONNECT_BYTES_MAX)? {
             Some((Packet::Connect(connect), _)) => return Ok(Some(connect)),
-            Some(_) => break,
+            Some(_) => {
+                socket.link().closing(&"the first packet is no CONNECT");
+                break;
+            }
             None => {}
         }
     }
@@ -108,6 +111,9 @@ async fn accept(port: &Port, socket: &mut Socket, connect: Connect) -> Result<We
     let link = socket.link().clone();
     link.greeted();
     link.count_request();
+    if !connect.client_id.is_empty() {
+        link.name_client(connect.client_id.as_bytes());
+    }
     socket.output.dialect = Dialect {
         version: connect.version,
         packet_bytes_max: connect

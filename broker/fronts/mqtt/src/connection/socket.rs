@@ -11,7 +11,6 @@ use bytes::BytesMut;
 use millrace_front::Link;
 use tokio::io::{AsyncRead as _, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
-use tracing::debug;
 
 use super::Ending;
 use super::output::Output;
@@ -170,7 +169,7 @@ impl Socket {
         let mut space = [const { MaybeUninit::uninit() }; READ_BYTES];
         let mut read = ReadBuf::uninit(&mut space);
         if let Err(error) = ready!(Pin::new(&mut self.transport).poll_read(context, &mut read)) {
-            debug!(%error, "an MQTT connection has failed");
+            self.link().failed(&error);
         }
         if read.filled().is_empty() {
             return Poll::Ready(Err(Ending::Lost));

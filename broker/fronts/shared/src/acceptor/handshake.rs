@@ -46,9 +46,10 @@ pub(super) struct Arriving<S> {
 /// Why a connection ended before its front got it.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// The client has gone, or has lost its place.
+    /// The client has gone.
     Gone,
-    Late,
+    Evicted(SocketAddr, io::Error),
+    Late(SocketAddr),
     Tls(SocketAddr, io::Error),
 }
 
@@ -68,7 +69,7 @@ impl Arriving<TcpStream> {
     ) -> Result<Arriving<Socket>, Failure> {
         let mut first = [0];
         let read = self.greeting.wait_for(self.socket.peek(&mut first)).await;
-        if !matches!(read.ok_or(Failure::Late)?, Ok(1)) {
+        if !matches!(read.ok_or(Failure::Late(self.address))?, Ok(1)) {
             return Err(Failure::Gone);
         }
         if first != [HANDSHAKE] {
@@ -77,7 +78,7 @@ impl Arriving<TcpStream> {
         // Boxed, because its future is large and each wrapper would copy it.
         let accepting = Box::pin(tls.accept(self.socket));
         let stream = self.greeting.wait_for(accepting).await;
-        let stream = stream.ok_or(Failure::Late)?;
+        let stream = stream.ok_or(Failure::Late(self.address))?;
         let stream = stream.map_err(|error| Failure::Tls(self.address, error))?;
         Ok(Arriving {
             socket: Either::Right(Box::new(stream)),
@@ -86,4 +87,18 @@ impl Arriving<TcpStream> {
             greeting: self.greeting,
         })
     }
+}
+
+/// The reason for the log when a handshake has failed.
+pub(super) fn explain(error: &io::Error) -> String {
+    let text = error.to_string();
+    // rustls passes this error of webpki on without a variant of its own.
+    let why = match text.contains("UnsupportedCertVersion") {
+        true => {
+            "the client's certificate is not of X.509 version 3; issue it again with an extension, \
+             such as extendedKeyUsage=clientAuth"
+        }
+        false => &text,
+    };
+    format!("the TLS handshake has failed: {why}")
 }
