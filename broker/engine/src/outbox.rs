@@ -165,8 +165,8 @@ impl Outbox {
         self.unrouted.last_key()
     }
 
-    /// The same for each of these client ids. A will of unknown origin counts for all clients of its
-    /// exchange. Examines every unrouted message.
+    /// The same for each of these client ids. A will of unknown origin counts for all clients of
+    /// its exchange. Examines every unrouted message.
     #[must_use]
     pub fn last_unrouted_of(&self, clients: &[(Address, String)]) -> Vec<Option<u64>> {
         if clients.is_empty() || self.unrouted.is_empty() {
@@ -181,6 +181,7 @@ impl Outbox {
                     own.entry(hash).and_modify(|last| *last = Some(number));
                 }
                 (Cause::Will(_), None) => drop(unknown.insert(&message.exchange, number)),
+                (Cause::Due(_), None) => {}
             }
         }
         let each = clients.iter().zip(hashes).map(|((exchange, _), hash)| {

@@ -48,6 +48,19 @@ pub struct Broker {
 }
 
 impl Broker {
+    /// The most memory that the process has had, less the pages of files that it has now.
+    ///
+    /// # Errors
+    /// When the process has ended.
+    pub fn memory_peak_bytes(&self) -> Result<u64> {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid()))?;
+        let kibibytes = |name| {
+            let mut words = status.split_whitespace().skip_while(|word| *word != name);
+            words.nth(1).unwrap_or_default().parse::<u64>()
+        };
+        Ok(kibibytes("VmHWM:")?.saturating_sub(kibibytes("RssFile:")?) << 10)
+    }
+
     /// The addresses of the broker.
     #[must_use]
     pub const fn addresses(&self) -> Addresses {

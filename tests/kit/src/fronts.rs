@@ -2,9 +2,11 @@
 //!
 //! A front joins with a [`Front`], which opens its port and says how its clients differ, and a
 //! [`Driver`] around a real client. For a client in another language, [`Subprocess`] is that
-//! driver. Then `millrace_test_kit::scenarios!(TheFront);` makes one test of each scenario.
+//! driver. Then `millrace_test_kit::scenarios!(TheFront);` makes one test of each scenario, and
+//! `bad_days!` does the same for the [`mod@bad_days`].
 
 mod actor;
+pub mod bad_days;
 mod driver;
 mod fixture;
 mod load;
@@ -38,6 +40,35 @@ macro_rules! scenarios {
         #[tokio::test(flavor = "multi_thread")]
         async fn $scenario() -> anyhow::Result<()> {
             $crate::fronts::scenarios::$scenario::<$front>().await
+        }
+    )+};
+}
+
+/// Defines the module `bad_days` with one test for each bad day, with the given [`Front`].
+#[macro_export]
+macro_rules! bad_days {
+    ($front:ty) => {
+        mod bad_days {
+            $crate::bad_days!(
+                $front:
+                its_broker_is_killed,
+                its_broker_is_frozen,
+                its_broker_is_cut_off,
+                another_broker_is_killed,
+                another_broker_is_frozen,
+                another_broker_is_cut_off,
+                its_queue_is_full,
+                its_dead_letter_queue_is_full,
+                its_quota_is_full,
+                the_disks_are_full,
+                it_stalls_deliveries_and_requests
+            );
+        }
+    };
+    ($front:ty: $($day:ident),+) => {$(
+        #[tokio::test(flavor = "multi_thread")]
+        async fn $day() -> anyhow::Result<()> {
+            $crate::fronts::bad_days::$day::<$front>().await
         }
     )+};
 }

@@ -222,6 +222,14 @@ impl Nodes {
         Ok(())
     }
 
+    /// Cuts a node off from all others, but not from clients.
+    pub fn isolate(&self, node: usize) {
+        for other in (0..self.len()).filter(|other| *other != node) {
+            self.wires.cut(node, other);
+            self.wires.cut(other, node);
+        }
+    }
+
     /// The network between the nodes.
     #[must_use]
     pub const fn wires(&self) -> &Wires {

@@ -54,6 +54,8 @@ pub(crate) enum Area {
     Rabbitmq,
     /// Clients of MQTT for Java, Go and the browser
     Mqtt,
+    /// Lost brokers, full queues and disks, and stalled clients, with every protocol
+    BadDays,
     /// The web page in Chromium, and each verdict from a real fault
     Page,
     /// Prometheus scrapes three brokers: alerts from real faults, and the dashboard's queries
@@ -127,6 +129,9 @@ impl Area {
                 });
             }
             Self::Mqtt => _ = report.run("mqtt", &[], || nextest::run(house, Group::MqttClients)),
+            Self::BadDays => {
+                _ = report.run("bad days", &[], || nextest::run(house, Group::BadDays))
+            }
             Self::Page => _ = report.run("page", &[], || nextest::run(house, Group::Page)),
             Self::Monitoring => {
                 report.run("monitoring", &[], || nextest::run(house, Group::Monitoring));

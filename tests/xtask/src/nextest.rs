@@ -21,6 +21,8 @@ pub(crate) enum Group {
     Simulator,
     /// Tests that start a released broker.
     Released,
+    /// Every bad day with every protocol, except for one of each kind.
+    BadDays,
     /// Clients of SQS other than today's boto3, and the login of a pod.
     SqsClients,
     /// Clients and tools of Kafka, beyond the scenarios of all fronts.
@@ -58,6 +60,11 @@ pub(crate) enum Group {
 const GROUPS: &[(Group, &str)] = &[
     (Group::Simulator, "package(millrace-sim)"),
     (Group::Released, "binary(suite) & test(/^released::/)"),
+    (
+        Group::BadDays,
+        "binary(suite) & test(/::bad_days::/) \
+         & !test(/kafka::.*its_broker_is_cut_off|amqp::.*its_queue_is_full|grpc::.*it_stalls_/)",
+    ),
     (
         Group::SqsClients,
         "binary(suite) & test(/^sqs_clients::|^sqs::a_pod_logs_in_|^fronts::sqs::a_rolling_/)",
@@ -125,7 +132,10 @@ const NEEDS: [(Need, &str); 13] = [
     (Need::Shellcheck, "shellcheck"),
     (Need::Mounts, "^full_disk::|^name_lookup::"),
     (Need::LoopDevices, "^power::"),
-    (Need::Fuse, "^bad_volume::|^quorum::a_followers_full_disk"),
+    (
+        Need::Fuse,
+        "^bad_volume::|^quorum::a_followers_full_disk|::the_disks_are_full",
+    ),
 ];
 
 impl Group {

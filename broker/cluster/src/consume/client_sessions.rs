@@ -77,8 +77,8 @@ impl ClientSession {
         self.session.epoch()
     }
 
-    /// If the will or messages of the client's earlier connections are not routed yet: resolves when
-    /// they are. The connection must publish nothing before that.
+    /// If the will or messages of the client's earlier connections are not routed yet: resolves
+    /// when they are. The connection must publish nothing before that.
     pub const fn take_predecessors(&mut self) -> Option<ClientConfirm> {
         self.session.take_predecessors()
     }

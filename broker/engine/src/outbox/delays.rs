@@ -134,6 +134,7 @@ impl Delays {
                             body,
                             bytes,
                             cause,
+                            origin: super::WillOrigin::default(),
                         },
                         now.wall,
                         changes,

@@ -149,7 +149,7 @@ impl Requests {
                 biased;
                 () = &mut draining => return Ok(()),
                 refusal = self.session.ended() => return Err(io::Error::other(refusal)),
-                () = sleep_until(until) => return Err(io::Error::new(io::ErrorKind::TimedOut, late)),
+                () = sleep_until(until) => return Err(io::Error::other(late)),
                 head = Head::read(&mut self.socket, &link, is_token) => head?,
             };
             let queued = match head {

@@ -1,7 +1,7 @@
 //! Tells which node leads a shard, so that fronts can forward calls and clients can find leaders.
 //! This is advice only: the shard itself decides whether it takes a call.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -248,8 +248,9 @@ impl Broker {
         let is_in_reach = |shard| {
             let (answering, view) = (self.answering_peers(), self.node.catalogue.view.borrow());
             view.roster().shard(shard).is_some_and(|replicas| {
-                let heard = replicas.nodes().filter(|node| answering.contains(node));
-                2 * heard.count() > replicas.nodes().count()
+                let nodes = BTreeSet::from_iter(replicas.nodes());
+                let heard = nodes.iter().filter(|node| answering.contains(node));
+                2 * heard.count() > nodes.len()
             })
         };
         let mut shards = (0..=self.node.data_shards()).map(ShardId::new);

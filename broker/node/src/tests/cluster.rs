@@ -332,6 +332,8 @@ struct NetState {
     /// How much longer than `HOP` entries travel.
     append_delay: Duration,
     links: BTreeMap<(NodeId, NodeId, Lane), mpsc::UnboundedSender<Vec<ShardMessage>>>,
+    /// Number of calls, by their sender.
+    calls: BTreeMap<NodeId, u64>,
     /// Number of delivered messages.
     delivered: u64,
     /// Delivered messages of the snapshot lane, with their recipients.
@@ -406,6 +408,7 @@ impl Network for Wires {
 
     fn call(&self, to: NodeId, request: Bytes) -> BoxFuture<'static, Result<Bytes, Unreachable>> {
         let (from, net) = (self.0, self.1.clone());
+        *net.state().calls.entry(from).or_default() += 1;
         async move {
             let delay = net.state().call_delays.get(&to).copied();
             net.0.sleep(HOP + delay.unwrap_or_default()).await;

@@ -6,6 +6,7 @@ mod amqp;
 mod backup;
 mod bad_input;
 mod bad_volume;
+mod closing;
 mod command_line;
 mod conformance;
 mod crash;

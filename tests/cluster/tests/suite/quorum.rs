@@ -172,10 +172,7 @@ async fn a_leader_that_is_cut_off_refuses_and_the_others_go_on() -> Result<()> {
     let alone = client_of(&nodes, inside)?;
     let mut book = Book::new(&alone, QUEUE, MESSAGE_BYTES);
     book.publish_when_possible().await?;
-    for other in (0..3).filter(|other| *other != leader) {
-        nodes.wires().cut(leader, other);
-        nodes.wires().cut(other, leader);
-    }
+    nodes.isolate(leader);
 
     refuses(&mut book, &alone).await?;
     let other = client_of(&nodes, outside)?;

@@ -29,7 +29,7 @@ use crate::wait::until;
 pub(super) const LIMIT: Duration = Duration::from_secs(180);
 const NODES: usize = 3;
 
-/// The namespace of all queues.
+/// The namespace of the queues that the front under test uses.
 pub const NAMESPACE: &str = "shop";
 /// A lease that ends soon, so that messages that were lost with a client or node come back.
 pub(super) const LEASE: Duration = Duration::from_secs(2);
@@ -42,6 +42,12 @@ pub const STRICT: Queue = queue("jobs", QueueKind::Plain);
 /// Number of failures after which a message of [`STRICT`] is dead.
 pub(super) const DELIVERIES_MAX: u32 = 3;
 
+/// The queue of another team.
+pub(super) const BYSTANDER: Queue = Queue {
+    namespace: "office",
+    ..queue("letters", QueueKind::Plain)
+};
+
 const fn queue(name: &'static str, kind: QueueKind) -> Queue {
     Queue {
         namespace: NAMESPACE,
@@ -50,28 +56,36 @@ const fn queue(name: &'static str, kind: QueueKind) -> Queue {
     }
 }
 
-fn topology(exchange: Option<&str>) -> String {
+/// Prepares the nodes. `strict` has further fields for the spec of [`STRICT`].
+pub(super) async fn nodes<F: Front>(strict: Value, options: &[[&str; 2]]) -> Result<Nodes> {
+    Nodes::new(NODES, &topology(F::EXCHANGE, strict), options).await
+}
+
+fn topology(exchange: Option<&str>, mut strict: Value) -> String {
     let backoff = json!({"initial": "0s", "max": "0s"});
     let short = json!({"ackDeadline": format!("{LEASE:?}"), "backoff": backoff});
     let long = json!({"ackDeadline": "1h", "backoff": backoff, "maxDeliveries": DELIVERIES_MAX});
+    strict["delivery"] = long;
     let specs = [
         (PLAIN, json!({"delivery": short})),
         (ORDERED, json!({"delivery": short, "ordering": "Key"})),
-        (STRICT, json!({"delivery": long})),
+        (STRICT, strict),
+        (BYSTANDER, json!({"delivery": short})),
     ];
-    let resource = |kind: &str, name: &str, spec: Value| {
-        let metadata = json!({"name": name, "namespace": NAMESPACE});
+    let resource = |kind: &str, namespace: &str, name: &str, spec: Value| {
+        let metadata = json!({"name": name, "namespace": namespace});
         let version = "millrace.dev/v1alpha1";
         json!({"apiVersion": version, "kind": kind, "metadata": metadata, "spec": spec}).to_string()
     };
     let queues = specs.map(|(queue, mut spec)| {
-        if let Some(name) = exchange {
+        if let Some(name) = exchange.filter(|_| queue != BYSTANDER) {
             let subject = format!("{}.#", queue.name);
             spec["bindings"] = json!([{"topic": {"name": name}, "subject": subject}]);
         }
-        resource("Queue", queue.name, spec)
+        resource("Queue", queue.namespace, queue.name, spec)
     });
-    let exchange = exchange.map(|name| resource("Topic", name, json!({"storage": "None"})));
+    let exchange =
+        exchange.map(|name| resource("Topic", NAMESPACE, name, json!({"storage": "None"})));
     let resources: Vec<String> = exchange.into_iter().chain(queues).collect();
     resources.join("\n---\n")
 }
@@ -81,7 +95,15 @@ pub(super) async fn run<F: Front>(
     access: Value,
     scenario: impl AsyncFnOnce(&mut Nodes, &Fixture<F>) -> Result<()>,
 ) -> Result<()> {
-    let mut nodes = Nodes::new(NODES, &topology(F::EXCHANGE), &[]).await?;
+    run_on(nodes::<F>(json!({}), &[]).await?, access, scenario).await
+}
+
+/// As [`run`], on nodes that have not started yet.
+pub(super) async fn run_on<F: Front>(
+    mut nodes: Nodes,
+    access: Value,
+    scenario: impl AsyncFnOnce(&mut Nodes, &Fixture<F>) -> Result<()>,
+) -> Result<()> {
     let fixture = Fixture::start(&mut nodes, access).await?;
     fixture.tell("the cluster serves");
     let result = timeout(LIMIT, scenario(&mut nodes, &fixture)).await;
@@ -99,7 +121,7 @@ pub(super) struct Fixture<F> {
     pub(super) service: Service,
     /// The front's address at each node, which stays over restarts.
     pub(super) addresses: Vec<SocketAddr>,
-    grpc_urls: String,
+    pub(super) grpc_urls: String,
     record: Rc<RefCell<Record>>,
     manager: Client,
     key: TestKey,

@@ -15,6 +15,9 @@ use crate::wait::until;
 const CONSUMERS: [(Queue, usize); 2] = [(PLAIN, 1), (ORDERED, 2)];
 /// A publisher waits while it is this many messages ahead, so that the end of the load is short.
 const AHEAD_MAX: usize = 10 * BATCH;
+/// It also waits while it is this many ahead of the other publisher, whose client may need minutes
+/// to give up on a frozen node.
+const LEAD_MAX: usize = 100 * BATCH;
 /// Number of messages that show that a queue works.
 const PROGRESS: usize = 3 * BATCH;
 
@@ -53,7 +56,8 @@ pub(super) async fn under_load<F: Front>(
     let is_over = Cell::new(false);
     let flows = load.0.iter().map(async |flow| {
         let consumers = (0..flow.consumers).map(|_| flow.consume(fixture));
-        tokio::try_join!(flow.publish(fixture, &is_over), try_join_all(consumers))
+        let publisher = flow.publish(fixture, &load, &is_over);
+        tokio::try_join!(publisher, try_join_all(consumers))
     });
     let disturbed = async {
         load.goes_on().await?;
@@ -88,7 +92,12 @@ impl Load {
 }
 
 impl Flow {
-    async fn publish<F: Front>(&self, fixture: &Fixture<F>, is_over: &Cell<bool>) -> Result<()> {
+    async fn publish<F: Front>(
+        &self,
+        fixture: &Fixture<F>,
+        load: &Load,
+        is_over: &Cell<bool>,
+    ) -> Result<()> {
         let mut publisher = fixture.client(self.queue).await?;
         while !is_over.get() {
             self.phase.set(Phase::Publishing);
@@ -96,7 +105,12 @@ impl Flow {
             self.phase.set(Phase::Waiting);
             self.acknowledged.update(|count| count + BATCH);
             until("consumers to keep up", LIMIT, async || {
-                let is_near = self.acknowledged.get() < self.taken.get() + AHEAD_MAX;
+                let count = self.acknowledged.get();
+                let is_near = count < self.taken.get() + AHEAD_MAX
+                    && load
+                        .0
+                        .iter()
+                        .all(|it| count < it.acknowledged.get() + LEAD_MAX);
                 Ok((is_near || is_over.get()).then_some(()))
             })
             .await?;

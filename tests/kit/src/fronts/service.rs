@@ -45,6 +45,11 @@ impl Service {
         self.ready.send_modify(|nodes| nodes.push(node));
     }
 
+    /// Lets only these nodes get new connections.
+    pub fn set(&self, nodes: Vec<SocketAddr>) {
+        self.ready.send_replace(nodes);
+    }
+
     /// Gives a node no more new connections.
     pub fn remove(&self, node: SocketAddr) {
         let others = |nodes: &mut Vec<_>| nodes.retain(|other| *other != node);

@@ -102,3 +102,19 @@ pub(super) fn explain(error: &io::Error) -> String {
     };
     format!("the TLS handshake has failed: {why}")
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio_rustls::rustls::server::ParsedCertificate;
+
+    use super::*;
+
+    #[test]
+    fn a_certificate_of_version_1_is_explained() {
+        // The signed part begins with the serial number, where later versions have their number.
+        let der = CertificateDer::from_slice(&[0x30, 10, 0x30, 3, 2, 1, 1, 0x30, 0, 3, 1, 0]);
+        let error = ParsedCertificate::try_from(&der).err().unwrap();
+        let text = explain(&io::Error::other(error));
+        assert!(text.contains("X.509 version 3"), "{text}");
+    }
+}

@@ -116,7 +116,7 @@ impl<'a> Routes<'a> {
             true => delayed::wake(&mut message, self.now)?,
             false => Vec::new(),
         };
-        // A frozen node may still have publishes of the connection, which must not replace its will.
+        // Late publishes from a frozen node must not replace their connection's will.
         message.epoch = entry
             .will_epoch()
             .filter(|_| message.retain)

@@ -152,3 +152,29 @@ fn a_retry_at_the_next_leader_is_stored_once() {
         );
     }
 }
+
+#[test]
+fn a_node_without_the_catalogue_that_reaches_no_peer_waits_and_knows_no_leader() {
+    live(
+        471,
+        |_| {},
+        |cluster| async move {
+            let new = cluster.add(0, None).await;
+            cluster.settles(&[0, 1, 2, new]).await;
+            let lacks = |node: &usize| !cluster.broker(*node).node.hosts(ShardId::METADATA);
+            let node = (0..4).find(lacks).unwrap();
+            let (broker, id) = (cluster.broker(node), cluster.id(node));
+            cluster.isolate(node);
+            cluster.host.sleep(SOON).await;
+            cluster.net.state().calls.clear();
+            let since = cluster.host.elapsed();
+
+            assert!(broker.current_catalogue().await.is_err());
+
+            let calls = u128::from(cluster.net.state().calls[&id]);
+            let millis = cluster.host.elapsed().saturating_sub(since).as_millis();
+            assert!(calls < millis / 10, "{calls} calls in {millis} ms");
+            assert!(!broker.knows_leaders());
+        },
+    );
+}

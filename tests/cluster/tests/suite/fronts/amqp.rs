@@ -11,6 +11,7 @@ use millrace_test_kit::ledger::{Copies, Outcome};
 use crate::amqp::pika;
 
 millrace_test_kit::scenarios!(Amqp);
+millrace_test_kit::bad_days!(super::Amqp);
 
 pub(crate) struct Amqp;
 

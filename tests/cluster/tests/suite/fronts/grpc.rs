@@ -21,6 +21,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 millrace_test_kit::scenarios!(Grpc);
+millrace_test_kit::bad_days!(super::Grpc);
 
 /// How long `take` waits for the first message.
 const WAIT: Duration = Duration::from_millis(200);

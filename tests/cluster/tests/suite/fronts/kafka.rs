@@ -26,6 +26,7 @@ use tokio::time::timeout;
 use super::grpc::Grpc;
 
 millrace_test_kit::scenarios!(Kafka);
+millrace_test_kit::bad_days!(super::Kafka);
 
 const TOPIC: &str = "topic/shop/events";
 const TOPOLOGY: &str = "

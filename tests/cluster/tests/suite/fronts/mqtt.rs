@@ -29,6 +29,7 @@ use super::grpc::Grpc;
 const EXCHANGE: &str = "devices";
 
 millrace_test_kit::scenarios!(Mqtt<Paho>);
+millrace_test_kit::bad_days!(super::Mqtt<super::Paho>);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lasting_session_gets_each_message_once_while_nodes_die() -> Result<()> {

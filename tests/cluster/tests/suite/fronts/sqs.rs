@@ -12,6 +12,7 @@ use millrace_test_kit::fronts::{Connection, Front, Habits, Subprocess};
 use millrace_test_kit::ledger::{Copies, Outcome};
 
 millrace_test_kit::scenarios!(Sqs);
+millrace_test_kit::bad_days!(super::Sqs);
 
 pub(crate) struct Sqs;
 
