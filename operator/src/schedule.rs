@@ -64,7 +64,8 @@ impl Schedule {
             Recurrence::Interval(step) => (after.div_euclid(*step) + 1).checked_mul(*step)?,
             Recurrence::Fields(cron, zone) => {
                 let after = jiff_zoned::Timestamp::from_second(after).ok()?;
-                let next = cron.find_next_occurrence(&after.to_zoned(zone.clone()), false);
+                let after = after.to_zoned_datetime(zone.clone());
+                let next = cron.find_next_occurrence(&after, false);
                 next.ok()?.timestamp().as_second()
             }
         };

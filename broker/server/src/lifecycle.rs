@@ -129,7 +129,6 @@ impl Server {
         let topology = TopologyFile::of(&config)?;
         let listeners = Listeners::bind(&config, (guard.node_tls(), &access))?;
         let (addresses, ports) = (listeners.addresses.clone(), (&listeners.addresses).into());
-
         let (mesh, state) = (Mesh::new(Arc::clone(&guard)), StateCell::new());
         let metrics = Metrics::new(state.clone(), mesh.clone(), access.clone(), &config);
         let pages = Tasks::new(Stop::default());

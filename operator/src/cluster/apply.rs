@@ -30,7 +30,7 @@ mod claims;
 pub(super) mod patches;
 
 use claims::{Marks, Resizing};
-use patches::{annotate, annotate_pod, merge};
+use patches::{annotate_pod, merge};
 
 /// HTTP status by which the API server refuses an invalid object.
 const UNPROCESSABLE: u16 = 422;
@@ -81,10 +81,9 @@ pub(crate) async fn apply(
         };
         match step {
             Step::Record(it) => write_record(ctx, cluster, &it, status).await.map_err(api)?,
-            Step::CreateToken => {
-                let token = new_token()?;
-                create_token(client, desired, &token).await.map_err(api)?;
-            }
+            Step::CreateToken => create_token(client, desired, &new_token()?)
+                .await
+                .map_err(api)?,
             Step::Apply(object) => apply_object(client, desired, &object).await.map_err(api)?,
             Step::Remake { object, uid } => {
                 let orphan = DeleteParams::orphan();
@@ -97,16 +96,12 @@ pub(crate) async fn apply(
                 deleted.await.map_err(api)?;
             }
             Step::CreateAuthority
+            | Step::AmendAuthority(_)
             | Step::DeleteAuthority { .. }
             | Step::Certify { .. }
             | Step::RequireEncryption { .. } => {
                 let done = certificates::apply(ctx, desired, observed, &step).await;
                 done.map_err(api)?;
-            }
-            Step::AmendAuthority(patch) => {
-                let name = desired.key.authority_secret();
-                let annotated = annotate::<Secret>(client, &desired.key, &name, &patch);
-                annotated.await.map_err(api)?;
             }
             Step::Adopt { .. }
             | Step::AmendClaim(..)

@@ -31,7 +31,7 @@ where
 }
 
 /// Like [`merge`], but also succeeds without the right: the Role may be from an earlier version.
-pub(super) async fn annotate<K>(
+pub(in crate::cluster) async fn annotate<K>(
     client: &Client,
     cluster: &ClusterKey,
     name: &str,

@@ -9,6 +9,7 @@ use kube::api::{DeleteParams, PostParams, Preconditions};
 
 use super::{Authority, BrokerCertificate, BrokerIdentity, Certificate};
 use crate::brokers::Unanswered;
+use crate::cluster::apply::patches::annotate;
 use crate::cluster::build::{self, Token};
 use crate::cluster::desired::Desired;
 use crate::cluster::facts::Observed;
@@ -31,6 +32,10 @@ pub(in crate::cluster) async fn apply(
 ) -> kube::Result<()> {
     match step {
         Step::CreateAuthority => create(ctx, desired).await,
+        Step::AmendAuthority(patch) => {
+            let name = desired.key.authority_secret();
+            annotate::<Secret>(&ctx.client, &desired.key, &name, patch).await
+        }
         Step::DeleteAuthority { uid } => delete(ctx, desired, uid.clone()).await,
         Step::Certify {
             pod,
