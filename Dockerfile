@@ -60,6 +60,7 @@ FROM ${SOURCE:-compiled-binaries} AS binaries
 
 # The public CAs, with which brokers verify the bucket of their backups.
 FROM --platform=$BUILDPLATFORM alpine:3.22 AS certificates
+RUN mkdir -p /writable/data /writable/tmp
 
 FROM scratch
 LABEL org.opencontainers.image.title="millrace" \
@@ -68,7 +69,9 @@ LABEL org.opencontainers.image.title="millrace" \
       org.opencontainers.image.version="0.4.0"
 COPY --from=binaries /millrace /millrace-operator /LICENSES.txt* /
 COPY --from=certificates /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
-# Large bodies go back to the system when they are freed: docs/internals/storage.md
+# A new volume at /data gets this owner. `serve --dev` without --data-dir uses /tmp.
+COPY --from=certificates --chown=65532:65532 /writable/ /
+# Large bodies go back to the system when they are freed: docs/internals/memory.md
 ENV MALLOC_MMAP_THRESHOLD_=131072
 USER 65532:65532
 EXPOSE 7070 7072

@@ -2,6 +2,7 @@
 //! log, signals and exit codes. The node itself is in `millrace_server`.
 
 mod descriptors;
+mod dev;
 mod listeners;
 mod log;
 mod memory;
@@ -57,9 +58,19 @@ Exit codes:
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXIT_CODES)]
 pub(crate) struct Args {
-    /// Directory for all data; created if it does not exist
-    #[arg(long, value_name = "DIR", env = "MILLRACE_DATA_DIR")]
-    data_dir: PathBuf,
+    /// Run a broker for development: every protocol and the web UI at the host of --listen, on
+    /// their usual ports or, if those are taken, on free ones. Prints the URLs, lets clients
+    /// declare, and logs only warnings. Without --data-dir, the data is deleted at exit
+    #[arg(long)]
+    dev: bool,
+    /// Directory for all data; created if it does not exist. Required without --dev
+    #[arg(
+        long,
+        value_name = "DIR",
+        env = "MILLRACE_DATA_DIR",
+        required_unless_present = "dev"
+    )]
+    data_dir: Option<PathBuf>,
     /// Address and port for clients; port 0 takes a free port
     #[arg(long, value_name = "ADDR", env = "MILLRACE_LISTEN", default_value = LISTEN_DEFAULT)]
     listen: SocketAddr,
@@ -113,8 +124,8 @@ pub(crate) struct Args {
     #[arg(long, env = "MILLRACE_ALLOW_EMPTY_TOPOLOGY")]
     allow_empty_topology: bool,
     /// How many queues and topics clients may declare in each namespace, with `millrace declare`
-    /// and the like: 1000 for all namespaces, or shop=1000,billing=50 [default: 10000 if --listen
-    /// is a loopback address and there is no --topology, otherwise 0]
+    /// and the like: 1000 for all namespaces, or shop=1000,billing=50 [default: 10000 with --dev,
+    /// or on loopback without --topology; otherwise 0]
     #[arg(long, value_name = "N", env = "MILLRACE_CLIENT_OBJECTS")]
     client_objects: Option<ClientQuotas>,
     /// Id of the cluster that this node belongs to; the data directory of another cluster is
@@ -211,12 +222,25 @@ pub(crate) struct Args {
 }
 
 /// Runs a node until it is stopped, and returns the exit code.
-pub(crate) fn run(args: Args) -> ExitCode {
-    let log = match log::start(args.log_format) {
+pub(crate) fn run(mut args: Args) -> ExitCode {
+    let (default_filter, greet): (_, fn(&Addresses)) = match args.dev {
+        true => ("warn", dev::print_urls),
+        false => ("", print_addresses),
+    };
+    let log = match log::start(args.log_format, default_filter) {
         Ok(log) => log,
         Err(error) => {
             tell(format_args!("error: {error}"));
             return ExitCode::from(exit::USAGE);
+        }
+    };
+    let _temporary = match dev::prepare(&mut args) {
+        Ok(directory) => directory,
+        Err(error) => {
+            tell(format_args!(
+                "error: cannot create a temporary directory: {error}; use --data-dir"
+            ));
+            return ExitCode::from(exit::FAILURE);
         }
     };
     descriptors::raise();
@@ -252,14 +276,14 @@ pub(crate) fn run(args: Args) -> ExitCode {
     };
     let code = match is_dry_run {
         true => runtime.block_on(restoring::dry_run(config)),
-        false => runtime.block_on(serve(config, settings)),
+        false => runtime.block_on(serve(config, settings, greet)),
     };
     // Do not wait for clients that still keep their connections open.
     runtime.shutdown_background();
     ExitCode::from(code)
 }
 
-async fn serve(config: Config, mut settings: Settings) -> u8 {
+async fn serve(config: Config, mut settings: Settings, greet: fn(&Addresses)) -> u8 {
     let listening = Signals::listen().and_then(|it| Ok((it, signal(SignalKind::hangup())?)));
     let (mut signals, hangup) = match listening {
         Ok(signals) => signals,
@@ -284,9 +308,7 @@ async fn serve(config: Config, mut settings: Settings) -> u8 {
     };
     let greeting = async {
         running.ready().await;
-        if std::io::stderr().is_terminal() {
-            print_addresses(running.addresses());
-        }
+        greet(&running.addresses());
         std::future::pending::<Infallible>().await
     };
     tokio::select! {
@@ -367,7 +389,7 @@ const CLIENT_OBJECTS_ON_LOOPBACK: u32 = 10_000;
 fn client_quotas(args: &Args) -> ClientQuotas {
     let others = args.listeners.others.iter().map(|it| it.listen);
     let mut ports = others.chain([args.listen]);
-    match ports.all(|port| port.ip().is_loopback()) && args.topology.is_none() {
+    match args.dev || (ports.all(|port| port.ip().is_loopback()) && args.topology.is_none()) {
         true => ClientQuotas::everywhere(CLIENT_OBJECTS_ON_LOOPBACK),
         false => ClientQuotas::default(),
     }
@@ -379,7 +401,9 @@ fn config(args: Args) -> Config {
     let tls = args.tls_certificate.zip(args.tls_key);
     Config {
         client_quotas,
-        data_dir: args.data_dir,
+        data_dir: args
+            .data_dir
+            .expect("it is required, or --dev has made one"),
         clients: ListenerConfig {
             listen: args.listen,
             advertise: None,
@@ -441,7 +465,10 @@ fn deregistration_delay() -> Duration {
     }
 }
 
-fn print_addresses(addresses: Addresses) {
+fn print_addresses(addresses: &Addresses) {
+    if !std::io::stderr().is_terminal() {
+        return;
+    }
     let Addresses {
         clients,
         control,

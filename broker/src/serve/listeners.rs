@@ -15,7 +15,7 @@ use millrace_server::config::{
     memory_limit_default,
 };
 
-use super::descriptors;
+use super::{descriptors, dev};
 
 /// Highest value of `--NAME-max-connections`: the file descriptors that Linux gives a process.
 const CONNECTIONS_MAX: u64 = 1 << 20;
@@ -58,7 +58,7 @@ impl clap::FromArgMatches for ListenerOptions {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let others = LISTENERS.iter().filter_map(|kind| {
             Some(ListenerConfig {
-                listen: given(matches, kind, ListenerOption::Listen)?,
+                listen: listen(matches, kind)?,
                 advertise: given(matches, kind, ListenerOption::Advertise),
                 settings: settings(matches, kind),
             })
@@ -73,6 +73,10 @@ impl clap::FromArgMatches for ListenerOptions {
         *self = Self::from_arg_matches(matches)?;
         Ok(())
     }
+}
+
+fn listen(matches: &ArgMatches, kind: &ListenerKind) -> Option<SocketAddr> {
+    given(matches, kind, ListenerOption::Listen).or_else(|| dev::address(matches, kind))
 }
 
 fn addresses(kind: &ListenerKind) -> [Arg; 2] {
@@ -251,7 +255,7 @@ struct ProcessLimits {
 impl ProcessLimits {
     fn of(matches: &ArgMatches) -> Self {
         let memory = matches.try_get_one("memory_limit").ok().flatten().copied();
-        let listens = |kind| given::<SocketAddr>(matches, kind, ListenerOption::Listen).is_some();
+        let listens = |kind| listen(matches, kind).is_some();
         let others = LISTENERS.iter();
         let others = others.filter(|kind| listens(*kind) && !has_light_connections(kind));
         Self {

@@ -85,7 +85,7 @@ fn of_variable(name: &str) -> Result<Option<EnvFilter>, String> {
 ///
 /// # Errors
 /// When the environment has an invalid filter.
-pub(super) fn start(format: LogFormat) -> Result<Filter, String> {
+pub(super) fn start(format: LogFormat, default_filter: &str) -> Result<Filter, String> {
     let (filter, ignored) = match of_variable(MILLRACE_LOG)? {
         Some(filter) => (Some(filter), None),
         None => match of_variable(RUST_LOG) {
@@ -93,7 +93,7 @@ pub(super) fn start(format: LogFormat) -> Result<Filter, String> {
             Err(why) => (None, Some(why)),
         },
     };
-    let filter = filter.map_or_else(|| parse(""), Ok)?;
+    let filter = filter.map_or_else(|| parse(default_filter), Ok)?;
     let terminal = io::stderr().is_terminal();
     let json = match format {
         LogFormat::Auto => !terminal,

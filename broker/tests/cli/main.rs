@@ -8,6 +8,7 @@ mod access;
 mod consume;
 mod declare;
 mod describe;
+mod dev;
 mod groups;
 mod import;
 mod live;

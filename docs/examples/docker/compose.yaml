@@ -2,10 +2,9 @@
 services:
   millrace:
     image: millrace:0.4.0
-    command: [serve, --data-dir, /data]
+    command: [serve, --dev, --data-dir, /data]
     env_file: broker.env
-    user: "${OWNER:?set it to the UID:GID that owns ./data}"
-    volumes: ["./data:/data"]
+    volumes: ["data:/data"]
     ports:
     - "127.0.0.1:7070:7070"   # gRPC
     - "127.0.0.1:7074:7074"   # web UI
@@ -17,3 +16,5 @@ services:
     healthcheck:
       test: [CMD, /millrace, list]
       interval: 5s
+volumes:
+  data:
