@@ -9,7 +9,7 @@ use crate::needs::Need;
 use crate::nextest::{self, Group};
 use crate::report::Report;
 use crate::tally::Tally;
-use crate::{clients, demo, fuzz, kube, package, processes, rabbitmq, released, sim};
+use crate::{clients, demo, fuzz, kube, package, processes, rabbitmq, released, sim, site};
 
 /// Faults that hit one of three nodes, in groups that share a run.
 const FAULTS: [&str; 4] = [
@@ -141,6 +141,8 @@ impl Area {
             Self::Manual => {
                 let needs = [Need::Python, Need::Java, Need::Namespaces];
                 report.run("manual", &needs, || nextest::run(house, Group::Manual));
+                let build = || Ok(Tally::check("site", site::build(house)));
+                report.run("site", &site::NEEDS, build);
             }
             Self::Faults => faults(house, report),
             Self::Properties => properties(house, report),

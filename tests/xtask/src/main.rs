@@ -26,6 +26,7 @@ mod rabbitmq;
 mod released;
 mod report;
 mod sim;
+mod site;
 mod slow;
 mod suite;
 mod tally;
@@ -61,6 +62,8 @@ enum Command {
         /// Write only the files of this directory, such as docs/reference
         directory: Option<String>,
     },
+    /// Build the manual as a web site with search in target/site, and check its links
+    Site,
     /// Write the licence texts of everything that is part of the binaries
     Licences(licences::Options),
     /// Make the files of a release: binaries, charts and clients, with checksums and licences
@@ -110,6 +113,7 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Generate { directory } => {
             generate::write(&house, directory.as_deref()).map(|()| ExitCode::SUCCESS)
         }
+        Command::Site => site::build(&house).map(|()| ExitCode::SUCCESS),
         Command::Licences(options) => licences::run(&house, &options).map(|()| ExitCode::SUCCESS),
         Command::Package(options) => package::run(&house, &options).map(|()| ExitCode::SUCCESS),
         Command::Cluster(options) => Ok(processes::run(&house, &options)?.exit_code()),

@@ -15,6 +15,7 @@ pub(crate) enum Need {
     Helm,
     Java,
     LoopDevices,
+    Mdbook,
     Micromamba,
     Minio,
     Mounts,
@@ -57,7 +58,7 @@ pub(crate) enum Source {
     GoInstall(&'static str),
 }
 
-static RECIPES: [Recipe; 21] = [
+static RECIPES: [Recipe; 22] = [
     Recipe::programs(Need::Actionlint, "actionlint", "command -v actionlint").from(&[
         Conda("actionlint=1.7.12"),
         GoInstall("github.com/rhysd/actionlint/cmd/actionlint@v1.7.12"),
@@ -94,6 +95,12 @@ static RECIPES: [Recipe; 21] = [
     )
     .from(&[Debian("e2fsprogs mount")])
     .and_kernel("unshare --mount losetup --find"),
+    Recipe::programs(
+        Need::Mdbook,
+        "mdBook 0.5",
+        "mdbook --version | grep -F v0.5.",
+    )
+    .from(&[Conda("mdbook=0.5.2"), Cargo("mdbook@0.5.2")]),
     Recipe::programs(Need::Micromamba, "micromamba", "command -v micromamba"),
     Recipe::programs(Need::Minio, "MinIO", "command -v minio")
         .from(&[Conda("minio-server=2025.01.20.14.49.07")]),
