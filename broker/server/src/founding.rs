@@ -1,6 +1,6 @@
 //! Makes a node without a cluster belong to one. It repeats three steps until its data directory
 //! belongs to a cluster: ask the other nodes, decide (`plan`), act. See
-//! `docs/internals/replication.md`.
+//! `docs/internals/membership.md`.
 //!
 //! Promises: every step can be repeated, by this node or another one, after any node has crashed.
 

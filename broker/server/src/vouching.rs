@@ -1,5 +1,5 @@
 //! Checks with the other nodes whether the disk of a starting node is its latest one, and answers
-//! this question for other nodes (`docs/internals/replication.md`).
+//! this question for other nodes (`docs/internals/membership.md`).
 //!
 //! Promises: the replicas of a node whose disk has lost data give up their votes before the node is
 //! connected. A copy of a running node's disk is never connected. The module `verdict` is pure.

@@ -44,7 +44,7 @@ public class Tasks {
     }
     // end
 
-    // task: Handle a refusal
+    // task: Handle an error
     try {
       client.publish("queue/missing", Message.of("5 EUR"));
     } catch (MillraceException error) {

@@ -63,7 +63,7 @@ func publish(ctx context.Context, client *millrace.Client) error {
 	}
 	// end
 
-	// task: Handle a refusal
+	// task: Handle an error
 	_, err = client.Publish(ctx, "queue/missing", millrace.Message{Payload: []byte("5 EUR")})
 	var refusal *millrace.Error
 	if errors.As(err, &refusal) {

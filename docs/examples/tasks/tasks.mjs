@@ -23,7 +23,7 @@ for (const line of ["7 EUR", "9 XYZ"]) {
 await orders.flush();
 // end
 
-// task: Handle a refusal
+// task: Handle an error
 try {
   await client.publish("queue/missing", "5 EUR");
 } catch (error) {

@@ -24,7 +24,7 @@ async def publish(client: Client) -> None:
             await orders.send(line, subject="order.eu.created")
     # end
 
-    # task: Handle a refusal
+    # task: Handle an error
     try:
         await client.publish("queue/missing", "5 EUR")
     except MillraceError as error:

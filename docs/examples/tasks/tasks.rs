@@ -59,7 +59,7 @@ async fn publish(client: &Client) -> Result<()> {
     }
     // end
 
-    // task: Handle a refusal
+    // task: Handle an error
     let missing = client.publisher("queue/default/missing", PublisherOptions::default());
     if let Err(error) = missing.publish(message("5 EUR")).await {
         println!("refused: {}", error.reason);

@@ -7,9 +7,9 @@ const INTRODUCTION: &str = "\
 
 # Fields of the resources
 
-`kubectl explain` shows the same texts. [`millrace declare --set`](command-line.md#declare) takes \
-the fields of a Queue or\nTopic without `spec.`, and \
-[`millrace topology check`](command-line.md#check-a-topology-file) checks a file.
+`kubectl explain` shows the same texts. [`millrace declare --set`](admin-commands.md#declare) \
+takes the fields of a Queue or\nTopic without `spec.`, and \
+[`millrace topology check`](admin-commands.md#check-a-topology-file) checks a file.
 
 A duration is written like `36h`, `1h30m` or `500ms`, and a quantity like `512Mi` or `10G`. `[]` \
 stands for each item of\na list, and `*` for each key of a map. Only the operator writes `status`.

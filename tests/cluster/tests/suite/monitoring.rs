@@ -95,9 +95,7 @@ async fn every_metric_that_rules_panels_and_manual_name_exists() -> Result<()> {
         };
         known.extend(suffixes.iter().map(|suffix| format!("{name}{suffix}")));
     }
-    // The manual sets the level of this part of the log.
-    known.insert("millrace_node".to_owned());
-    for file in [RULES, DASHBOARD, RUNBOOKS, "docs/operate/monitoring.md"] {
+    for file in [RULES, DASHBOARD, RUNBOOKS, "docs/reference/metrics.md"] {
         let text = text(file)?;
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         let is_metric = |word: &&str| word.starts_with("millrace_") || word.starts_with("process_");
