@@ -21,6 +21,8 @@ pub(super) struct WatcherIndex {
 struct IndexedWatcher {
     options: WatchOptions,
     subscriptions: Vec<SubjectSubscription>,
+    /// The positions in `subscriptions`, in the order of their filters.
+    sorted: Vec<usize>,
     backlog: Arc<Backlog>,
 }
 
@@ -37,10 +39,9 @@ impl IndexedWatcher {
         delivery.filter(|it| self.options.takes == Takes::All || it.qos == Qos::AtMostOnce)
     }
 
-    fn position(&self, filter: &SubjectFilter) -> Option<usize> {
-        self.subscriptions
-            .iter()
-            .position(|it| it.filter == *filter)
+    /// The index of a filter in `sorted`; as an error, where it would be inserted.
+    fn rank(&self, filter: &SubjectFilter) -> Result<usize, usize> {
+        (self.sorted).binary_search_by(|at| self.subscriptions[*at].filter.cmp(filter))
     }
 }
 
@@ -54,6 +55,7 @@ impl WatcherIndex {
         self.slots[slot] = Some(IndexedWatcher {
             options,
             subscriptions: Vec::new(),
+            sorted: Vec::new(),
             backlog,
         });
         slot
@@ -78,10 +80,13 @@ impl WatcherIndex {
     ) -> Result<Option<SubjectSubscription>, Refusal> {
         let watcher = self.slots[slot].as_mut();
         let watcher = watcher.expect("a watcher has its slot until it is dropped");
-        if let Some(at) = watcher.position(&subscription.filter) {
-            let place = &mut watcher.subscriptions[at];
-            return Ok(Some(std::mem::replace(place, subscription)));
-        }
+        let rank = match watcher.rank(&subscription.filter) {
+            Ok(rank) => {
+                let place = &mut watcher.subscriptions[watcher.sorted[rank]];
+                return Ok(Some(std::mem::replace(place, subscription)));
+            }
+            Err(rank) => rank,
+        };
         let at = watcher.subscriptions.len();
         if at >= WATCHER_SUBSCRIPTIONS_MAX {
             let text = format!("a subscriber has at most {WATCHER_SUBSCRIPTIONS_MAX} filters");
@@ -94,6 +99,7 @@ impl WatcherIndex {
             watcher.subscriptions.reserve_exact(1);
         }
         watcher.subscriptions.push(subscription);
+        watcher.sorted.insert(rank, at);
         self.subscription_count += 1;
         Ok(None)
     }
@@ -103,18 +109,29 @@ impl WatcherIndex {
         let Some(watcher) = &mut self.slots[slot] else {
             return false;
         };
-        let Some(at) = watcher.position(filter) else {
+        let Ok(rank) = watcher.rank(filter) else {
             return false;
         };
+        let (at, last) = (watcher.sorted.remove(rank), watcher.subscriptions.len() - 1);
         self.filters.remove(filter, &(slot, at));
+        let moved = &watcher.subscriptions[last].filter;
+        if let Ok(rank) = watcher.rank(moved) {
+            watcher.sorted[rank] = at;
+            self.filters.remove(moved, &(slot, last));
+            self.filters.insert(moved, (slot, at));
+        }
         watcher.subscriptions.swap_remove(at);
-        if let Some(moved) = watcher.subscriptions.get(at) {
-            let before = watcher.subscriptions.len();
-            self.filters.remove(&moved.filter, &(slot, before));
-            self.filters.insert(&moved.filter, (slot, at));
+        if last < watcher.subscriptions.capacity() / 4 {
+            watcher.subscriptions.shrink_to_fit();
+            watcher.sorted.shrink_to_fit();
         }
         self.subscription_count -= 1;
         true
+    }
+
+    pub(super) fn has_subscription(&self, slot: usize, filter: &SubjectFilter) -> bool {
+        let watcher = self.slots[slot].as_ref();
+        watcher.is_some_and(|watcher| watcher.rank(filter).is_ok())
     }
 
     pub(super) fn subscriptions(&self, slot: usize) -> &[SubjectSubscription] {

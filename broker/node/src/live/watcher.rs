@@ -105,9 +105,7 @@ impl Watcher {
     /// True if there is a subscription with this filter.
     #[must_use]
     pub fn has_subscription(&self, filter: &SubjectFilter) -> bool {
-        let index = self.hub.watchers();
-        let mut all = index.subscriptions(self.slot).iter();
-        all.any(|it| it.filter == *filter)
+        self.hub.watchers().has_subscription(self.slot, filter)
     }
 
     /// Waits for the next message that has not expired. Cancel-safe.

@@ -20,6 +20,9 @@ const MEMBERS_MAX: usize = 100;
 /// A member takes this many messages in advance at most, so that the others get their part.
 const MEMBER_WINDOW_MAX: u16 = 128;
 
+/// Upper bound for the parsed filters that wait for the session. Each can take 30 times its text.
+const STEP_MAX: usize = 100;
+
 type Outcome = Result<ReasonCode, Fault>;
 
 /// The parts of a connection that its subscriptions change.
@@ -59,19 +62,33 @@ impl Subscriptions<'_> {
                 }
                 Err(fault) => Err(fault),
             });
+            if plain.len() == STEP_MAX {
+                self.subscribe_plain(std::mem::take(&mut plain), &mut outcomes)
+                    .await?;
+            }
         }
+        self.subscribe_plain(plain, &mut outcomes).await?;
+        Ok(reply(self.client, request.packet_id, outcomes))
+    }
+
+    /// Each subscription comes with its index in `outcomes`.
+    async fn subscribe_plain(
+        &mut self,
+        plain: Vec<(usize, RetainHandling, SubjectSubscription)>,
+        outcomes: &mut [Outcome],
+    ) -> Result<(), Fault> {
         let subscriptions = plain.iter().map(|it| it.2.clone()).collect();
         let results = self.session.subscribe(subscriptions).await;
         for ((at, handling, subscription), result) in plain.into_iter().zip(results) {
             match (result, handling) {
                 (Ok(_), RetainHandling::Always) | (Ok(true), RetainHandling::IfNew) => {
-                    self.retained.add(self.client, subscription);
+                    self.retained.add(subscription);
                 }
                 (Ok(_), _) => {}
                 (Err(refusal), _) => outcomes[at] = self.refused(refusal)?,
             }
         }
-        Ok(reply(self.client, request.packet_id, outcomes))
+        Ok(())
     }
 
     /// Older versions cannot be told of a failure, so any refusal ends the connection.
