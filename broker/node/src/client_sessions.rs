@@ -11,12 +11,14 @@
 //!
 //! On the leader of the shard:
 //! - `calls`: what nodes ask it
+//! - `admission`: which new sessions and subscriptions fit into memory
 //! - `feeds`: what each node waits for, and when it was last heard
 //! - `managing`: lists, describes and deletes sessions
 //!
 //! No connection has a task or a timer, and no step visits connections to which nothing happened,
 //! except after a failure.
 
+mod admission;
 pub(crate) mod api;
 mod behind;
 pub(crate) mod calls;

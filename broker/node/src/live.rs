@@ -23,7 +23,7 @@ mod sending;
 pub(crate) mod watcher;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicIsize, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::task::Poll;
 
@@ -50,7 +50,11 @@ pub(crate) struct LiveState {
     source: OnceLock<LiveSource>,
     /// The number that was given to a message last.
     last_number: AtomicU64,
-    budget: Arc<BacklogBudget>,
+    /// By namespace.
+    budgets: Mutex<BTreeMap<String, Arc<BacklogBudget>>>,
+    /// The budget of a namespace that is alone.
+    budget_bytes: usize,
+    budgets_total: Arc<AtomicIsize>,
     /// Bytes in all lanes.
     lane_bytes: AtomicUsize,
     /// When all lanes have this much, each one that has a message is full.
@@ -73,7 +77,9 @@ impl LiveState {
             hubs: Mutex::default(),
             source: OnceLock::new(),
             last_number: AtomicU64::new(0),
-            budget: Arc::new(BacklogBudget::new(budget.max(BACKLOGS_BYTES_MIN))),
+            budgets: Mutex::default(),
+            budget_bytes: budget.max(BACKLOGS_BYTES_MIN),
+            budgets_total: Arc::default(),
             lane_bytes_max: budget.max(LANES_BYTES_MIN),
             lane_bytes: AtomicUsize::new(0),
             calls: Mutex::default(),
@@ -90,6 +96,16 @@ impl LiveState {
         for hub in self.hubs() {
             hub.watchers().end_all(&draining());
         }
+    }
+
+    fn budget(&self, namespace: &str) -> Arc<BacklogBudget> {
+        let mut budgets = lock(&self.budgets);
+        if let Some(budget) = budgets.get(namespace) {
+            return Arc::clone(budget);
+        }
+        budgets.retain(|_, budget| Arc::strong_count(budget) > 1);
+        let budget = BacklogBudget::new(self.budget_bytes, Arc::clone(&self.budgets_total));
+        Arc::clone(budgets.entry(namespace.to_owned()).or_insert(budget.into()))
     }
 
     fn hubs(&self) -> Vec<Arc<ExchangeHub>> {

@@ -189,7 +189,8 @@ impl ClientTable {
             self.index.add_shared(exchange, text);
         }
         self.edit(number, |it| {
-            it.shared.insert(text.into(), subscription.clone())
+            it.shared.insert(text.into(), subscription.clone());
+            it.weigh_subscriptions();
         });
         Ok(is_new)
     }

@@ -160,6 +160,7 @@ impl ClientTable {
             shared: BTreeMap::new(),
             packet_ids: BTreeSet::new(),
             inbox: Inbox::default(),
+            subscription_bytes: 0,
         };
         self.index.add(&session);
         self.stored.sessions.push(number, Arc::new(session));

@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 
 use millrace_types::{Address, Elapsed, FilterIndex, Qos, SubjectSubscription};
 
-use super::limits::SHARD_NAMESPACES_FULL;
+use super::limits::{SESSION_MEMORY_BYTES, SHARD_NAMESPACES_FULL};
 use super::stored::StoredExchange;
 use super::{ClientHost, ClientLink, StoredSession};
 use crate::shared_subscription::SharedTarget;
@@ -64,6 +64,10 @@ pub struct ClientUsage {
     pub inbox_bytes: u64,
     /// Packet ids of QoS 2 that clients have not released.
     pub packet_ids: u64,
+    /// Size of the wills that have not been sent.
+    pub will_bytes: u64,
+    /// Estimate of the memory of the subscriptions.
+    pub subscription_bytes: u64,
 }
 
 /// What the index has of one session, besides its client id and filters. The default stands for no
@@ -88,6 +92,12 @@ impl Subscriber {
 }
 
 impl ClientUsage {
+    /// Estimate of the memory of the sessions and their subscriptions.
+    #[must_use]
+    pub const fn memory_bytes(&self) -> u64 {
+        self.sessions * SESSION_MEMORY_BYTES + self.subscription_bytes
+    }
+
     pub(super) const fn references(&self) -> u64 {
         self.inbox_messages + self.packet_ids
     }
@@ -99,6 +109,9 @@ impl ClientUsage {
         self.inbox_messages = self.inbox_messages + new.inbox_messages - old.inbox_messages;
         self.inbox_bytes = self.inbox_bytes + new.inbox_bytes - old.inbox_bytes;
         self.packet_ids = self.packet_ids + new.packet_ids - old.packet_ids;
+        self.will_bytes = self.will_bytes + new.will_bytes - old.will_bytes;
+        self.subscription_bytes =
+            self.subscription_bytes + new.subscription_bytes - old.subscription_bytes;
     }
 }
 
@@ -114,6 +127,8 @@ impl Footprint {
                 inbox_messages: session.inbox.len() as u64,
                 inbox_bytes: session.inbox.bytes(),
                 packet_ids: session.packet_ids.len() as u64,
+                will_bytes: session.will.map_or(0, |will| will.bytes.into()),
+                subscription_bytes: session.subscription_bytes,
             },
         }
     }

@@ -1,5 +1,7 @@
 //! The limits of client sessions. Those of a namespace hold in each shard.
 
+use millrace_types::SubjectFilter;
+
 /// Upper bound of a client id. MQTT requires 23 bytes; libraries use UUIDs and host names.
 pub const CLIENT_ID_BYTES_MAX: usize = 255;
 /// Upper bound of the text of a shared subscription: a prefix, a name and a filter.
@@ -46,6 +48,15 @@ pub const NAMESPACE_SUBSCRIPTIONS_MAX: u64 = 1_000_000;
 pub const NAMESPACE_REFERENCES_MAX: u64 = 4_000_000;
 /// All namespaces of a shard together may use this many times the limits of one.
 pub const SHARD_NAMESPACES_FULL: u64 = 4;
+
+/// Estimate of the memory of a session without subscriptions and messages.
+pub const SESSION_MEMORY_BYTES: u64 = 512;
+
+/// Estimate of the memory of a subscription. Each word may need a node of its own in an index.
+#[must_use]
+pub fn subscription_memory_bytes(filter: &SubjectFilter) -> u64 {
+    256 + 512 * filter.words().len() as u64
+}
 
 /// Upper bound of the sum of [`super::ClientChange::weight`] in a batch.
 pub const CLIENT_BATCH_WEIGHT_MAX: usize = 16_384;

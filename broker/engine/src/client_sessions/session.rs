@@ -12,6 +12,7 @@ use super::inbox::{Inbox, InboxCapacity};
 use super::limits::{
     CONNECTED_INBOX_BYTES_MAX, CONNECTED_INBOX_MESSAGES_MAX, DRAIN_GRACE_MS, INBOX_BYTES_MAX,
     INBOX_MESSAGES_MAX, WINDOW_FACTOR, WINDOW_MESSAGES_MAX, WINDOW_MESSAGES_MIN,
+    subscription_memory_bytes,
 };
 use super::{ClientHost, Farewell, InboxEntry, Work};
 
@@ -34,6 +35,9 @@ pub struct StoredSession {
     /// The ids of the client's messages with QoS 2 that it has not released.
     pub(super) packet_ids: BTreeSet<u16>,
     pub(super) inbox: Inbox,
+    /// Estimate of the memory of all subscriptions. Computed, not stored.
+    #[serde(skip)]
+    pub(super) subscription_bytes: u64,
 }
 
 /// The connection of a session.
@@ -203,6 +207,11 @@ impl StoredSession {
 
     pub(super) fn subscriptions_len(&self) -> usize {
         self.subscriptions.len() + self.shared.len()
+    }
+
+    pub(super) fn weigh_subscriptions(&mut self) {
+        let all = self.subscriptions.iter().chain(self.shared.values());
+        self.subscription_bytes = all.map(|it| subscription_memory_bytes(&it.filter)).sum();
     }
 
     /// The index of the subscription with a filter; as an error, where it would be inserted.

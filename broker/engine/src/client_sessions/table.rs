@@ -95,6 +95,7 @@ impl ClientTable {
         for (number, session) in stored.sessions.iter_mut() {
             let session = Arc::make_mut(session);
             session.inbox.thaw()?;
+            session.weigh_subscriptions();
             is_sound &= *number == session.number
                 && session.link().map_or(0, |it| it.epoch).max(*number) <= latest
                 && (session.link()).is_none_or(|it| stored.hosts.contains_key(&it.host))
@@ -148,7 +149,11 @@ impl ClientTable {
     ) -> Option<T> {
         let session = Arc::make_mut(self.stored.sessions.get_mut(&number)?);
         let old = Footprint::of(session);
+        let subscriptions = session.subscriptions_len();
         let result = change(session);
+        if session.subscriptions_len() != subscriptions {
+            session.weigh_subscriptions();
+        }
         self.index.update(session, &old, &Footprint::of(session));
         Some(result)
     }

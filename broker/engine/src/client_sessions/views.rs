@@ -94,6 +94,19 @@ impl ClientTable {
         self.index.total
     }
 
+    /// The same for each namespace that has sessions.
+    pub fn namespaces(&self) -> impl Iterator<Item = (&str, &ClientUsage)> {
+        let namespaces = self.index.namespaces.iter();
+        namespaces.map(|(name, usage)| (name.as_str(), usage))
+    }
+
+    /// The namespace of a session of this table.
+    #[must_use]
+    pub fn namespace_of(&self, session: &StoredSession) -> &str {
+        let exchange = self.stored.exchanges.get(&session.exchange);
+        exchange.map_or("", |it| it.address.namespace())
+    }
+
     /// What has happened to sessions so far.
     #[must_use]
     pub const fn counts(&self) -> ClientCounts {

@@ -215,6 +215,7 @@ impl Node {
         let left = left.filter(|it| matches!(it, ClientChange::Disconnect { .. }));
         let left: Vec<u64> = left.filter_map(ClientChange::epoch).collect();
         let question = MarkQuestion::of(self, &changes);
+        let (changes, admission) = self.admit_changes(shard, changes).await?;
         let batch = ClientCommand::Batch {
             host,
             number,
@@ -226,9 +227,10 @@ impl Node {
             Command::clients(batch),
             Bytes::copy_from_slice(&body),
         );
-        let Outcome::Clients(outcome) = started.answer().await? else {
+        let Outcome::Clients(mut outcome) = started.answer().await? else {
             return Err(unexpected());
         };
+        admission.explain(&mut outcome);
         feeds.forget(shard, host.node, &left);
         let (now, mut silent) = (self.host.now(), BTreeSet::new());
         if let ClientOutcome::Answers(answers) = &outcome {

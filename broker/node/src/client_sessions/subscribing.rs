@@ -33,6 +33,12 @@ impl ClientSession {
         self.watcher.subscriptions()
     }
 
+    /// True if one of them has this filter.
+    #[must_use]
+    pub fn has_subscription(&self, filter: &SubjectFilter) -> bool {
+        self.watcher.has_subscription(filter)
+    }
+
     /// What `remember_shared` has stored.
     #[must_use]
     pub fn shared_subscriptions(&self) -> Vec<(String, SubjectSubscription)> {

@@ -5,7 +5,7 @@
 //! rate; if the backlog still reaches its limit, the watcher ends.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
@@ -38,10 +38,13 @@ const IDLE_CAPACITY: usize = 4;
 /// Memory of a message in a backlog besides its texts and its record.
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
 
-/// The memory of all backlogs of a node. A message counts once, however many watchers wait for it.
+/// The memory of the backlogs of one namespace on a node. A message counts once, however many
+/// watchers wait for it.
 #[derive(Debug)]
 pub(super) struct BacklogBudget {
     used: AtomicUsize,
+    /// What all namespaces use, each counted with at most what it may have alone.
+    total: Arc<AtomicIsize>,
     /// For QoS 0. Messages that must not be dropped may use twice as much.
     bytes: usize,
 }
@@ -96,9 +99,10 @@ struct BackPressure {
 }
 
 impl BacklogBudget {
-    pub(super) const fn new(bytes: usize) -> Self {
+    pub(super) const fn new(bytes: usize, total: Arc<AtomicIsize>) -> Self {
         Self {
             used: AtomicUsize::new(0),
+            total,
             bytes,
         }
     }
@@ -107,27 +111,43 @@ impl BacklogBudget {
         self.used.load(Ordering::Relaxed)
     }
 
+    /// The part of `used` that counts against other namespaces. A large message can exceed it.
+    fn capped(&self, used: usize) -> isize {
+        used.min(self.bytes * 2).cast_signed()
+    }
+
+    fn note_change(&self, old: usize, new: usize) {
+        let change = self.capped(new) - self.capped(old);
+        self.total.fetch_add(change, Ordering::Relaxed);
+    }
+
     fn charge(self: &Arc<Self>, bytes: usize) -> BudgetCharge {
-        self.used.fetch_add(bytes, Ordering::Relaxed);
+        let old = self.used.fetch_add(bytes, Ordering::Relaxed);
+        self.note_change(old, old + bytes);
         let budget = Arc::clone(self);
         BudgetCharge { budget, bytes }
     }
 
     /// True if a backlog of this size may take a further message. It has to be smaller than what is
-    /// left, so long backlogs stop first and leave room for the watchers that read.
+    /// left, so long backlogs stop first and leave room for the watchers that read. The budget
+    /// shrinks by a third of what other namespaces use, so none of them can use it up.
     fn allows(&self, backlog_bytes: usize, qos: Qos) -> bool {
         let used = self.used();
+        let others = self.total.load(Ordering::Relaxed) - self.capped(used);
+        let others = usize::try_from(others).unwrap_or(0);
+        let bytes = self.bytes.saturating_sub(others / 3).max(SHARE_BYTES);
         match qos {
-            Qos::AtMostOnce if backlog_bytes < SHARE_BYTES => used < self.bytes + self.bytes / 2,
-            Qos::AtMostOnce => used + backlog_bytes < self.bytes,
-            Qos::AtLeastOnce | Qos::ExactlyOnce => used + backlog_bytes < self.bytes * 2,
+            Qos::AtMostOnce if backlog_bytes < SHARE_BYTES => used < bytes + bytes / 2,
+            Qos::AtMostOnce => used + backlog_bytes < bytes,
+            Qos::AtLeastOnce | Qos::ExactlyOnce => used + backlog_bytes < bytes * 2,
         }
     }
 }
 
 impl Drop for BudgetCharge {
     fn drop(&mut self) {
-        self.budget.used.fetch_sub(self.bytes, Ordering::Relaxed);
+        let old = self.budget.used.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.budget.note_change(old, old - self.bytes);
     }
 }
 
@@ -295,4 +315,20 @@ fn too_slow(bytes: usize) -> Refusal {
     Refusal::new(ErrorCode::Overloaded, text)
         .with("limit", ASSURED_BYTES_MAX.to_string())
         .with("actual", bytes.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_namespace_that_has_used_up_its_budget_leaves_room_for_another() {
+        let total = Arc::default();
+        let [a, b] = [(); 2].map(|()| Arc::new(BacklogBudget::new(6 << 20, Arc::clone(&total))));
+        let held = a.charge(30 << 20);
+        assert!(!a.allows(0, Qos::AtLeastOnce));
+        assert!(b.allows(1 << 20, Qos::AtMostOnce) && !b.allows(3 << 20, Qos::AtMostOnce));
+        drop(held);
+        assert!(b.allows(3 << 20, Qos::AtMostOnce));
+    }
 }

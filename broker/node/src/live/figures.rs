@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::lock;
 use crate::broker::Broker;
 
 /// The watchers of one node. The counters begin at its start.
@@ -46,7 +47,10 @@ impl Broker {
         let mut figures = LiveFigures {
             watchers: 0,
             subscriptions: 0,
-            backlog_bytes: live.budget.used() as u64,
+            backlog_bytes: lock(&live.budgets)
+                .values()
+                .map(|it| it.used() as u64)
+                .sum(),
             published: counters.published.load(Ordering::Relaxed),
             delivered: counters.delivered.load(Ordering::Relaxed),
             dropped: counters.dropped.load(Ordering::Relaxed),

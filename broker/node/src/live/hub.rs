@@ -8,7 +8,7 @@ use millrace_types::{Address, LiveSource, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 
-use super::backlog::Appended;
+use super::backlog::{Appended, BacklogBudget};
 use super::figures::count;
 use super::index::WatcherIndex;
 use super::lanes::LiveLanes;
@@ -24,6 +24,7 @@ pub(super) struct ExchangeHub {
     pub(super) exchange_text: String,
     /// Id of this node.
     pub(super) own: NodeId,
+    budget: Arc<BacklogBudget>,
     watchers: RwLock<WatcherIndex>,
     pub(super) registration: watch::Sender<ListenerState>,
     pub(super) lanes: Mutex<LiveLanes>,
@@ -62,6 +63,7 @@ impl ExchangeHub {
             exchange: exchange.clone(),
             exchange_text: exchange.to_string(),
             own: node.disk.data_dir.node(),
+            budget: node.live.budget(exchange.namespace()),
             watchers: RwLock::default(),
             registration: watch::Sender::new(ListenerState::Idle),
             lanes: Mutex::default(),
@@ -87,7 +89,7 @@ impl ExchangeHub {
         let (live, host) = (&self.node.live, &*self.node.host);
         let (mut local, mut dropped, mut ended) = (LocalReach::default(), 0, 0);
         self.watchers().each_delivery(message, |backlog, delivery| {
-            match backlog.append(delivery, &live.budget, host) {
+            match backlog.append(delivery, &self.budget, host) {
                 Appended::Fits => local.deliveries += 1,
                 Appended::Crowded { pause_ms } => {
                     local.deliveries += 1;

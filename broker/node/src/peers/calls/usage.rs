@@ -61,7 +61,7 @@ impl Node {
                 let named = sizes.into_iter();
                 let named = named.map(|(at, bytes)| (namespaces[at].to_owned(), bytes));
                 let mut named: BTreeMap<String, u64> = named.collect();
-                for (name, bytes) in self.ask(shard, value_sizes).await.unwrap_or_default() {
+                for (name, bytes) in self.ask(shard, held_sizes).await.unwrap_or_default() {
                     *named.entry(name).or_default() += bytes;
                 }
                 kept.push((shard, named.into_iter().collect()));
@@ -149,12 +149,18 @@ fn logs_by_shard(view: &CatalogueView) -> (Vec<&str>, BTreeMap<ShardId, Vec<Log>
     (names, logs)
 }
 
-/// Size of the last values of each namespace, and of the messages in each of its delayed exchanges.
-fn value_sizes(shard: &Shard) -> Vec<(String, u64)> {
+/// Size of the last values, delayed messages, inboxes and wills of namespaces. A message counts for
+/// each of its inboxes, but these never count for more than the shard really keeps.
+fn held_sizes(shard: &Shard) -> Vec<(String, u64)> {
     let namespaces = shard.last_values().namespaces();
-    let values = namespaces.map(|(name, used)| (name.to_owned(), used.bytes));
+    let mut sizes = Vec::from_iter(namespaces.map(|(name, used)| (name.to_owned(), used.bytes)));
     let delayed = shard.delays().exchanges();
-    Vec::from_iter(values.chain(delayed.map(|(it, bytes)| (it.namespace().to_owned(), bytes))))
+    sizes.extend(delayed.map(|(it, bytes)| (it.namespace().to_owned(), bytes)));
+    sizes.extend(shard.clients().namespaces().map(|(name, used)| {
+        let bytes = used.inbox_bytes + used.will_bytes;
+        (name.to_owned(), bytes.min(shard.held().bytes()))
+    }));
+    sizes
 }
 
 fn sizes_of(shard: &Shard, logs: &[Log]) -> BTreeMap<usize, u64> {
