@@ -1,4 +1,4 @@
-//! What all layers use: callers, checks of arguments and messages, wire types and tasks.
+//! What all layers use: callers, checks of arguments and messages, wire types, memory and tasks.
 
 pub(crate) mod amount;
 pub mod argument;
@@ -6,6 +6,7 @@ pub(crate) mod caller;
 pub(crate) mod content;
 pub(crate) mod dedup_id;
 pub(crate) mod failed;
+pub(crate) mod memory;
 pub(crate) mod reply_address;
 pub(crate) mod reply_subject;
 pub(crate) mod retry;

@@ -48,6 +48,7 @@ pub use base::caller::{Caller, Recipient, Trace, headers, time_left};
 pub use base::content::check_message;
 pub use base::dedup_id::fitted_dedup_id;
 pub use base::failed::{DETAIL_TYPE_URL, detail, refusal_in};
+pub use base::memory::{Budget, MemoryAccount, Portion, Reservation, Share, Tenant, Unread};
 pub use base::reply_address::AnswerAddress;
 pub use base::reply_subject::ReplySubject;
 pub use base::retry::RetryPolicy;
@@ -62,7 +63,6 @@ pub use catalogue::exchanges::{
 };
 pub use catalogue::layout::{Layout, NodeDirectory};
 pub use catalogue::lookup::{QueueDeclaration, QueueSearch};
-pub use catalogue::memory_queue::LentMemory;
 pub use catalogue::owner::QueueOwner;
 pub use consume::ConsumeLayer;
 pub use consume::client_sessions::ClientSession;

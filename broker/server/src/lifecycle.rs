@@ -23,7 +23,7 @@ use std::time::Duration;
 use futures::Stream;
 use millrace_access::Access;
 use millrace_cluster::{Cluster, Kind, Stop, Tasks};
-use millrace_front::{Acceptor, Budget, Counters, Services, Shares};
+use millrace_front::{Acceptor, Budget, Counters, Services};
 use millrace_grpc::{Front, Ports};
 use millrace_proto::v1;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -376,10 +376,10 @@ fn cluster(broker: &Broker, guard: &Arc<Guard>, access: Access, config: &Config)
 fn services(cluster: &Cluster, metrics: &Metrics, config: &Config) -> Services {
     let services = Services {
         cluster: cluster.clone(),
-        budget: Budget::new(Shares::of(memory_limit(config))),
+        budget: Budget::new(memory_limit(config)),
         counters: Counters::default(),
     };
-    cluster.keep_memory_queues(services.budget.lender());
+    cluster.keep_memory_queues(&services.budget);
     metrics.watch_clients(&services);
     services
 }
@@ -482,7 +482,7 @@ pub(crate) fn node_options(config: &Config) -> NodeOptions {
     options.shards = config.shards;
     options.feature_level_max = config.feature_level_max;
     let limit = memory_limit(config);
-    options.memory_bytes_max = limit - Shares::of(limit).total();
+    options.memory_bytes_max = Budget::left_for_messages(limit);
     if let Some(workers) = config.workers {
         options.workers = workers;
     }

@@ -131,6 +131,14 @@ impl AuthLayer {
         address: &O,
     ) -> Result<Cow<'a, Caller>, Refusal> {
         let mode = self.access().mode();
+        // A client that only looks at a namespace does not use its memory.
+        let memory = caller
+            .memory()
+            .filter(|_| verbs.first() != Some(&Verb::Browse));
+        let assign_memory = || memory.inspect(|it| it.works_in(address.namespace()));
+        if mode != Mode::Enforce || caller.was_decided(mode) {
+            assign_memory();
+        }
         if caller.was_decided(mode) {
             return Ok(self.named_by_certificate(caller));
         }
@@ -144,6 +152,7 @@ impl AuthLayer {
             let result = self.decide(caller, &principal, verbs, address).await;
             self.record(caller, &principal, verbs, address, &result);
             result?;
+            assign_memory();
         } else {
             self.audit(caller, &principal, verbs, address);
         }
@@ -338,6 +347,7 @@ impl AuthLayer {
         }
         let why = match proven {
             Ok(principal) => {
+                caller.memory().inspect(|it| it.identified(&principal));
                 self.identified(caller, &principal);
                 return Ok(principal);
             }

@@ -1,5 +1,5 @@
 //! Quotas: upper bounds for what each namespace uses of the whole cluster. They count the messages
-//! that its queues and topics keep, the messages that clients publish there, and the connections
+//! that it keeps, the messages that clients publish there or get as replies, and the connections
 //! of its ServiceAccounts.
 //!
 //! The node to which a client is connected decides, and counts each publish once. About once a
@@ -34,6 +34,7 @@ use tokio::time::{sleep, timeout};
 use crate::auth::AuthLayer;
 use crate::base::amount::Amount;
 use crate::base::caller::Caller;
+use crate::base::memory::{MemoryAccount, Tenant};
 use crate::base::system::lock;
 use book::{QuotaBook, Verdict};
 use debt::Debts;
@@ -274,6 +275,22 @@ impl AuthLayer {
         let first = Amount { messages, ..amount };
         quotas.charge(namespace, first, patience(caller)).await?;
         quotas.pay(namespace, amount.messages - messages).await
+    }
+
+    /// Counts a reply as a message of the namespace that has asked for it, and returns how long
+    /// that client has to wait for its next one. The worker that replies never waits.
+    pub(crate) fn charge_reply(&self, requester: Option<&MemoryAccount>) -> Duration {
+        let tenant = requester
+            .filter(|_| self.has_quotas())
+            .map(MemoryAccount::tenant);
+        let Some(Tenant::Namespace(namespace)) = tenant else {
+            return Duration::ZERO;
+        };
+        let turn = (Instant::now(), Duration::MAX);
+        self.quotas()
+            .book()
+            .pace(&namespace, 1, turn)
+            .unwrap_or_default()
     }
 
     /// False if no publish has to be charged.

@@ -13,7 +13,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use millrace_access::{ClientCertificate, Credential, Mode, Principal, Proof, Source};
+use millrace_types::Refusal;
 
+use crate::base::memory::{MemoryAccount, Reservation};
 use crate::base::retry::RetryPolicy;
 pub use recipient::Recipient;
 pub use time_left::time_left;
@@ -50,6 +52,8 @@ pub struct Caller {
     retry_policy: Option<RetryPolicy>,
     /// Number of the client's connection at this node, if it may own queues.
     pub(crate) owner: Option<NonZeroU64>,
+    /// `None` if the broker itself calls.
+    memory: Option<MemoryAccount>,
     hops: u8,
     /// Whether the call arrived at the peer port.
     of_node: bool,
@@ -128,6 +132,28 @@ impl Caller {
     pub fn at(mut self, client: Option<SocketAddr>) -> Self {
         self.client = client;
         self
+    }
+
+    /// Names the account that pays for what the broker keeps for this caller.
+    #[must_use]
+    pub fn charged_to(mut self, memory: Option<&MemoryAccount>) -> Self {
+        if let Some((memory, principal)) = memory.zip(self.principal.as_ref()) {
+            memory.identified(principal);
+        }
+        self.memory = memory.cloned();
+        self
+    }
+
+    pub(crate) const fn memory(&self) -> Option<&MemoryAccount> {
+        self.memory.as_ref()
+    }
+
+    /// As [`MemoryAccount::keep`]; `None` for a caller without an account.
+    ///
+    /// # Errors
+    /// `LIMIT_REACHED`.
+    pub fn keep(&self, what: &str, bytes: u64) -> Result<Option<Reservation>, Refusal> {
+        self.memory().map(|it| it.keep(what, bytes)).transpose()
     }
 
     pub(crate) fn coming_from(mut self, origin: Option<Arc<ClientOrigin>>) -> Self {

@@ -23,6 +23,7 @@ use millrace_proto::v1;
 use millrace_types::{Address, NodeId, Refusal};
 
 use crate::base::caller::Caller;
+use crate::base::memory::{Budget, MemoryAccount, Reservation, Share, Tenant};
 use crate::base::system::{lock, random};
 use crate::base::topology;
 use crate::catalogue::CatalogueLayer;
@@ -41,15 +42,11 @@ const RANDOM_DIGITS: usize = 32;
 /// Approximate memory of an empty queue.
 const QUEUE_BYTES: u64 = 4 << 10;
 
-/// Memory that was taken from the node's budget, and returns to it when this is dropped.
-pub type LentMemory = Box<dyn Send + Sync>;
-type Lender = dyn Fn(u64) -> Option<LentMemory> + Send + Sync;
-
 /// The queues in this node's memory.
 #[derive(Default)]
 pub(crate) struct MemoryQueues {
     table: Arc<QueueTable>,
-    lender: OnceLock<Box<Lender>>,
+    memory: OnceLock<MemoryAccount>,
     last_number: AtomicU64,
     rounds: LastRounds,
     silent: SilentNodes,
@@ -66,13 +63,10 @@ struct QueueIndexes {
 }
 
 impl CatalogueLayer {
-    /// Lets this node keep queues in memory, and find those of other nodes. `lend` takes that many
-    /// bytes from the node's budget, if it has them.
-    pub fn keep_memory_queues(
-        &self,
-        lend: impl Fn(u64) -> Option<LentMemory> + Send + Sync + 'static,
-    ) {
-        self.memory_queues().lender.get_or_init(|| Box::new(lend));
+    /// Lets this node keep queues in memory, and find those of other nodes.
+    pub fn keep_memory_queues(&self, budget: &Budget) {
+        let account = || budget.account(Tenant::MemoryQueues);
+        self.memory_queues().memory.get_or_init(account);
         self.list_unknown_queues();
     }
 
@@ -152,17 +146,19 @@ impl MemoryQueues {
 
     /// Takes the memory of an empty queue. The first one of a connection is a part of that
     /// connection's own memory, so idle connections leave the budget to messages.
-    fn lend_for_queue(&self, owner: u64) -> Option<LentMemory> {
-        let lend = self.lender.get()?;
+    fn lend_for_queue(&self, owner: u64) -> Option<Reservation> {
         let has_one = self.table.indexes().by_owner.contains_key(&owner);
         match has_one {
-            true => lend(QUEUE_BYTES),
-            false => Some(Box::new(())),
+            true => self.lend(QUEUE_BYTES),
+            false => Some(self.memory.get()?.enter(Share::Replies, 0)),
         }
     }
 
-    fn lend(&self, bytes: u64) -> Option<LentMemory> {
-        self.lender.get()?(bytes)
+    /// Messages wait for their clients as replies do, and get at most half of that share.
+    fn lend(&self, bytes: u64) -> Option<Reservation> {
+        let (memory, share) = (self.memory.get()?, Share::Replies);
+        let fits = memory.held(share) + bytes <= memory.budget().limit(share) / 2;
+        fits.then(|| memory.enter(share, bytes))
     }
 }
 

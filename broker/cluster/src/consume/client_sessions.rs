@@ -6,11 +6,13 @@ mod managing;
 use std::time::Duration;
 
 use millrace_access::{Mode, Verb};
+use millrace_engine::client_sessions::subscription_memory_bytes;
 use millrace_node::{ClientConfirm, ClientEvent, ConnectClient, Farewell, LiveMessage, Want};
 use millrace_types::{ErrorCode, Refusal, SubjectFilter, SubjectSubscription};
 
 use crate::auth::authorize::subjects::SubjectRights;
 use crate::base::caller::Caller;
+use crate::base::memory::{Reservation, Share};
 use crate::consume::ConsumeLayer;
 
 /// The session of one connection. Dropping it ends the connection with `Farewell::WithWill`.
@@ -18,6 +20,8 @@ use crate::consume::ConsumeLayer;
 pub struct ClientSession {
     session: millrace_node::ClientSession,
     rights: SubjectRights,
+    /// The memory of the subscriptions.
+    memory: Option<Reservation>,
     /// An event that waits for a decision about its subject.
     undecided: Option<Box<ClientEvent>>,
 }
@@ -60,7 +64,15 @@ impl ConsumeLayer {
                 }
                 (session, _) => session?,
             };
+            // The shard has admitted these, and their client must be able to read its inbox.
+            let resumed = session.subscriptions().into_iter();
+            let bytes = resumed
+                .map(|it| subscription_memory_bytes(&it.filter))
+                .sum();
             Ok(ClientSession {
+                memory: caller
+                    .memory()
+                    .map(|it| it.enter(Share::Subscriptions, bytes)),
                 rights,
                 session,
                 undecided: None,
@@ -123,11 +135,18 @@ impl ClientSession {
         let (mut checks, mut allowed) = (Vec::new(), Vec::new());
         for subscription in subscriptions {
             let check = self.rights.check_filter(&subscription.filter).await;
+            let check = check.and_then(|()| self.reserve(&subscription.filter));
             allowed.extend(check.is_ok().then_some(subscription));
             checks.push(check);
         }
         let mut results = self.session.subscribe(allowed).await.into_iter();
-        let mut next = |()| results.next().expect("each subscription has a result");
+        let mut next = |reserved| {
+            let result = results.next().expect("each subscription has a result");
+            if !matches!(result, Ok(true)) {
+                self.free(reserved);
+            }
+            result
+        };
         let checks = checks.into_iter();
         checks.map(|check| check.and_then(&mut next)).collect()
     }
@@ -138,7 +157,16 @@ impl ClientSession {
     /// If the connection has ended.
     #[crate::boxed]
     pub async fn unsubscribe(&mut self, filters: Vec<SubjectFilter>) -> Result<Vec<bool>, Refusal> {
-        self.session.unsubscribe(filters).await
+        let sizes = Vec::from_iter(filters.iter().map(subscription_memory_bytes));
+        let had = self.session.unsubscribe(filters).await?;
+        self.free(
+            sizes
+                .iter()
+                .zip(&had)
+                .filter_map(|(bytes, had)| had.then_some(bytes))
+                .sum(),
+        );
+        Ok(had)
     }
 
     /// Stores a shared subscription under the client's text for it, or with `None` forgets it. Its
@@ -218,6 +246,23 @@ impl ClientSession {
     #[crate::boxed]
     pub async fn disconnect(self, farewell: Farewell, expiry: Option<Duration>) {
         self.session.disconnect(farewell, expiry).await;
+    }
+
+    /// Takes the memory of a subscription unless it replaces one, and returns its size.
+    fn reserve(&self, filter: &SubjectFilter) -> Result<u64, Refusal> {
+        let bytes = subscription_memory_bytes(filter);
+        match &self.memory {
+            Some(memory) if !self.session.has_subscription(filter) => {
+                memory.keep("a subscription", bytes).map(|()| bytes)
+            }
+            _ => Ok(0),
+        }
+    }
+
+    fn free(&self, bytes: u64) {
+        if let Some(memory) = &self.memory {
+            memory.subtract(bytes);
+        }
     }
 
     /// Returns an event that the client is known to have the right to. Otherwise skips it, or keeps

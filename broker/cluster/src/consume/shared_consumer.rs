@@ -20,6 +20,7 @@ use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::base::caller::Caller;
+use crate::base::memory::{Portion, Reservation, Unread};
 use crate::base::tasks::{Kind, draining};
 use crate::consume::ConsumeLayer;
 use joining::Joining;
@@ -27,6 +28,12 @@ use member::{Member, ShareRequest};
 
 /// Upper bound of the unacknowledged messages of one member.
 pub const SHARED_WINDOW_MAX: u16 = 1_000;
+
+/// Estimate of the memory of a member's task and session.
+const MEMBER_BYTES: u64 = 16 << 10;
+
+/// A message that waits for the handle, with its memory; or the end of the member.
+type Prefetched = Result<(SharedDelivery, Option<Portion>), Refusal>;
 
 /// Names one delivery to one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,8 +59,9 @@ pub struct SharedConsumer {
     queue: Address,
     /// The window of the session bounds both channels.
     orders: mpsc::UnboundedSender<ShareRequest>,
-    deliveries: mpsc::UnboundedReceiver<Result<SharedDelivery, Refusal>>,
+    deliveries: mpsc::UnboundedReceiver<Prefetched>,
     ended: Option<Refusal>,
+    _memory: Option<Reservation>,
 }
 
 impl ConsumeLayer {
@@ -72,6 +80,8 @@ impl ConsumeLayer {
         window: u16,
     ) -> Result<SharedConsumer, Refusal> {
         let window = window.clamp(1, SHARED_WINDOW_MAX);
+        let memory = caller.keep("a shared subscription", MEMBER_BYTES)?;
+        let unread = caller.memory().map(Unread::new);
         let mut joining = Joining::new(self, caller, exchange, target, window);
         let queue = joining.queue.clone();
         let (orders, ordered) = mpsc::unbounded_channel();
@@ -83,7 +93,9 @@ impl ConsumeLayer {
             match Box::pin(joining.join()).await {
                 Ok(consumer) => {
                     joined.send(Ok(())).ok();
-                    Member::new(joining, ordered, delivered).run(consumer).await;
+                    Member::new(joining, ordered, delivered, unread)
+                        .run(consumer)
+                        .await;
                 }
                 Err(refusal) => drop(joined.send(Err(refusal))),
             }
@@ -95,6 +107,7 @@ impl ConsumeLayer {
             orders,
             deliveries,
             ended: None,
+            _memory: memory,
         })
     }
 }
@@ -162,12 +175,9 @@ impl SharedConsumer {
         self.orders.send(order).ok();
     }
 
-    fn note(
-        &mut self,
-        next: Option<Result<SharedDelivery, Refusal>>,
-    ) -> Result<SharedDelivery, Refusal> {
+    fn note(&mut self, next: Option<Prefetched>) -> Result<SharedDelivery, Refusal> {
         match next {
-            Some(Ok(delivery)) => Ok(delivery),
+            Some(Ok((delivery, _))) => Ok(delivery),
             Some(Err(refusal)) => Err(self.ended.insert(refusal).clone()),
             None => Err(self.ended.get_or_insert_with(draining).clone()),
         }

@@ -9,6 +9,8 @@ use millrace_node::LiveMessage;
 use millrace_proto::v1;
 use millrace_types::{Address, AddressError, LIVE_LEVEL, Qos, Refusal, Wall};
 
+use crate::auth::quotas::Payment;
+use crate::base::amount::Amount;
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
 use crate::publish::PublishLayer;
@@ -19,6 +21,9 @@ pub use watch::SubjectWatch;
 
 /// The exchange of subscribers whose listener names none.
 const DEFAULT_EXCHANGE: &str = "amq.topic";
+/// A will up to this size counts against a quota, but is never refused: clients have to be able to
+/// connect, since their acknowledgements free room.
+const SMALL_WILL_BYTES: u64 = 4 << 10;
 /// The name of the feature in refusals below its level.
 const FEATURE: &str = "subscribing to an exchange";
 
@@ -81,7 +86,8 @@ impl PublishLayer {
         self.broker().live_time()
     }
 
-    /// Checks a message that is published later, such as a will. Counts against no quota.
+    /// Checks a message that is published later, such as a will. A large one needs room in the
+    /// quotas of its namespace.
     ///
     /// # Errors
     /// As [`LivePublisher::send`].
@@ -103,7 +109,14 @@ impl PublishLayer {
             .await?;
         let router = Router::open(&view, exchange, Some(&scope))?;
         router.admit_message("message", &mut message, &[], None)?;
-        options.encode(&message, self.live_time())
+        let live = options.encode(&message, self.live_time())?;
+        let (messages, bytes) = (1, live.size() as u64);
+        if self.has_quotas() && bytes > SMALL_WILL_BYTES {
+            let amount = Amount { messages, bytes };
+            self.charge(caller, exchange, amount, Payment::AtOnce)
+                .await?;
+        }
+        Ok(live)
     }
 
     pub(crate) async fn find_live_exchange(

@@ -24,12 +24,13 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::auth::authorize::Lapse;
 use crate::base::caller::Caller;
 use crate::base::content::{self, Rules};
+use crate::base::memory::MemoryAccount;
 use crate::base::reply_address::AnswerAddress;
 use crate::base::system::random;
 use crate::base::tasks::{Kind, Stop, draining};
 use crate::publish::{Entries, PublishLayer, Published};
 use forwarding::RemoteAnswers;
-use mailboxes::{MailboxKey, NextAnswer, Owner};
+use mailboxes::{MailboxKey, NextAnswer};
 
 pub(crate) use mailboxes::Mailboxes;
 pub use patience::is_requester_behind;
@@ -129,11 +130,7 @@ impl PublishLayer {
                 },
                 secret: u128::from_le_bytes(random()?),
             };
-            // A team can make any number of ServiceAccounts, so they have one share together.
-            let owner = caller.principal().map(|it| match it.namespace() {
-                Some(namespace) => Owner::Namespace(namespace.to_owned()),
-                None => Owner::User(it.user().to_owned()),
-            });
+            let owner = caller.memory().map(MemoryAccount::tenant);
             let key = self
                 .mailboxes()
                 .open(owned.address.token, owned.secret, owner)?;
@@ -147,8 +144,12 @@ impl PublishLayer {
             let key = self.mailboxes().resume(token, secret);
             (owned, key.ok_or_else(expired)?)
         };
-        let cluster = self.clone();
-        let source = AnswerSource::Here(LocalAnswers { cluster, key });
+        let source = AnswerSource::Here(LocalAnswers {
+            cluster: self.clone(),
+            key,
+            requester: caller.memory().cloned(),
+            turn: None,
+        });
         Ok(self.answers_from(caller, owned, source))
     }
 
@@ -273,14 +274,24 @@ async fn has_waited(told: Option<Instant>) {
 struct LocalAnswers {
     cluster: PublishLayer,
     key: MailboxKey,
+    requester: Option<MemoryAccount>,
+    /// When the quota allows the next answer, if not at once.
+    turn: Option<Instant>,
 }
 
 impl LocalAnswers {
-    async fn next(&self) -> AnswerEvent {
+    async fn next(&mut self) -> AnswerEvent {
+        if let Some(turn) = self.turn {
+            sleep_until(turn).await;
+        }
         loop {
             let changed = self.key.changed.notified();
             match self.cluster.mailboxes().take(&self.key) {
-                NextAnswer::Answer(answer) => return AnswerEvent::Answer(answer),
+                NextAnswer::Answer(answer) => {
+                    let wait = self.cluster.charge_reply(self.requester.as_ref());
+                    self.turn = (!wait.is_zero()).then(|| Instant::now() + wait);
+                    return AnswerEvent::Answer(answer);
+                }
                 NextAnswer::Nothing => changed.await,
                 NextAnswer::TakenOver => {
                     let text = "another connection gets the answers now";

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use millrace_cluster::{Caller, Cluster, Kind, QueueOwner, RepeatingPublisher, RetryPolicy};
-use millrace_front::Link;
+use millrace_front::{Link, Reservation};
 use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
@@ -77,6 +77,12 @@ pub(crate) fn patient(caller: Caller, owner: &QueueOwner) -> Caller {
 impl Client {
     pub(crate) fn caller(&self) -> Caller {
         self.callers.borrow().clone()
+    }
+
+    /// Takes memory for a channel or a consumer. The fault is that of RabbitMQ's limits for these.
+    pub(crate) fn keep(&self, what: &str, bytes: u64) -> Result<Option<Reservation>, Fault> {
+        let kept = self.callers.borrow().keep(what, bytes);
+        kept.map_err(|it| Fault::new(Code::NotAllowed, it.message).because(it.code))
     }
 
     /// Runs a task until it ends, or the node does. Each wrapper of a future doubles its size, so a

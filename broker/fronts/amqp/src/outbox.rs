@@ -21,6 +21,8 @@ use crate::wire::{HEARTBEAT, Reply};
 const DELIVERY_BYTES_MAX: usize = 512 << 10;
 /// The client is not read above this many unwritten bytes of replies, returned messages included.
 const REPLY_BYTES_MAX: usize = 4 << 20;
+/// The same while memory is short.
+const REPLY_BYTES_MIN: usize = 16 << 10;
 
 #[derive(Debug)]
 pub(crate) struct Outbox {
@@ -147,7 +149,10 @@ impl Outbox {
         let state = lock(&self.state);
         let bytes = state.bytes[traffic as usize];
         match traffic {
-            Traffic::Replies => bytes < REPLY_BYTES_MAX,
+            Traffic::Replies if bytes < REPLY_BYTES_MIN => true,
+            Traffic::Replies => {
+                bytes < REPLY_BYTES_MAX && self.unread.as_ref().is_none_or(|it| it.has_room())
+            }
             Traffic::Deliveries => bytes < DELIVERY_BYTES_MAX && !state.is_sealed,
         }
     }

@@ -115,13 +115,15 @@ fn caller<T>(request: &Request<T>) -> Caller {
             None => caller.at(request.remote_addr()),
         }
     };
-    passed_on.cloned().unwrap_or_else(client)
+    let caller = passed_on.cloned().unwrap_or_else(client);
+    caller.charged_to(request.extensions().get())
 }
 
 /// Adds the address and the certificate of its connection to a caller.
 pub(crate) fn on_link(caller: Caller, link: &Link) -> Caller {
     let certificate = link.certificate().cloned();
-    caller.at(Some(link.address())).certified(certificate)
+    let caller = caller.at(Some(link.address()));
+    caller.certified(certificate).charged_to(link.memory())
 }
 
 impl Front {

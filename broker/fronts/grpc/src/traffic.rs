@@ -18,7 +18,10 @@ use axum::response::Response;
 use axum::{Router, body::Body};
 use millrace_cluster::Cluster;
 use millrace_cluster::headers::HOPS;
-use millrace_front::{Budget, Link, Portion, Services, Unread};
+use millrace_front::{
+    Budget, Link, MemoryAccount, Portion, Reservation, Services, Share, Tenant, Unread,
+};
+use millrace_types::{ErrorCode, Refusal};
 
 use crate::status::status;
 use body::{Incoming, Outgoing};
@@ -42,6 +45,10 @@ const READS: [&str; 6] = [
     "/millrace.v1.StreamReader/",
 ];
 
+/// Estimate of the memory of an open call apart from its messages.
+const CALL_BYTES: u64 = 12 << 10;
+const RETRY_AFTER_MS: u64 = 1_000;
+
 /// Charges the calls of gRPC to the node's memory budget. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Traffic(Arc<Inner>);
@@ -50,6 +57,7 @@ pub(crate) struct Traffic(Arc<Inner>);
 struct Inner {
     schema: Arc<Schema>,
     budget: Budget,
+    peers: MemoryAccount,
     cluster: Cluster,
 }
 
@@ -65,6 +73,7 @@ impl Traffic {
         Self(Arc::new(Inner {
             schema: Arc::new(Schema::of_protocol()),
             budget: services.budget.clone(),
+            peers: services.budget.account(Tenant::Peers),
             cluster: services.cluster.clone(),
         }))
     }
@@ -78,14 +87,36 @@ impl Traffic {
         }))
     }
 
-    pub(crate) fn budget(&self) -> &Budget {
-        &self.0.budget
+    /// A new account for a call of another node, whose calls belong to many clients.
+    pub(crate) fn forwarded(&self) -> MemoryAccount {
+        self.0.peers.sibling()
     }
 
     /// Returns the unread answers of the client of a call.
     pub(crate) fn unread(&self, call: &Extensions) -> Arc<Unread> {
-        let known = call.get::<Arc<Unread>>().cloned();
-        known.unwrap_or_else(|| Unread::new(&self.0.budget.replies))
+        call.get()
+            .map_or_else(|| Unread::new(&self.forwarded()), Unread::new)
+    }
+
+    /// The account of a call, and the memory of the call itself. A forwarded call has paid for that
+    /// at the node of its client.
+    fn open_call(
+        &self,
+        request: &Request,
+    ) -> Result<(MemoryAccount, Option<Arc<Reservation>>), Refusal> {
+        let account = match request.extensions().get().and_then(Link::memory) {
+            None => return Ok((self.forwarded(), None)),
+            // Nodes of an earlier feature level forward to the client port.
+            Some(account) if request.headers().contains_key(HOPS) => account.sibling(),
+            Some(account) => account.clone(),
+        };
+        let call = account
+            .keep("another open call", CALL_BYTES)
+            .map_err(|refusal| {
+                let code = ErrorCode::Overloaded;
+                Refusal { code, ..refusal }.retry_after_millis(RETRY_AFTER_MS)
+            })?;
+        Ok((account, Some(Arc::new(call))))
     }
 
     async fn pass(&self, mut request: Request, next: Next) -> Response {
@@ -93,9 +124,9 @@ impl Traffic {
         let method = self.0.schema.method(path);
         let reads = READS.iter().any(|service| path.starts_with(service));
         let share = if PUBLISHES.iter().any(|service| path.starts_with(service)) {
-            &self.0.budget.publishes
+            Share::Publishes
         } else {
-            &self.0.budget.requests
+            Share::Requests
         };
         let link = request.extensions().get::<Link>().cloned();
         let mut before_login = None;
@@ -113,16 +144,13 @@ impl Traffic {
                 }
                 before_login = Some(Arc::new(call));
             }
-            // On a connection of another node, each call counts separately, because the calls
-            // belong to many clients.
-            if reads
-                && !headers.contains_key(HOPS)
-                && let Some(unread) = link.unread()
-            {
-                request.extensions_mut().insert(Arc::clone(unread));
-            }
         }
-        let place = Arc::new(share.enter(0));
+        let (account, call) = match self.open_call(&request) {
+            Ok(opened) => opened,
+            Err(refusal) => return status(refusal).into_http(),
+        };
+        let place = Arc::new(account.enter(share, 0));
+        request.extensions_mut().insert(account);
         let request = request.map(|body| {
             let incoming = Incoming {
                 data: body.into_data_stream(),
@@ -131,6 +159,7 @@ impl Traffic {
                     method.map(|method| method.request),
                 ),
                 place: Arc::clone(&place),
+                _call: call.clone(),
                 backlog: link.as_ref().and_then(Link::backlog),
                 link,
                 before_login: before_login.clone(),
@@ -143,7 +172,7 @@ impl Traffic {
             return response;
         }
         let body = std::mem::take(response.body_mut());
-        let outgoing = Outgoing::new(body, response.extensions_mut());
+        let outgoing = Outgoing::new(body, response.extensions_mut(), call);
         response.map(|_| Body::new(outgoing))
     }
 }

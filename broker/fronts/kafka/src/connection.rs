@@ -89,7 +89,7 @@ pub(crate) async fn serve(
     let mut requests = Requests {
         socket: BufReader::with_capacity(BUFFER_BYTES, read),
         session: Session::begin(&services.cluster, &link).await,
-        appender: Appender::new(&services.budget),
+        appender: Appender::new(link.memory().ok_or(io::ErrorKind::Unsupported)?),
         link: link.clone(),
         services,
         settings,

@@ -39,7 +39,8 @@ use crate::connection::{Connection, LINGER_MAX, Socket, peer_certificates};
 use crate::counters::{Dropped, ProtocolCounters};
 use crate::link::{Account, Link, LinkState, is_client_gone};
 use crate::listener::{ListenerSettings, Services};
-use crate::memory::{Buffered, Unread};
+use crate::memory::Buffered;
+use crate::{Tenant, Unread};
 
 pub(crate) use greeting::GreetingTimer;
 pub use handshake::Encryption;
@@ -354,12 +355,13 @@ impl Clients {
             when_cut_off: self.when_cut_off,
             is_encrypted: matches!(arriving.socket, Either::Right(_)),
         };
+        let memory = budget.account(Tenant::Host(arriving.address.ip()));
         Account {
             row: self.services.cluster.opened(arrival),
             counters: Arc::clone(&self.counters),
-            budget: budget.clone(),
-            buffered: Buffered::new(budget),
-            unread: Unread::new(&budget.replies),
+            buffered: Buffered::new(&memory),
+            unread: Unread::new(&memory),
+            memory,
         }
     }
 }

@@ -21,8 +21,9 @@ pub use link::{Link, Purpose};
 pub use listener::{
     Front, Listener, ListenerSettings, Mount, MqttSettings, PageSettings, Services,
 };
-pub use memory::{Backlog, Budget, Charge, Portion, Reservation, Share, Shares, Unread};
+pub use memory::{Backlog, Charge};
 pub use meter::{Meter, MeterReading};
+pub use millrace_cluster::{Budget, MemoryAccount, Portion, Reservation, Share, Tenant, Unread};
 pub use millrace_crds::listeners::{Addressing, AnonymousAccess, ListenerKind, TlsMode};
 pub use millrace_crds::spec::resource_yaml;
 pub use waits::{OTHER_NAMESPACES, WAIT_BOUNDS_MS, WaitHistogram, Waits};

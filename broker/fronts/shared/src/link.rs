@@ -18,7 +18,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::close_log::CloseLog;
 use crate::counters::ProtocolCounters;
-use crate::memory::{Backlog, Budget, Buffered, Charge, Reservation, Unread};
+use crate::memory::{Backlog, Buffered, Charge};
+use crate::{MemoryAccount, Reservation, Share, Unread};
 
 /// Upper bound of the time that a request waits for memory, the same as for a publish that waits
 /// for the disk.
@@ -68,7 +69,7 @@ pub(crate) struct LinkState {
 pub(crate) struct Account {
     pub(crate) row: OpenConnection,
     pub(crate) counters: Arc<ProtocolCounters>,
-    pub(crate) budget: Budget,
+    pub(crate) memory: MemoryAccount,
     pub(crate) buffered: Arc<Buffered>,
     pub(crate) unread: Arc<Unread>,
 }
@@ -102,7 +103,9 @@ impl Link {
     /// this caller logs the connection in.
     #[must_use]
     pub fn caller(&self) -> Caller {
-        Caller::anyone().at(Some(self.0.address))
+        Caller::anyone()
+            .at(Some(self.0.address))
+            .charged_to(self.memory())
     }
 
     /// True while the client has to prove an identity, and has not.
@@ -201,6 +204,12 @@ impl Link {
         self.is_unauthenticated() && self.account().is_some_and(|it| it.buffered.is_shut_out())
     }
 
+    /// What this connection holds of the budget; `None` at a port that is not for clients.
+    #[must_use]
+    pub fn memory(&self) -> Option<&MemoryAccount> {
+        self.account().map(|account| &account.memory)
+    }
+
     /// The replies that this client has not read; `None` at a port that is not for clients.
     #[must_use]
     pub fn unread(&self) -> Option<&Arc<Unread>> {
@@ -246,8 +255,9 @@ impl Link {
             }
         }
         if !is_trusted {
-            let share = self.account().map(|it| &it.budget.unauthenticated);
-            memory = share.map(|share| share.enter(length as u64));
+            memory = self
+                .memory()
+                .map(|it| it.enter(Share::Unauthenticated, length as u64));
         }
         self.consumed_all();
         Ok((request.freeze(), memory))
@@ -263,12 +273,12 @@ impl Link {
         purpose: Purpose,
         bytes: usize,
     ) -> Result<Option<Reservation>, Refusal> {
-        let Some(Account { budget, .. }) = self.account() else {
+        let Some(account) = self.memory() else {
             return Ok(None);
         };
         let memory = match purpose {
-            Purpose::Publish => budget.publishes.enter(0),
-            Purpose::Other => budget.requests.enter(0),
+            Purpose::Publish => account.enter(Share::Publishes, 0),
+            Purpose::Other => account.enter(Share::Requests, 0),
         };
         Self::grow(Some(self), &memory, bytes as u64).await?;
         Ok(Some(memory))
@@ -298,7 +308,8 @@ impl Link {
             }
         }
         let text = format!(
-            "there is no memory for a request that takes {bytes} bytes; others are under way"
+            "there is no memory for a request that takes {bytes} bytes: {}",
+            memory.describe()
         );
         Err(Refusal::new(ErrorCode::Overloaded, text)
             .with("actual", bytes.to_string())

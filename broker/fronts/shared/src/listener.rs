@@ -8,10 +8,10 @@ use futures::{FutureExt as _, StreamExt as _};
 use millrace_cluster::{Cluster, Kind, WhenCutOff};
 use millrace_crds::listeners::{AnonymousAccess, ListenerKind, TlsMode};
 
+use crate::Budget;
 use crate::acceptor::Acceptor;
 use crate::connection::Connection;
 use crate::counters::Counters;
-use crate::memory::Budget;
 
 /// The server side of a protocol. A node has one for all listeners of that protocol.
 pub trait Front: Send + Sync {

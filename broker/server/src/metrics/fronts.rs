@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use millrace_front::{ProtocolCounts, Services, WAIT_BOUNDS_MS, Waits};
+use millrace_front::{ProtocolCounts, Services, Share, WAIT_BOUNDS_MS, Waits};
 use millrace_types::ErrorCode;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
@@ -29,10 +29,10 @@ type ByReason = [(&'static str, u64)];
 
 impl FrontCounts {
     pub(super) fn of(services: &Services) -> Self {
-        let shares = services.budget.named().map(|(name, share)| ShareUse {
+        let shares = Share::ALL.map(|(share, name)| ShareUse {
             name,
-            taken: share.taken(),
-            limit: share.limit(),
+            taken: services.budget.taken(share),
+            limit: services.budget.limit(share),
         });
         Self {
             protocols: services.counters.counts(),

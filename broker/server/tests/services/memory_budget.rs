@@ -33,8 +33,23 @@ async fn node() -> Node {
     node
 }
 
-async fn taken(node: &Node, share: &str) -> f64 {
+pub(crate) async fn taken(node: &Node, share: &str) -> f64 {
     metric(node, &format!(r#"traffic_memory_bytes{{share="{share}"}}"#)).await
+}
+
+/// A new client of the namespace `other` publishes and receives a small and a large message.
+pub(crate) async fn another_namespace_is_served(node: &Node) {
+    let address = "queue/other/bystander";
+    node.declare(vec![v1::TopologyObject {
+        address: address.to_owned(),
+        ..queue("bystander")
+    }])
+    .await;
+    for bytes in [10, 900_000] {
+        node.publish(address, vec![message(&"x".repeat(bytes))])
+            .await;
+        assert_eq!(node.receive(address, 1).await.len(), 1);
+    }
 }
 
 fn frame(kind: u8, flags: u8, stream: u32, body: &[u8]) -> Vec<u8> {
@@ -119,7 +134,7 @@ async fn a_stream_leaves_the_share_of_clients_without_a_login_when_its_client_lo
 #[tokio::test(flavor = "multi_thread")]
 async fn bytes_that_wait_in_the_transport_count_and_end_the_wait_of_their_requests() {
     let node = node().await;
-    let _admitted = unfinished_publishes(&node, 7, 100).await;
+    let _admitted = join_all((0..7).map(|_| unfinished_publishes(&node, 1, 100))).await;
     eventually("the share for publishes is used", || async {
         taken(&node, "publishes").await == 7_000_000.0
     })
@@ -204,6 +219,88 @@ async fn clients_without_a_login_that_fill_their_share_delay_no_known_client_and
     eventually("the share is free", || async {
         dropped(&node, "line", "evicted").await == 1.0
             && taken(&node, "unauthenticated").await == 0.0
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn half_sent_requests_of_kafka_and_sqs_stop_no_other_namespace() {
+    let node = Node::with(|config| {
+        listening(config);
+        crate::kafka::listening(config);
+    });
+    let node = node.await;
+    node.has_every_feature().await;
+    node.declare(vec![queue("orders"), topic("t", 1)]).await;
+    let (address, mut clients) = (node.running().addresses().listeners["sqs"], Vec::new());
+    let body = json!({ "QueueUrl": ORDERS, "MessageBody": "x" }).to_string();
+    let head = |bytes| {
+        format!(
+            "{}\r\nhost: x\r\ncontent-length: {bytes}\r\n\r\n",
+            json_head("SendMessage")
+        )
+    };
+    for _ in 0..7 {
+        let mut kafka = crate::kafka::connect(&node).await;
+        assert_eq!(
+            kafka
+                .produce("t", 0, crate::kafka::wire::batch(&["x"]))
+                .await
+                .0,
+            0
+        );
+        let mut sqs = BufReader::new(TcpStream::connect(address).await.unwrap());
+        assert!(
+            exchange(&mut sqs, &(head(body.len()) + &body))
+                .await
+                .contains("MessageId")
+        );
+        clients.push((kafka, sqs));
+    }
+    for (kafka, sqs) in &mut clients {
+        kafka
+            .send_bytes(&[500_004_u32.to_be_bytes(), [0, 0, 0, 7]].concat())
+            .await;
+        sqs.write_all(head(500_000).as_bytes()).await.unwrap();
+    }
+    eventually("the requests count", || async {
+        taken(&node, "publishes").await == 7e6
+    })
+    .await;
+
+    another_namespace_is_served(&node).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn open_streams_of_grpc_are_bounded_and_stop_no_other_namespace() {
+    let node = node().await;
+    let (mut publishers, mut streams) =
+        ([node.publisher().await, node.publisher().await], Vec::new());
+    let mut refusal = None;
+    for publisher in &mut publishers {
+        publisher
+            .publish(publish_request(QUEUE, vec![message("x")]))
+            .await
+            .unwrap();
+        for _ in 0..900 {
+            let (sender, outbound) = frames();
+            match within(publisher.publish_stream(outbound)).await {
+                Ok(replies) => streams.push((sender, replies)),
+                Err(status) => {
+                    refusal = Some(detail(&status));
+                    break;
+                }
+            }
+        }
+    }
+    let refusal = refusal.expect("a stream is refused");
+    assert_eq!(refusal.reason, "OVERLOADED");
+    assert!(refusal.message.contains("namespace test"), "{refusal:?}");
+
+    another_namespace_is_served(&node).await;
+    drop(streams);
+    eventually("the memory is free", || async {
+        taken(&node, "subscriptions").await == 0.0
     })
     .await;
 }

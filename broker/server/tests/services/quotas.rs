@@ -23,14 +23,14 @@ use crate::sqs::{ORDERS, ask, json_head, listening};
 use crate::support::*;
 
 const DEAD: &str = "queue/test/orders/dead";
-const NONE: QuotaLimits = QuotaLimits {
+pub(crate) const NONE: QuotaLimits = QuotaLimits {
     bytes: None,
     messages_per_second: None,
     connections: None,
 };
 
 /// Sets the quotas of the namespace `test`, and waits until they hold.
-async fn limit(nodes: &[Node], limits: QuotaLimits) {
+pub(crate) async fn limit(nodes: &[Node], limits: QuotaLimits) {
     for node in nodes {
         let named = [("test".to_owned(), limits)];
         let cluster = node.running().cluster();

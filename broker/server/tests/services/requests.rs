@@ -209,3 +209,33 @@ async fn any_node_forwards_answers_until_the_node_with_the_address_stops() {
     );
     join_all(nodes.iter_mut().map(Node::stop)).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replies_arrive_at_the_rate_that_the_quota_of_their_requester_allows() {
+    let node = Node::declaring(vec![queue("q")]).await;
+    node.has_every_feature().await;
+    let mut limits = crate::quotas::NONE;
+    limits.messages_per_second = Some(50);
+    crate::quotas::limit(std::slice::from_ref(&node), limits).await;
+    let channel = node.clients().await;
+    let opened = AnswersClient::new(channel.clone())
+        .open(v1::OpenAnswersRequest::default())
+        .await;
+    let mut replies = opened.unwrap().into_inner();
+    let Some(Reply::Opened(opened)) = next(&mut replies).await.reply else {
+        panic!("the first reply opens");
+    };
+    let request = publish_request("queue/test/q", vec![message("request")]);
+    v1::publisher_client::PublisherClient::new(channel)
+        .publish(request)
+        .await
+        .unwrap();
+    let began = std::time::Instant::now();
+
+    acknowledged(&publish(&node, &opened.address, vec![answer("1"); 110]).await);
+
+    for _ in 0..110 {
+        next(&mut replies).await;
+    }
+    assert!(began.elapsed().as_secs() >= 1, "{:?}", began.elapsed());
+}

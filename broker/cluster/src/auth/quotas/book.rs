@@ -63,7 +63,7 @@ pub struct NamespaceUse {
     pub namespace: String,
     /// The limits that hold for it.
     pub limits: QuotaLimits,
-    /// Size of the messages that its queues, dead-letter queues and topics keep, in bytes.
+    /// Size of the messages that its queues, topics and sessions keep, in bytes.
     pub bytes: u64,
     /// Messages that clients send to its queues and topics in a second, including refused ones.
     pub messages_per_second: u64,
@@ -226,8 +226,8 @@ impl QuotaBook {
         let admitted = account.bytes.admit(bytes, limit, (nodes, known))?;
         Some(admitted.map_err(|used| {
             let text = format!(
-                "the queues and topics of namespace {namespace} keep {used} bytes, and its quota \
-                 is {limit}: consume or delete messages, or raise the quota"
+                "the queues, topics and sessions of namespace {namespace} keep {used} bytes, and \
+                 its quota is {limit}: consume or delete messages, or raise the quota"
             );
             exceeded(text, namespace, ("bytes", used, limit))
         }))

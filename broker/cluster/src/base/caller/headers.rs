@@ -130,6 +130,7 @@ fn read(headers: &HeaderMap, authorization: &str) -> Caller {
         until: None,
         retry_policy: None,
         owner: None,
+        memory: None,
         // A call with an unreadable number of hops is not forwarded again.
         hops: hops.map_or(0, |hops| hops.parse().unwrap_or(HOPS_MAX)),
         of_node: false,

@@ -15,7 +15,8 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::state::MemoryState;
-use super::{LentMemory, QueueTable, lock};
+use super::{QueueTable, lock};
+use crate::base::memory::Reservation;
 use crate::base::tasks::{Kind, Tasks};
 use crate::catalogue::CatalogueLayer;
 use crate::catalogue::lookup::QueueDeclaration;
@@ -36,7 +37,7 @@ pub(crate) struct MemoryQueue {
     state: Mutex<MemoryState>,
     table: Weak<QueueTable>,
     tasks: Tasks,
-    _memory: LentMemory,
+    _memory: Reservation,
 }
 
 impl MemoryQueue {
@@ -45,7 +46,7 @@ impl MemoryQueue {
         (owner, number): (NonZeroU64, u64),
         declared: Declared,
         state: MemoryState,
-        memory: LentMemory,
+        memory: Reservation,
     ) -> Arc<Self> {
         Arc::new(Self {
             owner,

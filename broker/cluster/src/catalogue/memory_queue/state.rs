@@ -18,8 +18,8 @@ use millrace_types::{
     Elapsed, ErrorCode, LogId, LogIndex, Offset, Refusal, SessionId, ShardId, Stamp, Wall,
 };
 
-use super::LentMemory;
 use super::tag::MemoryTag;
+use crate::base::memory::Reservation;
 pub(crate) use crate::base::system::{millis, wall_now};
 
 /// Upper bound for the messages of one queue in memory, with their overhead.
@@ -57,7 +57,7 @@ pub(crate) struct MemoryState {
 struct MemoryBody {
     message: Bytes,
     stored_at: Wall,
-    _memory: LentMemory,
+    _memory: Reservation,
 }
 
 impl MemoryState {
@@ -92,7 +92,7 @@ impl MemoryState {
         &mut self,
         message: Bytes,
         ttl_ms: Option<u64>,
-        lend: impl FnOnce(u64) -> Option<LentMemory>,
+        lend: impl FnOnce(u64) -> Option<Reservation>,
     ) -> bool {
         if self.phase != Phase::Open {
             return false;

@@ -2,6 +2,7 @@
 //! its session is lost.
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,11 +11,13 @@ use millrace_node::{ConsumerEvent, Credit, Delivered, SettleTag};
 use millrace_proto::v1;
 use millrace_types::Refusal;
 use prost::Message as _;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::joining::{Joining, SESSION_TTL, SharedGroup};
-use super::{SHARED_WINDOW_MAX, SharedDelivery, SharedTag};
+use super::{Prefetched, SHARED_WINDOW_MAX, SharedDelivery, SharedTag};
+use crate::base::memory::Unread;
+use crate::base::system::lock;
 use crate::base::tasks::draining;
 use crate::consume::consumer::Consumer;
 
@@ -33,7 +36,8 @@ pub(super) enum ShareRequest {
 pub(super) struct Member {
     joining: Joining,
     orders: mpsc::UnboundedReceiver<ShareRequest>,
-    deliveries: mpsc::UnboundedSender<Result<SharedDelivery, Refusal>>,
+    deliveries: mpsc::UnboundedSender<Prefetched>,
+    unread: Option<Arc<Unread>>,
     /// The deliveries of the present session that are not settled. Other tags are ignored.
     held: BTreeSet<Bytes>,
     gathered: Vec<SettleTag>,
@@ -56,12 +60,14 @@ impl Member {
     pub(super) const fn new(
         joining: Joining,
         orders: mpsc::UnboundedReceiver<ShareRequest>,
-        deliveries: mpsc::UnboundedSender<Result<SharedDelivery, Refusal>>,
+        deliveries: mpsc::UnboundedSender<Prefetched>,
+        unread: Option<Arc<Unread>>,
     ) -> Self {
         Self {
             joining,
             orders,
             deliveries,
+            unread,
             held: BTreeSet::new(),
             gathered: Vec::new(),
             last_sequence: 0,
@@ -110,7 +116,26 @@ impl Member {
         let mut ticks = interval(TOUCH_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut orders = Vec::new();
+        let (unread, reading, starved) = (self.unread.clone(), Mutex::new(None), Notify::new());
+        let room = |bytes| {
+            let Some(unread) = &unread else {
+                return bytes;
+            };
+            let mut reading = lock(&reading);
+            *reading = None;
+            *reading = unread.try_take(bytes);
+            if reading.is_none() && bytes > 0 {
+                starved.notify_one();
+            }
+            reading.as_ref().map_or(0, |it| it.bytes())
+        };
         loop {
+            let fed = async {
+                starved.notified().await;
+                if let Some(unread) = &unread {
+                    unread.roomy().await;
+                }
+            };
             tokio::select! {
                 biased;
                 _ = ticks.tick() => consumer.touch(),
@@ -127,6 +152,7 @@ impl Member {
                 }
                 event = consumer.next(&room) => match event {
                     Some(ConsumerEvent::Deliveries(delivered)) => {
+                        room(0);
                         if let Err(refusal) = self.pass_on(delivered).await {
                             return End::Refused(refusal);
                         }
@@ -137,6 +163,7 @@ impl Member {
                     Some(ConsumerEvent::LeasesLost(_) | ConsumerEvent::Drain) => {}
                     Some(ConsumerEvent::Closed(_)) | None => return End::Closed,
                 },
+                () = fed => {}
             }
             // What is settled while a settlement is under way goes together with the next one.
             if self.settling == 0 {
@@ -148,6 +175,10 @@ impl Member {
     async fn pass_on(&mut self, delivered: Vec<Delivered>) -> Result<(), Refusal> {
         for one in delivered {
             self.held.insert(one.tag.clone());
+            let memory = self
+                .unread
+                .as_ref()
+                .map(|it| it.enter(one.message.len() as u64));
             let Ok(message) = v1::Message::decode(one.message) else {
                 let note = "the message cannot be decoded".to_owned();
                 self.gather(one.tag, Settle::Reject { note });
@@ -171,7 +202,7 @@ impl Member {
                 is_repeat: one.acquired > 1,
             };
             // If the handle is gone, the next turn notices it.
-            self.deliveries.send(Ok(delivery)).ok();
+            self.deliveries.send(Ok((delivery, memory))).ok();
         }
         Ok(())
     }
@@ -205,7 +236,7 @@ impl Member {
         }
         let settled = async {
             while self.settling > 0 {
-                match consumer.next(&room).await {
+                match consumer.next(&|bytes| bytes).await {
                     Some(ConsumerEvent::Settled(_)) => self.settling -= 1,
                     Some(ConsumerEvent::Closed(_)) | None => break,
                     Some(_) => {}
@@ -243,9 +274,4 @@ impl Member {
     fn is_draining(&self) -> bool {
         self.joining.cluster.tasks().stop().is_draining()
     }
-}
-
-/// The window bounds the memory of a member.
-const fn room(bytes: u64) -> u64 {
-    bytes
 }

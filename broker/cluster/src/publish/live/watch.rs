@@ -1,12 +1,14 @@
 //! A watcher for a client without a session. It gets only the subjects that it may receive.
 
 use millrace_access::Verb;
+use millrace_engine::client_sessions::subscription_memory_bytes;
 use millrace_node::{LiveDelivery, WatchOptions, Watcher, cluster_held};
 use millrace_types::{Address, Qos, Refusal, SubjectFilter, SubjectSubscription};
 
 use crate::auth::authorize::Lapse;
 use crate::auth::authorize::subjects::SubjectRights;
 use crate::base::caller::Caller;
+use crate::base::memory::Reservation;
 use crate::publish::PublishLayer;
 
 /// The messages of an exchange from now on, each with the QoS and the retain flag of its publish.
@@ -16,6 +18,7 @@ pub struct SubjectWatch {
     watcher: Watcher,
     rights: SubjectRights,
     lapse: Lapse,
+    _memory: Option<Reservation>,
     /// The next message, while its right is being decided.
     undecided: Option<LiveDelivery>,
 }
@@ -43,6 +46,8 @@ impl PublishLayer {
         for filter in &filters {
             rights.check_filter(filter).await?;
         }
+        let bytes = filters.iter().map(subscription_memory_bytes).sum();
+        let memory = caller.keep("these filters", bytes)?;
         let watcher = self.broker().watcher(exchange, WatchOptions::default());
         for filter in filters {
             let subscription = SubjectSubscription {
@@ -55,6 +60,7 @@ impl PublishLayer {
             watcher,
             rights,
             lapse,
+            _memory: memory,
             undecided: None,
         })
     }

@@ -13,6 +13,7 @@ use millrace_types::{ErrorCode, Refusal};
 use tokio::sync::Notify;
 
 use super::patience::Patience;
+use crate::base::memory::Tenant;
 use crate::base::system::lock;
 
 /// Upper bound for the addresses of a node. A client needs only one for all its requests.
@@ -36,26 +37,18 @@ struct Shelf {
     /// Bytes of all answers that wait.
     bytes: usize,
     /// What each owner of a mailbox holds.
-    shares: HashMap<Owner, Share>,
-}
-
-/// The client for whose share a mailbox counts.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Owner {
-    /// All ServiceAccounts of a namespace.
-    Namespace(String),
-    User(String),
+    shares: HashMap<Tenant, HeldByTenant>,
 }
 
 #[derive(Default)]
-struct Share {
+struct HeldByTenant {
     addresses: usize,
     bytes: usize,
 }
 
 struct Mailbox {
-    /// `None` if the client is not known, as in mode `Open`.
-    owner: Option<Owner>,
+    /// `None` if the broker itself has opened it.
+    owner: Option<Tenant>,
     /// Proves that a client is the owner of the address.
     secret: u128,
     waiting: VecDeque<Bytes>,
@@ -99,7 +92,7 @@ impl Mailboxes {
         &self,
         token: u128,
         secret: u128,
-        owner: Option<Owner>,
+        owner: Option<Tenant>,
     ) -> Result<MailboxKey, Refusal> {
         let mut shelf = lock(&self.0);
         if shelf.mailboxes.len() >= ADDRESSES_MAX {
@@ -235,15 +228,6 @@ impl Mailboxes {
     }
 }
 
-impl fmt::Display for Owner {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Namespace(namespace) => write!(f, "namespace {namespace}"),
-            Self::User(user) => write!(f, "user {user}"),
-        }
-    }
-}
-
 impl Mailbox {
     fn key(&self, token: u128) -> MailboxKey {
         MailboxKey {
@@ -344,7 +328,7 @@ mod tests {
     #[test]
     fn one_owner_leaves_bytes_and_addresses_for_the_others() {
         let mailboxes = Mailboxes::default();
-        let user = |name: &str| Some(Owner::User(name.to_owned()));
+        let user = |name: &str| Some(Tenant::User(name.to_owned()));
         let open = |token| mailboxes.open(token, 0, user("greedy")).ok();
         let keys: Vec<_> = (0..).map_while(open).collect();
         assert_eq!(keys.len(), ADDRESSES_MAX / 2);

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use millrace_cluster::{
     ANSWER_BYTES_MAX, ConsumerOptions, Credit, FailurePolicy, OpenConsumer, Receive, Window,
 };
@@ -23,6 +24,8 @@ use crate::wire::{Consume, Get, Qos, Reply, Verdict};
 const CONSUMERS_MAX: usize = 10_000;
 /// The window of a consumer without acks, whose messages are accepted as they are written.
 const NO_ACK_PREFETCH: u16 = 10_000;
+/// Estimate of the memory of a consumer's task and session.
+const CONSUMER_BYTES: u64 = 8 << 10;
 
 /// The consumers of a channel that are not cancelled.
 #[derive(Debug, Default)]
@@ -82,6 +85,7 @@ impl Channel {
     async fn consume_queue(&mut self, consume: Consume) -> Result<HolderId, Fault> {
         let callers = self.client.callers.subscribe();
         let queue = self.find_queue(&consume.queue).await?;
+        let memory = self.client.keep("a consumer", CONSUMER_BYTES)?;
         let described = self.client.describe(&queue.address);
         let asked = ConsumerArguments::parse(&consume.arguments, &described)?;
         let prefetch = if consume.no_ack {
@@ -119,7 +123,7 @@ impl Channel {
             ack_timeout: asked.ack_timeout.or_else(|| arguments::ack_timeout(&queue)),
             queue,
         };
-        let run = |post| Subscription::run(post, wishes, consumer, callers);
+        let run = |post| Subscription::run(post, wishes, consumer, callers).map(|()| drop(memory));
         Ok(self.holders.start(run))
     }
 

@@ -9,7 +9,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use millrace_front::{Purpose, Reservation};
+use futures::FutureExt as _;
+use millrace_front::{Purpose, Reservation, Share};
 use millrace_types::{ErrorCode, MESSAGE_BYTES_MAX};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
@@ -27,6 +28,8 @@ const PUBLISH_WINDOW_BYTES: u32 = 8 << 20;
 const METHOD_WINDOW_BYTES: u32 = 1 << 20;
 /// Approximate memory of a command beside its frames.
 const COMMAND_BYTES: usize = 1 << 10;
+/// Estimate of the memory of an idle channel with its task.
+const CHANNEL_BYTES: u64 = 4 << 10;
 /// Upper bound for silence in the middle of a message, whose memory is reserved.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Interval at which a connection that is not read is checked. A client is told that it is blocked
@@ -157,9 +160,14 @@ impl Dispatcher {
                 return refuse(Code::NotAllowed, &text);
             }
             Method::OpenChannel => {
+                let memory = self
+                    .client
+                    .keep("a channel", CHANNEL_BYTES)
+                    .map_err(|it| it.of(id))?;
                 let (handle, channel) = Channel::open(Arc::clone(&self.client), number);
                 let running = self.tasks.track_future(Box::pin(Box::new(channel).run()));
-                self.client.spawn("AMQP channel", running);
+                self.client
+                    .spawn("AMQP channel", running.map(|()| drop(memory)));
                 self.channels.insert(number, handle);
             }
             // If both sides close a channel at the same time, it is gone before the `close-ok`.
@@ -267,7 +275,11 @@ impl Dispatcher {
                     .values()
                     .any(|it| matches!(it, Partial::Body(_)));
             if holds_some && since.elapsed() >= SELF_WAIT_MAX {
-                let text = "there is no memory for more incomplete or uncommitted messages";
+                let held = client.link.memory().map(|it| it.describe(Share::Publishes));
+                let text = format!(
+                    "there is no memory for more incomplete or uncommitted messages: {}",
+                    held.unwrap_or_default()
+                );
                 return Err(Fault::new(Code::ResourceError, text).of(MethodId::PUBLISH));
             }
         }

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_cluster::{Lapse, LoggedIn, Login, QueueOwner};
+use millrace_cluster::{Lapse, LoggedIn, Login, Mode, QueueOwner};
 use millrace_front::{Link, ListenerSettings};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -103,6 +103,12 @@ impl Greeting {
         let terms = self.terms(&visitor, tuning, virtual_host)?;
         source.open(terms.frame_bytes_max);
         let cluster = self.front.cluster;
+        // Where rights are enforced, a client can name a virtual host in which it has none.
+        if cluster.access().mode() != Mode::Enforce
+            && let Some(memory) = self.link.memory()
+        {
+            memory.works_in(&terms.namespace);
+        }
         let owner = cluster.queue_owner();
         let caller = patient(visitor.logged_in.caller, &owner);
         let publisher = cluster.repeating_publisher(&caller).await;

@@ -1,8 +1,6 @@
 //! The private call that carries the streams of consumers and publishers which another node
 //! forwards. Only the peer port has it.
 
-use std::sync::Arc;
-
 use axum::body::Body;
 use axum::extract::Request as HttpRequest;
 use axum::routing::post;
@@ -14,7 +12,7 @@ use millrace_cluster::{
     CONSUME_METHOD, Inbound, PARCEL_BYTES_MAX, PUBLISH_METHOD, Parcel, SHARED_STREAM_PATH,
     SubstreamCall, SubstreamReader, SubstreamSource,
 };
-use millrace_front::{Link, Share, Unread};
+use millrace_front::{Link, Reservation, Share, Unread};
 use tonic::server::{Grpc, StreamingService};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
@@ -61,11 +59,12 @@ impl StreamingService<Parcel> for SharedStreamService {
 
 fn accept(front: &Front, call: SubstreamCall) -> Result<SubstreamSource, Status> {
     front.admit()?;
-    let (budget, caller) = (front.traffic.budget(), call.caller);
+    let account = front.traffic.forwarded();
+    let caller = call.caller.charged_to(Some(&account));
     match call.method.as_str() {
         CONSUME_METHOD => {
-            let unread = Unread::new(&budget.replies);
-            let frames = Inbound::shared(counted(call.requests, &budget.requests));
+            let unread = Unread::new(&account);
+            let frames = Inbound::shared(counted(call.requests, account.enter(Share::Requests, 0)));
             let client = Client {
                 caller,
                 unread,
@@ -74,7 +73,8 @@ fn accept(front: &Front, call: SubstreamCall) -> Result<SubstreamSource, Status>
             Ok(consumer::start(front, client, frames).into_source())
         }
         PUBLISH_METHOD => {
-            let frames = Inbound::shared(counted(call.requests, &budget.publishes));
+            let frames =
+                Inbound::shared(counted(call.requests, account.enter(Share::Publishes, 0)));
             let (front, needs_offsets) = (front.clone(), false);
             let started =
                 async move { publisher::start(&front, &caller, frames, needs_offsets).await };
@@ -88,9 +88,9 @@ fn accept(front: &Front, call: SubstreamCall) -> Result<SubstreamSource, Status>
 /// Takes memory for each request, until the next one is read.
 fn counted(
     requests: SubstreamReader,
-    share: &Arc<Share>,
+    memory: Reservation,
 ) -> impl Stream<Item = Result<Bytes, Status>> + Send + use<> {
-    let state = (requests, share.enter(0));
+    let state = (requests, memory);
     stream::unfold(state, |(mut requests, memory)| async move {
         memory.shrink(0);
         let mut request = requests.next().await?;

@@ -35,6 +35,8 @@ pub(super) struct Incoming {
     pub(super) data: BodyDataStream,
     pub(super) meter: Meter,
     pub(super) place: Arc<Reservation>,
+    /// Memory of the call, which lasts as long as either of its bodies.
+    pub(super) _call: Option<Arc<Reservation>>,
     /// `None` unless the call has arrived at the client port.
     pub(super) link: Option<Link>,
     /// Set while the transport may have bytes that this body has not read.
@@ -142,6 +144,7 @@ pub(super) struct Outgoing {
     rest: Bytes,
     /// Memory of the answer, which is released together with the body.
     _portion: Option<Arc<Portion>>,
+    _call: Option<Arc<Reservation>>,
     /// Returns the messages in the answer to their queue if the answer is not sent completely.
     handover: Option<Arc<Handover>>,
 }
@@ -149,10 +152,15 @@ pub(super) struct Outgoing {
 impl Outgoing {
     /// Creates the body of an answer. Takes the memory and the messages to guard from the
     /// `extensions`, where the service has put them.
-    pub(super) fn new(body: Body, extensions: &mut Extensions) -> Self {
+    pub(super) fn new(
+        body: Body,
+        extensions: &mut Extensions,
+        call: Option<Arc<Reservation>>,
+    ) -> Self {
         Self {
             body,
             rest: Bytes::new(),
+            _call: call,
             _portion: extensions.remove::<Arc<Portion>>(),
             handover: extensions.remove::<Arc<Handover>>(),
         }

@@ -7,7 +7,7 @@
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
 use millrace_cluster::{Caller, Cluster, headers};
-use millrace_front::{Budget, Charge, Link};
+use millrace_front::{Budget, Charge, Link, Share};
 use millrace_types::Refusal;
 
 use crate::services::on_link;
@@ -38,7 +38,7 @@ impl BeforeLogin {
     pub(super) fn new(cluster: &Cluster, budget: &Budget, link: &Link, call: &HeaderMap) -> Self {
         let has_credentials = call.contains_key(AUTHORIZATION) || link.certificate().is_some();
         // The body would not be read, so only a login lets the call go on.
-        let is_stuck = has_credentials && budget.unauthenticated.free() == 0;
+        let is_stuck = has_credentials && budget.is_full(Share::Unauthenticated);
         let memory = link.charge_unauthenticated(CALL_BYTES + UNCHECKED_BYTES_MAX);
         Self {
             cluster: cluster.clone(),

@@ -13,7 +13,7 @@ use futures::FutureExt as _;
 use millrace_cluster::{
     Acknowledge, Decided, Decision, Kind, Layout, Partitioning, Publish, Publisher,
 };
-use millrace_front::{Budget, Link, Reservation, Share};
+use millrace_front::{Link, MemoryAccount, Reservation};
 use millrace_records::{KafkaBatch, ProducerSequence};
 use millrace_types::{ErrorCode, NAME_BYTES_MAX, NAMESPACE_BYTES_MAX, Offset, Refusal};
 use tokio::sync::{oneshot, watch};
@@ -58,7 +58,7 @@ pub(super) struct Appended(Vec<oneshot::Receiver<Result<Offset, Refusal>>>);
 /// The state of a connection between its Produce requests.
 pub(crate) struct Appender {
     publisher: Option<Publisher>,
-    share: Arc<Share>,
+    account: MemoryAccount,
     flight: Arc<Flight>,
 }
 
@@ -86,10 +86,10 @@ impl Appended {
 }
 
 impl Appender {
-    pub(crate) fn new(budget: &Budget) -> Self {
+    pub(crate) fn new(account: &MemoryAccount) -> Self {
         Self {
             publisher: None,
-            share: Arc::clone(&budget.publishes),
+            account: account.clone(),
             flight: Arc::default(),
         }
     }
@@ -149,7 +149,7 @@ impl Appender {
             false => partition(layout, to.index)?.0,
         };
         let since = Instant::now();
-        let parts = parts(request, &self.share, batch, layout).await?;
+        let parts = parts(request, &self.account, batch, layout).await?;
         if self.flight.is_broken.load(Ordering::Relaxed) {
             self.renew().await;
         }

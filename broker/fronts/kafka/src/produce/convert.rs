@@ -1,11 +1,9 @@
 //! Makes a batch ready for the cluster: packed as it came where possible, and else converted. The
 //! unpacked size is unknown in advance, so the memory for it is taken from the budget in steps.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use millrace_cluster::{Entries, Layout};
-use millrace_front::{Link, Reservation, Share};
+use millrace_front::{Link, MemoryAccount, Reservation, Share};
 use millrace_proto::v1;
 use millrace_records::{BatchError, KafkaBatch, Limits, ProducerSequence, unpacked_bytes_max};
 use millrace_types::{BATCH_MESSAGES_MAX, ErrorCode, Refusal, STREAMS_LEVEL};
@@ -32,15 +30,15 @@ pub(super) struct Part {
 /// One part, unless a converted batch exceeds the limits of a batch of messages.
 pub(super) async fn parts(
     request: &Producing<'_>,
-    share: &Arc<Share>,
+    account: &MemoryAccount,
     batch: &KafkaBatch,
     layout: &Layout,
 ) -> Result<Vec<Part>, BatchFault> {
     let part = |entries: Entries| Part {
-        memory: share.enter(entries.amount().bytes),
+        memory: account.enter(Share::Publishes, entries.amount().bytes),
         entries,
     };
-    let most = unpacked_bytes_max(share.limit() / 2);
+    let most = unpacked_bytes_max(account.budget().limit(Share::Publishes) / 2);
     // Compaction frees the room of a packed batch only with its last record.
     let is_converted = layout.is_compacted && batch.count <= BATCH_MESSAGES_MAX;
     let is_packed = !is_converted && !layout.address.is_queue();

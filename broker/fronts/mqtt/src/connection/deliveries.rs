@@ -70,7 +70,9 @@ impl Deliveries {
     /// Sends a message that no inbox has.
     pub(super) fn send_live(&mut self, delivery: &LiveDelivery, client: &Client, out: &mut Output) {
         let header = header(delivery, self.free_id(delivery.qos), client);
-        self.send_cached(delivery, header, Source::Live, client, out);
+        if self.send_cached(delivery, header, Source::Live, client, out) {
+            out.hold(&delivery.message);
+        }
     }
 
     /// Sends a message of the inbox. Returns false if the client cannot take it.

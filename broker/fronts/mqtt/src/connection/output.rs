@@ -4,9 +4,11 @@
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, Bytes, BytesMut};
+use millrace_cluster::LiveMessage;
 use millrace_front::{Link, Portion};
 use tokio::io::AsyncWrite;
 
@@ -54,6 +56,8 @@ pub(super) struct Output {
     flow: Flow,
     /// Counts the bytes in the node's budget while the socket is blocked.
     portion: Option<Portion>,
+    /// The last large message. It counts for the backlogs of its namespace until it is written.
+    large: Option<Arc<LiveMessage>>,
 }
 
 impl Output {
@@ -70,6 +74,7 @@ impl Output {
             reply_bytes: 0,
             flow: Flow::Open,
             portion: None,
+            large: None,
         }
     }
 
@@ -123,6 +128,13 @@ impl Output {
             self.chunks.extend([head, body.payload().clone()]);
         }
         true
+    }
+
+    /// Notes the message of the PUBLISH that was added last.
+    pub(super) fn hold(&mut self, message: &Arc<LiveMessage>) {
+        if message.record.len() >= SHARED_BYTES_MIN {
+            self.large = Some(Arc::clone(message));
+        }
     }
 
     /// Writes until nothing is left.

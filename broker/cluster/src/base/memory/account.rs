@@ -1,0 +1,288 @@
+//! What one connection holds of the budget, and the tenant that it counts for.
+//!
+//! Memory is taken before a request is decoded, so it counts by what is known of the connection.
+//! When more becomes known, the connection moves to its new tenant with all that it holds. If that
+//! does not fit, it stays until a later call: otherwise new connections would get around the bound.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, Weak};
+
+use millrace_access::Principal;
+use tokio::sync::Notify;
+
+use super::occupancy::{Occupancy, SMALL_BYTES_MAX, tenant_bytes_max};
+use super::{Budget, ByShare, Share};
+use crate::base::system::lock;
+
+/// The owner of memory.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Tenant {
+    /// The namespace of a ServiceAccount, else the first one in which the client has worked.
+    Namespace(String),
+    /// A user that has worked in no namespace yet.
+    User(String),
+    /// Clients of which only the address is known.
+    Host(IpAddr),
+    /// Calls of other nodes, until they name a client or a namespace.
+    Peers,
+    /// The messages in all queues in memory.
+    MemoryQueues,
+}
+
+/// The memory of one connection, or of one call that another node forwards. Cheap to clone.
+#[derive(Clone)]
+pub struct MemoryAccount(Arc<AccountParts>);
+
+struct AccountParts {
+    budget: Budget,
+    /// Locked before a share is.
+    state: Mutex<AccountState>,
+    /// Notified when the client has read a reply.
+    read: Notify,
+}
+
+struct AccountState {
+    tenant: Arc<TenantMemory>,
+    known_by: KnownBy,
+    held: ByShare<u64>,
+}
+
+/// A later kind of knowledge replaces an earlier one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum KnownBy {
+    Arrival,
+    Login,
+    Work,
+    ServiceAccount,
+}
+
+pub(super) struct TenantMemory {
+    budget: Budget,
+    name: Tenant,
+    held: ByShare<AtomicU64>,
+    /// Notified when the tenant releases memory. Other tenants wake none of its tasks.
+    pub(super) freed: ByShare<Notify>,
+}
+
+impl Budget {
+    /// Opens an account, which counts for `tenant` until more is known of its client.
+    #[must_use]
+    pub fn account(&self, tenant: Tenant) -> MemoryAccount {
+        self.open(self.tenant(tenant), KnownBy::Arrival)
+    }
+
+    fn open(&self, tenant: Arc<TenantMemory>, known_by: KnownBy) -> MemoryAccount {
+        MemoryAccount(Arc::new(AccountParts {
+            budget: self.clone(),
+            state: Mutex::new(AccountState {
+                tenant,
+                known_by,
+                held: Default::default(),
+            }),
+            read: Notify::new(),
+        }))
+    }
+
+    fn tenant(&self, name: Tenant) -> Arc<TenantMemory> {
+        let mut tenants = lock(&self.0.tenants);
+        if let Some(tenant) = tenants.get(&name).and_then(Weak::upgrade) {
+            return tenant;
+        }
+        let tenant = Arc::new(TenantMemory {
+            budget: self.clone(),
+            name: name.clone(),
+            held: Default::default(),
+            freed: Default::default(),
+        });
+        tenants.insert(name, Arc::downgrade(&tenant));
+        tenant
+    }
+}
+
+impl MemoryAccount {
+    /// The budget of the whole node.
+    #[must_use]
+    pub fn budget(&self) -> &Budget {
+        &self.0.budget
+    }
+
+    /// The tenant at present.
+    #[must_use]
+    pub fn tenant(&self) -> Tenant {
+        lock(&self.0.state).tenant.name.clone()
+    }
+
+    /// An empty account of the same tenant.
+    #[must_use]
+    pub fn sibling(&self) -> Self {
+        let state = lock(&self.0.state);
+        (self.0.budget).open(Arc::clone(&state.tenant), state.known_by)
+    }
+
+    /// Bytes that this account holds.
+    #[must_use]
+    pub fn held(&self, share: Share) -> u64 {
+        lock(&self.0.state).held[share as usize]
+    }
+
+    /// Notes a namespace in which the client has a right. The first one counts.
+    pub fn works_in(&self, namespace: &str) {
+        self.assign(KnownBy::Work, Tenant::Namespace, namespace);
+    }
+
+    pub(crate) fn identified(&self, principal: &Principal) {
+        match principal.namespace() {
+            Some(namespace) => self.assign(KnownBy::ServiceAccount, Tenant::Namespace, namespace),
+            None => self.assign(KnownBy::Login, Tenant::User, principal.user()),
+        }
+    }
+
+    fn assign(&self, known_by: KnownBy, kind: fn(String) -> Tenant, name: &str) {
+        let mut state = lock(&self.0.state);
+        if state.known_by >= known_by {
+            return;
+        }
+        let tenant = self.0.budget.tenant(kind(name.to_owned()));
+        if !Share::ALL
+            .iter()
+            .all(|(share, _)| tenant.can_adopt(*share, state.held[*share as usize]))
+        {
+            return;
+        }
+        for (share, _) in Share::ALL {
+            let bytes = state.held[share as usize];
+            if bytes > 0 {
+                let _changing = lock(&self.0.budget.0.totals[share as usize].changing);
+                state.tenant.change(share, |held| held - bytes);
+                tenant.change(share, |held| held + bytes);
+                state.tenant.freed[share as usize].notify_waiters();
+            }
+        }
+        (state.tenant, state.known_by) = (tenant, known_by);
+    }
+
+    pub(super) fn occupancy(&self, share: Share) -> Occupancy {
+        lock(&self.0.state).occupancy(share)
+    }
+
+    /// Takes `bytes` if `admits` agrees.
+    pub(super) fn take(
+        &self,
+        share: Share,
+        bytes: u64,
+        admits: &dyn Fn(Occupancy) -> bool,
+    ) -> bool {
+        let mut state = lock(&self.0.state);
+        let _changing = lock(&self.0.budget.0.totals[share as usize].changing);
+        let is_admitted = admits(state.occupancy(share));
+        if is_admitted {
+            state.held[share as usize] += bytes;
+            state.tenant.change(share, |held| held + bytes);
+        }
+        is_admitted
+    }
+
+    pub(super) fn give_back(&self, share: Share, bytes: u64) {
+        if bytes == 0 {
+            return;
+        }
+        let mut state = lock(&self.0.state);
+        state.held[share as usize] -= bytes;
+        let changing = lock(&self.0.budget.0.totals[share as usize].changing);
+        state.tenant.change(share, |held| held - bytes);
+        drop(changing);
+        match share {
+            Share::Replies => self.0.read.notify_waiters(),
+            _ => state.tenant.freed[share as usize].notify_waiters(),
+        }
+    }
+
+    pub(super) fn tenant_memory(&self) -> Arc<TenantMemory> {
+        Arc::clone(&lock(&self.0.state).tenant)
+    }
+
+    pub(super) fn read(&self) -> &Notify {
+        &self.0.read
+    }
+}
+
+impl AccountState {
+    fn occupancy(&self, share: Share) -> Occupancy {
+        let (budget, at) = (&self.tenant.budget, share as usize);
+        let (limit, held) = (budget.limit(share), self.tenant.held[at].load(Relaxed));
+        let capped = budget.0.totals[at].capped.load(Relaxed);
+        let (tenant, others) = match share {
+            Share::Unauthenticated => (budget.taken(share), 0),
+            _ => (
+                held,
+                capped.saturating_sub(held.min(tenant_bytes_max(limit))),
+            ),
+        };
+        Occupancy {
+            limit,
+            others,
+            tenant,
+            connection: self.held[at],
+        }
+    }
+}
+
+impl TenantMemory {
+    fn can_adopt(&self, share: Share, bytes: u64) -> bool {
+        let (held, limit) = (
+            self.held[share as usize].load(Relaxed),
+            self.budget.limit(share),
+        );
+        bytes <= SMALL_BYTES_MAX || held <= limit
+    }
+
+    /// The caller holds the lock of the share.
+    fn change(&self, share: Share, change: impl FnOnce(u64) -> u64) {
+        let (total, held) = (
+            &self.budget.0.totals[share as usize],
+            &self.held[share as usize],
+        );
+        let (old, cap) = (
+            held.load(Relaxed),
+            tenant_bytes_max(self.budget.limit(share)),
+        );
+        let new = change(old);
+        let replace =
+            |sum: &AtomicU64, old: u64, new: u64| sum.store(sum.load(Relaxed) + new - old, Relaxed);
+        held.store(new, Relaxed);
+        replace(&total.taken, old, new);
+        replace(&total.capped, old.min(cap), new.min(cap));
+    }
+}
+
+impl Drop for TenantMemory {
+    fn drop(&mut self) {
+        let mut tenants = lock(&self.budget.0.tenants);
+        // A successor may have taken the entry already.
+        if (tenants.get(&self.name)).is_some_and(|it| it.strong_count() == 0) {
+            tenants.remove(&self.name);
+        }
+    }
+}
+
+impl fmt::Display for Tenant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Namespace(namespace) => write!(f, "namespace {namespace}"),
+            Self::User(user) => write!(f, "user {user}"),
+            Self::Host(address) => write!(f, "host {address}"),
+            Self::Peers => f.write_str("the other brokers"),
+            Self::MemoryQueues => f.write_str("the queues in memory"),
+        }
+    }
+}
+
+impl fmt::Debug for MemoryAccount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("MemoryAccount")
+            .field(&self.tenant())
+            .finish()
+    }
+}
