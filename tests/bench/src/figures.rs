@@ -6,6 +6,7 @@ mod acknowledgements;
 mod amplification;
 mod backlog;
 mod backup;
+mod bystander;
 mod catch_up;
 mod fsyncs;
 mod idle;
@@ -60,6 +61,8 @@ pub enum FigureScenario {
     /// Speed of a backup and a restore beside a plain copy, size of an increment, and what clients
     /// notice; needs MinIO and curl
     Backup(backup::Args),
+    /// Latency of a publisher beside a namespace that holds all the memory that it gets
+    Bystander(bystander::Args),
     /// All scenarios with their default sizes, one after the other
     All,
 }
@@ -80,7 +83,7 @@ pub async fn run(options: &Options, scenario: &FigureScenario) -> Result<()> {
 }
 
 /// All scenarios, the small ones first, so that problems of the machine show early.
-fn all() -> [FigureScenario; 14] {
+fn all() -> [FigureScenario; 15] {
     [
         FigureScenario::Fsyncs(fsyncs::Args::default()),
         FigureScenario::Amplification(amplification::Args::default()),
@@ -96,6 +99,7 @@ fn all() -> [FigureScenario; 14] {
         FigureScenario::Access(access::AccessArgs::default()),
         FigureScenario::Page(page::Args::default()),
         FigureScenario::Backup(backup::Args::default()),
+        FigureScenario::Bystander(bystander::Args::default()),
     ]
 }
 
@@ -117,6 +121,7 @@ async fn one(options: &Options, scenario: &FigureScenario) -> Result<()> {
         FigureScenario::Access(_) => "access",
         FigureScenario::Page(_) => "page",
         FigureScenario::Backup(_) => "backup",
+        FigureScenario::Bystander(_) => "bystander",
         FigureScenario::Fsyncs(_) | FigureScenario::All => "fsyncs",
     });
     let cores = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
@@ -141,6 +146,7 @@ async fn one(options: &Options, scenario: &FigureScenario) -> Result<()> {
         FigureScenario::Access(args) => access::run(options, args, &mut report).await?,
         FigureScenario::Page(args) => page::run(options, args, &mut report).await?,
         FigureScenario::Backup(args) => backup::run(options, args, &mut report).await?,
+        FigureScenario::Bystander(args) => bystander::run(options, args, &mut report).await?,
         FigureScenario::All => {}
     }
     let after = baseline::measure(&options.dir, duration)?;
@@ -189,6 +195,6 @@ mod tests {
 
     #[test]
     fn every_scenario_has_defaults() {
-        assert_eq!(all().len(), 14);
+        assert_eq!(all().len(), 15);
     }
 }

@@ -12,7 +12,7 @@ use serde_json::Value;
 const RUN_LIMIT: &str = "5m";
 
 /// Characteristic figures of each scenario.
-const FIGURES: [(&str, &str); 14] = [
+const FIGURES: [(&str, &str); 15] = [
     ("fsyncs", "publishers_16_fsyncs_per_thousand"),
     ("amplification", "topic_charged_bytes_per_byte"),
     ("queues", "rss_per_queue_bytes"),
@@ -30,6 +30,7 @@ const FIGURES: [(&str, &str); 14] = [
     ("access", "all_back_seconds"),
     ("page", "rate_watched_over_unwatched"),
     ("backup", "down_over_copy"),
+    ("bystander", "p99_beside_over_alone"),
 ];
 
 #[test]
