@@ -116,6 +116,7 @@ pub(super) fn response(status: u16, headers: &str, body: &[u8]) -> Vec<u8> {
     let length = body.len();
     let head = format!(
         "HTTP/1.1 {status} X\r\nconnection: close\r\netag: \"1\"\r\n\
+         last-modified: Wed, 01 Jan 2020 00:00:00 GMT\r\n\
          content-length: {length}\r\n{headers}\r\n"
     );
     [head.as_bytes(), body].concat()
