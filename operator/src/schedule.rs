@@ -34,7 +34,7 @@ impl Schedule {
         let wrong = |why: &dyn std::fmt::Display| format!("{cron:?} in {time_zone}: {why}");
         let zone = TimeZoneDatabase::bundled().get(time_zone);
         let zone = zone.map_err(|_| wrong(&"no such time zone"))?;
-        let fields = fields(cron);
+        let fields = fields(&cron.replace("@midnight", "@daily"));
         let times = if let Some(interval) = cron.strip_prefix("@every ") {
             let interval: SignedDuration = interval.parse().map_err(|error| wrong(&error))?;
             Recurrence::Interval(interval.as_secs().max(INTERVAL_S_MIN))

@@ -388,7 +388,13 @@ async fn a_broker_that_was_not_reached_is_told_the_same_by_the_next_operator() {
     with_brokers(&api, &brokers).await.unwrap();
     let named = api.asked(&Method::PATCH).into_iter();
     let named = named.filter(|asked| asked.path.contains("persistentvolumeclaims"));
-    assert_eq!(named.count(), 3);
+    let has = |key: &str| {
+        named
+            .clone()
+            .filter(|it| it.body.to_string().contains(key))
+            .count()
+    };
+    assert_eq!([labels::NODE_ID, "Prune=false"].map(has), [3, 3]);
     assert_eq!(brokers.told().len(), 3);
 }
 
