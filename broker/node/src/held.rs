@@ -1,5 +1,5 @@
 //! The node's side of the bodies that a shard holds for last values, inboxes, wills and the outbox:
-//! checks their records, reads them, and decides when their segments are worth rewriting.
+//! checks their records and reads them.
 
 use bytes::Bytes;
 use millrace_engine::HELD_LOG;
@@ -8,15 +8,6 @@ use millrace_types::{ErrorCode, Offset, Refusal, ShardId};
 
 use crate::node::Node;
 use crate::node::options::ANSWER_BYTES_MAX;
-use crate::shards::data_state::DataState;
-
-/// The log is rewritten if its frames take more than this many times the size of its live bodies.
-const SPARSE_FACTOR: u64 = 3;
-/// Size of released bodies that may stay on disk besides. Rewriting also copies the messages of the
-/// queues that share a segment with them, so it has to be worth it.
-pub(crate) const SPARED_BYTES_MAX: u64 = 4 << 20;
-/// Estimate of what a frame adds to a body that is alone in it.
-const FRAME_BYTES: u64 = 64;
 
 impl Node {
     /// Reads held bodies from this node's replica: one result for each offset, `None` for a body
@@ -70,18 +61,6 @@ pub(crate) fn check_records(
     }
     let message = "the records do not match their command";
     Err(Refusal::new(ErrorCode::InvalidArgument, message))
-}
-
-/// True if the held bodies on disk are mostly released ones. The store cannot tell: it estimates
-/// what is alive by the number of messages, and a few small values can outlive many large ones.
-pub(crate) fn is_sparse(state: &DataState) -> bool {
-    let held = state.shard.held();
-    if held.end() == Offset::default() {
-        return false;
-    }
-    let live = held.bytes() + FRAME_BYTES * held.len() as u64;
-    let on_disk = state.store.unthinned_bytes(HELD_LOG);
-    on_disk.is_some_and(|bytes| bytes > SPARSE_FACTOR * live + SPARED_BYTES_MAX)
 }
 
 #[cfg(test)]

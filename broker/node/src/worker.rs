@@ -517,7 +517,7 @@ impl Worker {
         let crowded = journal.file_bytes > limit;
         // Only a checkpoint frees the room of settled messages. If the disk is short of room,
         // publishes are refused, so that the usual thresholds would never be reached.
-        let short = self.node.is_disk_short() || self.node.disk.is_journal_refused();
+        let short = self.node.needs_disk_space();
         let wanted = |id: &ShardId| short || (crowded && journal.pinned_by.contains(id));
         for (_, shard) in self.shards.all_mut() {
             shard.housekeeping(now);

@@ -19,8 +19,8 @@ use crate::data_dir::DataDir;
 use crate::error::{CheckpointError, DiskFailure, OnFailure};
 use crate::routine::{Next, Routine};
 use crate::signal::Signal;
-use crate::store::Store;
 use crate::store::spill::{Cut, Effort};
+use crate::store::{Pressure, Store};
 
 mod attempt;
 mod reserve;
@@ -63,7 +63,7 @@ struct SharedQueue {
 
 #[derive(Default)]
 struct JobQueue {
-    jobs: VecDeque<Job>,
+    jobs: VecDeque<(Job, Pressure)>,
     phase: QueuePhase,
 }
 
@@ -118,6 +118,19 @@ impl Checkpointer {
         self
     }
 
+    /// Takes the space of the reserve if the shard can give up a segment only with it.
+    fn begin(&mut self, job: Job, pressure: Pressure) -> Next {
+        if let Some((reserve, _)) = self.upkeep.as_mut().filter(|_| pressure.is_short)
+            && let Some(lacking) = job.store.lacking_bytes()
+            && lacking < reserve.kept_bytes()
+            && let Err(failure) = reserve.release()
+        {
+            return self.fail(failure, Some(job));
+        }
+        self.under_way = Some(Attempt::new(job, Effort::Full(pressure)));
+        Next::Now
+    }
+
     /// Does one step of the current checkpoint.
     fn advance(&mut self, mut attempt: Attempt) -> Next {
         let path = match attempt.step() {
@@ -138,7 +151,7 @@ impl Checkpointer {
             Some(Err(failure)) => return self.fail(failure, attempt.into_job()),
             None => false,
         };
-        let again = released || attempt.effort() == Effort::Full;
+        let again = released || matches!(attempt.effort(), Effort::Full(_));
         if let Some(job) = attempt.into_job() {
             if again {
                 self.under_way = Some(Attempt::new(job, Effort::Least));
@@ -171,6 +184,7 @@ impl Checkpointer {
             inbox.phase = QueuePhase::Closed;
             std::mem::take(&mut inbox.jobs)
         };
+        let waiting = waiting.into_iter().map(|(job, _)| job);
         for job in job.into_iter().chain(waiting) {
             (job.done)(Err(CheckpointError::Stopped));
         }
@@ -196,9 +210,9 @@ impl Routine for Checkpointer {
         };
         let mut inbox = self.shared.lock();
         match (inbox.jobs.pop_front(), inbox.phase) {
-            (Some(job), _) => {
-                self.under_way = Some(Attempt::new(job, Effort::Full));
-                Next::Now
+            (Some((job, pressure)), _) => {
+                drop(inbox);
+                self.begin(job, pressure)
             }
             (None, QueuePhase::Open) => {
                 drop(inbox);
@@ -239,6 +253,19 @@ impl CheckpointerHandle {
         snapshot: EncodeSnapshot,
         done: CheckpointDone,
     ) {
+        self.checkpoint_under(Pressure::default(), store, covered, snapshot, done);
+    }
+
+    /// As `checkpoint`, and frees as much space as `pressure` calls for. `covered` may be that of
+    /// the last checkpoint, whose file is then replaced.
+    pub fn checkpoint_under(
+        &self,
+        pressure: Pressure,
+        store: &Arc<Store>,
+        covered: Covered,
+        snapshot: EncodeSnapshot,
+        done: CheckpointDone,
+    ) {
         let job = Job {
             store: Arc::clone(store),
             cut: store.cut(),
@@ -249,7 +276,7 @@ impl CheckpointerHandle {
         let shared = &self.0.shared;
         let mut inbox = shared.lock();
         if inbox.phase == QueuePhase::Open {
-            inbox.jobs.push_back(job);
+            inbox.jobs.push_back((job, pressure));
             drop(inbox);
             shared.signal.ring();
         } else {

@@ -272,6 +272,8 @@ pub(crate) fn length(header: &[u8], kind: Kind) -> Result<u64, Corruption> {
 /// Verifies a file, a piece at a time.
 #[derive(Default)]
 pub(crate) struct Verify {
+    /// Stays open, because another file may take its name.
+    file: Option<Arc<dyn DiskFile>>,
     /// Checksum and size of the whole file, as its header says.
     expected: Option<(u32, u64)>,
     crc: u32,
@@ -291,8 +293,9 @@ impl Verify {
             at,
             kind,
         };
-        let file = disk.open(path, OpenMode::Read);
-        let file = file.map_err(failed(Action::Open, path))?;
+        let open = || disk.open(path, OpenMode::Read);
+        let file = self.file.take().map_or_else(open, Ok);
+        let file = self.file.insert(file.map_err(failed(Action::Open, path))?);
         let found = file.bytes().map_err(failed(Action::Read, path))?;
         let end = self.expected.map_or(HEADER_BYTES as u64, |(_, end)| end);
         if self.at >= end {

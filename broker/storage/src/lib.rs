@@ -72,6 +72,7 @@ pub use store::backup::{
     ShardBuilder, ShardCheck, ShardOutline,
 };
 pub use store::{
-    BlockCache, Cleanup, Limits, PackedBatch, Store, StoreStats, StoredRecord, Stretch,
+    BlockCache, Cleanup, Limits, PackedBatch, Pressure, Reclaim, Store, StoreStats, StoredRecord,
+    Stretch,
 };
 pub use times::{Times, TimesSeen};

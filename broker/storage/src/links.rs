@@ -30,12 +30,16 @@ use crate::store::{Store, files, linked};
 /// files back, and needs no new ones when the disk is full.
 const FREE_FILES_MIN: u64 = 8;
 /// A retained file is thin if its segments have less than this share of its size.
-const LINKED_PERCENT_MIN: u64 = 66;
+pub(crate) const LINKED_PERCENT_MIN: u64 = 66;
 /// The same while the disk is short of space, so that deleting a small topic helps, too.
 const SHORT_LINKED_PERCENT_MIN: u64 = 90;
 /// Time for which a thin file stays as it is, unless the disk is short of space. Retention often
 /// removes the rest of its segments meanwhile.
 const THIN_FOR: Duration = Duration::from_secs(60);
+/// The same while there are more than `THIN_FILES_MAX` thin files.
+const MANY_THIN_FOR: Duration = Duration::from_secs(15);
+/// Number of thin files that retention can be expected to leave at the beginning of a stream.
+const THIN_FILES_MAX: usize = 2;
 /// Time after which a copy that has failed is tried again.
 const POSTPONED_FOR: Duration = Duration::from_secs(600);
 /// The newest retained files stay in the page cache, for readers that are a little behind. Older
@@ -398,10 +402,19 @@ impl Links {
             true => SHORT_LINKED_PERCENT_MIN,
             false => LINKED_PERCENT_MIN,
         };
+        let bytes_min = options.file_bytes / 100 * percent_min;
+        let thin = state
+            .linked
+            .values()
+            .filter_map(|it| it.thin_bytes(bytes_min));
+        let thin_for = match thin.count() > THIN_FILES_MAX {
+            true => MANY_THIN_FOR,
+            false => THIN_FOR,
+        };
         let due = state.linked.iter_mut().filter_map(|(number, file)| {
-            let bytes = file.thin_bytes(options.file_bytes / 100 * percent_min)?;
+            let bytes = file.thin_bytes(bytes_min)?;
             let since = *file.thin_since.get_or_insert(now);
-            let is_due = since + THIN_FOR <= now || is_urgent;
+            let is_due = since + thin_for <= now || is_urgent;
             let is_postponed = file.not_before.is_some_and(|at| now < at);
             (is_due && !is_postponed).then_some((bytes, *number))
         });

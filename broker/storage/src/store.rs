@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use bytes::Bytes;
 use millrace_types::{LogId, LogIndex, Offset, ShardId, Wall};
@@ -40,6 +40,7 @@ mod picker;
 mod pinned;
 mod pins;
 mod read;
+mod reclaim;
 mod record_index;
 mod rewrite;
 pub(crate) mod run;
@@ -50,6 +51,7 @@ mod stats;
 #[cfg(test)]
 mod tests;
 mod thinning;
+mod usage;
 mod verify;
 
 pub use self::open::Cleanup;
@@ -60,8 +62,11 @@ use log::{BodyBatch, BodyLocation, Log, LogState};
 pub use packed::PackedBatch;
 use pinned::Pinned;
 pub(crate) use pins::Pin;
+use reclaim::Leftover;
+pub use reclaim::{Pressure, Reclaim};
 use stats::Counters;
 pub use stats::StoreStats;
+use usage::Measurements;
 
 /// The bodies of one shard. The worker, readers and the checkpointer share the store.
 pub struct Store {
@@ -80,7 +85,10 @@ pub struct Store {
     retired: AtomicBool,
     /// Whether new segments may have frames with gaps between their messages.
     is_spaced: AtomicBool,
+    /// Whether bytes in segments may have died since the last checkpoint began.
     has_discarded: AtomicBool,
+    leftover: Mutex<Leftover>,
+    measurements: Measurements,
     captures: Captures,
 }
 
@@ -222,16 +230,13 @@ impl Store {
     }
 
     fn note_discard(&self, of: &LogState) {
-        if !of.runs.is_empty() {
+        let is_being_written = || {
+            let oldest = of.batches.values().next();
+            oldest.is_some_and(|it| it.batch.epoch < self.epoch.load(Ordering::Relaxed))
+        };
+        if !of.runs.is_empty() || is_being_written() {
             self.has_discarded.store(true, Ordering::Relaxed);
         }
-    }
-
-    /// True if a log with bodies in segments has discarded messages since the last checkpoint
-    /// began, so that the next one may free space.
-    #[must_use]
-    pub fn has_discarded(&self) -> bool {
-        self.has_discarded.load(Ordering::Relaxed)
     }
 
     /// True if reading these messages needs no disk access. Discarded messages never need one.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millrace_replica::Point;
-use millrace_storage::{CheckpointError, Covered, EncodeSnapshot, Store};
+use millrace_storage::{CheckpointError, Covered, EncodeSnapshot, Pressure, Reclaim, Store};
 use millrace_types::{FRAMES_LEVEL, LogIndex, STREAMS_LEVEL, ShardId};
 
 use crate::node::Node;
@@ -16,10 +16,12 @@ use crate::worker::input::Input;
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// Time after a discard until a shard that reaches no threshold makes a checkpoint to free the
 /// space. It is this much longer for each `FREE_STATE_BYTES` of state, which has to be written.
-const FREE_AFTER: Duration = Duration::from_secs(60);
+const FREE_AFTER: Duration = Duration::from_secs(30);
+/// The same while the disk is short.
+const SHORT_FREE_AFTER: Duration = Duration::from_secs(5);
 const FREE_STATE_BYTES: u64 = 16 << 20;
 /// A shard with fewer bytes in segments makes no such checkpoint.
-pub(crate) const FREE_DISK_BYTES_MIN: u64 = 4 << 20;
+const FREE_DISK_BYTES_MIN: u64 = 256 << 10;
 
 /// Thresholds for a checkpoint. Reaching any of them is enough.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +43,7 @@ pub(crate) struct CheckpointPlan {
     /// Start of the running checkpoint, and `journal_bytes` at that time.
     running: Option<(Instant, u64)>,
     not_before: Option<Instant>,
-    /// When discarded messages were first seen in segments since the last checkpoint began.
+    /// Since when dead bytes in segments have waited for a checkpoint.
     discarded_at: Option<Instant>,
 }
 
@@ -81,22 +83,44 @@ impl CheckpointPlan {
     /// Whether a checkpoint can be made now: none is running, there are new entries, and no recent
     /// attempt failed.
     pub(crate) fn is_possible(&self, applied: LogIndex, now: Instant) -> bool {
-        self.running.is_none()
-            && applied > self.covered
-            && self.not_before.is_none_or(|not_before| not_before <= now)
+        applied > self.covered && self.may_start(now)
     }
 
-    /// Notes that segments have discarded messages. Returns whether it is time to free their space.
-    pub(crate) fn saw_discarded(&mut self, state_bytes: u64, now: Instant) -> bool {
-        let since = *self.discarded_at.get_or_insert(now);
+    fn may_start(&self, now: Instant) -> bool {
+        self.running.is_none() && self.not_before.is_none_or(|not_before| not_before <= now)
+    }
+
+    /// Whether to make a checkpoint only to free space. It needs no new entries.
+    pub(crate) fn is_reclaim_due(
+        &mut self,
+        reclaim: Reclaim,
+        pressure: Pressure,
+        state_bytes: u64,
+        now: Instant,
+    ) -> bool {
+        if !self.may_start(now) {
+            return false;
+        }
         let periods = u32::try_from(1 + state_bytes / FREE_STATE_BYTES).unwrap_or(u32::MAX);
-        now.saturating_duration_since(since) >= FREE_AFTER * periods
+        let wait = match (reclaim, pressure.is_short) {
+            (Reclaim::Never, _) | (Reclaim::IfShort, false) => {
+                self.discarded_at = None;
+                return false;
+            }
+            (Reclaim::Now, _) => Duration::from_secs(state_bytes / FREE_STATE_BYTES),
+            (Reclaim::Later | Reclaim::IfShort, true) => SHORT_FREE_AFTER * periods,
+            (Reclaim::Later, false) => FREE_AFTER * periods,
+        };
+        now.saturating_duration_since(*self.discarded_at.get_or_insert(now)) >= wait
     }
 
     /// Notes that a checkpoint has begun.
-    pub(crate) const fn started(&mut self, now: Instant) {
+    pub(crate) const fn started(&mut self, pressure: Pressure, now: Instant) {
         self.running = Some((now, self.journal_bytes));
-        self.discarded_at = None;
+        // On a short disk any entry causes a checkpoint, which is no sign of traffic.
+        if pressure.is_quiet || !pressure.is_short {
+            self.discarded_at = None;
+        }
     }
 
     /// Notes that a checkpoint has succeeded. Returns when it began.
@@ -131,12 +155,30 @@ impl CheckpointPlan {
     }
 }
 
+/// What a shard has to do about the dead bytes of its store.
+pub(crate) fn reclaim_of(store: &Store) -> Reclaim {
+    match store.disk_bytes() >= FREE_DISK_BYTES_MIN {
+        true => store.reclaim(),
+        false => Reclaim::Never,
+    }
+}
+
+/// The pressure on the checkpoint of a busy shard.
+pub(crate) fn pressure(node: &Node) -> Pressure {
+    Pressure {
+        is_quiet: false,
+        is_short: node.needs_disk_space(),
+        reserve_bytes: node.disk_reserve_bytes(),
+    }
+}
+
 /// Starts a checkpoint of everything that is applied at `point`. The checkpointer calls `snapshot`
 /// on its own thread and reports the result to the shard's inbox.
 pub(crate) fn start(
     node: &Node,
     store: &Arc<Store>,
     (shard, point): (ShardId, &Point),
+    pressure: Pressure,
     snapshot: EncodeSnapshot,
 ) {
     let covered = Covered {
@@ -158,7 +200,7 @@ pub(crate) fn start(
     let done = Box::new(move |result| inbox.send(Input::Checkpointed(shard, result)));
     node.disk
         .checkpointer
-        .checkpoint(store, covered, snapshot, done);
+        .checkpoint_under(pressure, store, covered, snapshot, done);
 }
 
 /// Notes the result of a checkpoint.
@@ -222,7 +264,7 @@ mod tests {
         let now = Instant::now();
         let mut plan = plan();
         plan.applied(150);
-        plan.started(now);
+        plan.started(Pressure::default(), now);
         plan.applied(70);
         assert!(!plan.is_due(LogIndex::new(99), 0, now));
         plan.finished(LogIndex::new(20));
@@ -232,14 +274,24 @@ mod tests {
     }
 
     #[test]
-    fn discarded_messages_are_freed_after_a_minute_and_later_with_a_large_state() {
+    fn dead_bytes_wait_longer_with_a_large_state_and_less_on_a_short_disk() {
         let now = Instant::now();
-        let mut plan = plan();
-        assert!(!plan.saw_discarded(0, now));
-        assert!(!plan.saw_discarded(FREE_STATE_BYTES, now + FREE_AFTER));
-        assert!(plan.saw_discarded(0, now + FREE_AFTER));
-        plan.started(now + FREE_AFTER);
-        assert!(!plan.saw_discarded(0, now + FREE_AFTER * 2));
+        for (reclaim, is_short, state_bytes, expected) in [
+            (Reclaim::Later, false, 0, Some(30)),
+            (Reclaim::Later, false, FREE_STATE_BYTES, Some(60)),
+            (Reclaim::Now, false, 0, Some(0)),
+            (Reclaim::IfShort, false, 0, None),
+            (Reclaim::IfShort, true, 0, Some(5)),
+            (Reclaim::Never, true, 0, None),
+        ] {
+            let (mut plan, mut pressure) = (plan(), Pressure::default());
+            pressure.is_short = is_short;
+            let due = (0..100).find(|seconds| {
+                let now = now + Duration::from_secs(*seconds);
+                plan.is_reclaim_due(reclaim, pressure, state_bytes, now)
+            });
+            assert_eq!(due, expected, "{reclaim:?}, {pressure:?}");
+        }
     }
 
     #[test]
@@ -247,7 +299,7 @@ mod tests {
         let now = Instant::now();
         let mut plan = plan();
         plan.applied(500);
-        plan.started(now);
+        plan.started(Pressure::default(), now);
         plan.failed(now);
         assert!(!plan.is_due(LogIndex::new(9), 0, now));
         assert!(plan.is_due(LogIndex::new(9), 0, now + RETRY_AFTER));

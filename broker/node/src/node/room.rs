@@ -92,6 +92,11 @@ impl Node {
         self.disk_free_bytes() < self.disk_reserve_bytes()
     }
 
+    /// Whether checkpoints have to free all the space that they can.
+    pub(crate) fn needs_disk_space(&self) -> bool {
+        self.is_disk_short() || self.disk.is_journal_refused()
+    }
+
     /// Whether to keep entries that checkpoints cover, for followers that are behind.
     pub(crate) fn keeps(&self) -> Keeps {
         let limit = self.options.checkpoint_journal_bytes;

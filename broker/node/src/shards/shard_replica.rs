@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millrace_replica::ReadyNumber;
-use millrace_storage::{CheckpointError, Reached};
+use millrace_storage::{CheckpointError, Pressure, Reached, Reclaim};
 use millrace_types::{LogIndex, Refusal, ShardId};
 use tokio::sync::watch;
 
@@ -202,6 +202,22 @@ impl<W: ShardWork> ShardReplica<W> {
         self.close(&refusal);
     }
 
+    fn start_checkpoint(&mut self, pressure: Pressure, now: Instant) {
+        let applied = self.state.applied();
+        let Some(mut point) = self.log.begin_checkpoint() else {
+            return;
+        };
+        let at = point.mark.index;
+        assert_eq!(at, applied, "the log and the state are at the same entry");
+        self.plan.started(pressure, now);
+        let frozen = self.state.freeze();
+        if millrace_types::mutant!(CheckpointCoversMore) && !self.proposed.is_empty() {
+            point.mark.index = applied.next();
+        }
+        let store = self.state.store();
+        checkpoint_plan::start(&self.node, store, (self.id, &point), pressure, frozen);
+    }
+
     /// Takes the next step by which the members become those that the catalogue wants, if anything
     /// has changed.
     fn steer(&mut self, now: Instant) {
@@ -282,21 +298,9 @@ impl<W: ShardWork> OwnedShard for ShardReplica<W> {
         let wanted = wanted || self.node.is_over_share(resident);
         let start = self.plan.is_due(applied, resident, now)
             || (wanted && self.plan.is_possible(applied, now));
-        if !start {
-            return;
+        if start {
+            self.start_checkpoint(checkpoint_plan::pressure(&self.node), now);
         }
-        let Some(mut point) = self.log.begin_checkpoint() else {
-            return;
-        };
-        let at = point.mark.index;
-        assert_eq!(at, applied, "the log and the state are at the same entry");
-        self.plan.started(now);
-        let frozen = self.state.freeze();
-        if millrace_types::mutant!(CheckpointCoversMore) && !self.proposed.is_empty() {
-            point.mark.index = applied.next();
-        }
-        let store = self.state.store();
-        checkpoint_plan::start(&self.node, store, (self.id, &point), frozen);
     }
 
     fn checkpointed(&mut self, result: Result<LogIndex, CheckpointError>, now: Instant) {
@@ -351,16 +355,25 @@ impl<W: ShardWork> OwnedShard for ShardReplica<W> {
 
     fn needs_housekeeping(&self) -> bool {
         W::needs_housekeeping(self)
+            || checkpoint_plan::reclaim_of(self.state.store()) != Reclaim::Never
     }
 
     fn housekeeping(&mut self, now: Instant) {
         W::housekeeping(self, now);
         let store = self.state.store();
-        if store.has_discarded()
-            && store.disk_bytes() >= checkpoint_plan::FREE_DISK_BYTES_MIN
-            && self.plan.saw_discarded(store.state_bytes(), now)
+        let (reclaim, state_bytes) = (checkpoint_plan::reclaim_of(store), store.state_bytes());
+        if reclaim == Reclaim::Never || self.log.is_installing() {
+            return;
+        }
+        let pressure = Pressure {
+            is_quiet: true,
+            ..checkpoint_plan::pressure(&self.node)
+        };
+        if self
+            .plan
+            .is_reclaim_due(reclaim, pressure, state_bytes, now)
         {
-            self.checkpoint(true, now);
+            self.start_checkpoint(pressure, now);
         }
     }
 

@@ -27,6 +27,7 @@ mod names;
 mod received;
 mod shared_groups;
 mod snapshots;
+mod space;
 mod steering;
 mod watchers;
 

@@ -15,6 +15,7 @@ use millrace_types::LogId;
 
 use crate::checkpoint::{self, Checkpoint, Covered, Manifest};
 use crate::disk::{DiskFile, OpenMode};
+use crate::envelope;
 use crate::error::{Action, Corruption, OpenError, ReadError, failed};
 use crate::size::in_memory;
 use crate::store::run::Run;
@@ -74,6 +75,11 @@ impl Store {
             let Some(checkpoint) = Checkpoint::read(&self.dir, self.shard, &path)? else {
                 continue;
             };
+            // A checkpoint with the same index may have taken the name meanwhile.
+            let named = self.dir.disk().open(&path, OpenMode::Read);
+            if named.ok().and_then(|it| header(&*it)) != header(&*file) {
+                continue;
+            }
             let listed = checkpoint.manifest.segments.iter();
             let listed: BTreeSet<u64> = listed.map(|segment| segment.number).collect();
             if !pin.keep_only(&listed) {
@@ -97,6 +103,12 @@ impl Store {
         }
         Ok(None)
     }
+}
+
+/// The beginning of a checkpoint's file, which has its size and checksum.
+fn header(file: &dyn DiskFile) -> Option<[u8; envelope::HEADER_BYTES]> {
+    let mut header = [0; envelope::HEADER_BYTES];
+    file.read_exact_at(&mut header, 0).ok().map(|()| header)
 }
 
 /// All runs in the order in which they are sent, and the size of the snapshot.

@@ -143,7 +143,12 @@ impl Store {
         })
     }
 
-    fn index_of(&self, file: &dyn DiskFile, log: LogId, run: &Run) -> Result<Index, ReadError> {
+    pub(super) fn index_of(
+        &self,
+        file: &dyn DiskFile,
+        log: LogId,
+        run: &Run,
+    ) -> Result<Index, ReadError> {
         if run.index_bytes == 0 {
             let only = Block {
                 first: run.first,

@@ -200,7 +200,7 @@ impl Files {
     pub(crate) fn remove(&self, number: u64) -> Result<u64, DiskFailure> {
         let (path, bytes) = {
             let mut state = self.lock();
-            if state.holds > 0 || state.pins.contains_key(&number) {
+            if state.is_pinned(number) {
                 state.doomed.insert(number);
                 // The file stays in `known`, so that checkpoints continue to list it as retired.
                 if let Some(known) = state.known.get_mut(&number) {
@@ -229,6 +229,10 @@ impl Files {
 }
 
 impl FilesState {
+    pub(crate) fn is_pinned(&self, number: u64) -> bool {
+        self.holds > 0 || self.pins.contains_key(&number)
+    }
+
     /// Keeps these segments from being removed.
     pub(crate) fn pin(&mut self, numbers: &[u64]) {
         for number in numbers {

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 
 use millrace_types::{LogIndex, ShardId, Term};
 
@@ -31,6 +31,7 @@ use super::log::{Log, LogState};
 use super::pinned::Pinned;
 use super::segment::{self, SEGMENT_BYTES_MAX, SegmentHeader};
 use super::stats::Counters;
+use super::usage::Measurements;
 use super::{Logs, Store};
 use crate::checkpoint::{self, Checkpoint, ListedLog, ListedSegment, Manifest};
 use crate::data_dir::DataDir;
@@ -155,11 +156,14 @@ pub(super) fn open_listed(
         retired: AtomicBool::new(false),
         is_spaced: AtomicBool::new(false),
         has_discarded: AtomicBool::new(false),
+        leftover: Mutex::default(),
+        measurements: Measurements::default(),
         captures: Captures::default(),
     });
     for listed in manifest.iter().flat_map(|manifest| &manifest.segments) {
         store.note_listed(listed.number, listed.bytes);
     }
+    store.resume_reclaim();
     Ok((store, tails))
 }
 

@@ -1,39 +1,26 @@
-//! Decides which bodies are written again. This removes segments in which little live data keeps
-//! much dead data on the disk, and joins the runs of a log that grows slowly, which would otherwise
-//! be thousands.
+//! Writes bodies again: the live data of the segments that are given up, and the runs of a log that
+//! grows slowly, which would otherwise be thousands.
 //!
-//! A segment of which less than `1 / LIVE_PARTS_MIN` is alive is given up: its live data is copied
-//! and the file is removed. Each byte copied frees at least two dead ones, and a byte dies once, so
-//! this adds at most half of what was written before. Short runs of a log are joined with runs of
-//! similar size. This copies a byte about once for each of the `LEVELS` sizes, and only in logs
-//! that write less than `JOINED_BYTES_MAX` at a time. A segment with bodies that compaction has
-//! removed is given up however much of it is alive.
+//! Short runs of a log are joined with runs of similar size. This copies a byte about once for each
+//! of the `LEVELS` sizes, and only in logs that write less than `JOINED_BYTES_MAX` at a time.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::Store;
-use super::files::FilesState;
-use super::log::Log;
+use super::index;
+use super::log::{Log, LogState};
 use super::offsets::Offsets;
 use super::packed::Packing;
+use super::reclaim::Victims;
 use super::run::Run;
-use super::segment::{Frame, SEGMENT_BYTES_MAX};
+use super::segment::Frame;
 use super::segment_writer::{BatchPart, Framing};
 use crate::error::{Corruption, ReadError};
 use crate::records;
 
-/// A segment is rewritten if less than one part in this many is alive.
-const LIVE_PARTS_MIN: u64 = 3;
-/// A segment of at most this size is not rewritten: the room gained would not be worth another
-/// file.
-const SPARED_BYTES_MAX: u64 = 32 << 10;
-/// Upper bound of the bytes that a checkpoint rewrites, unless the first segment has more. This is
-/// about what a checkpoint writes anyway.
-const REWRITE_BYTES_MAX: u64 = 16 << 20;
-/// The same for segments with thinned bodies, in addition: two whole segments.
-const THINNED_BYTES_MAX: u64 = 2 * SEGMENT_BYTES_MAX;
 /// This many neighbouring runs of similar size are joined.
 const JOINED_RUNS_MIN: usize = 8;
 /// Runs of this size are not joined: reading two of them costs no more than reading a longer one.
@@ -45,64 +32,15 @@ const LEVELS: u32 = 7;
 pub(super) struct Rewriting {
     pub(super) log: Arc<Log>,
     pub(super) runs: VecDeque<Run>,
-    /// Estimate of the bytes that are alive.
+    /// Upper bound of the bytes that are alive.
     pub(super) bytes: u64,
-    /// Number of the next block in the first run.
-    block: usize,
-}
-
-/// Segments that are given up.
-pub(super) struct Victims {
-    numbers: BTreeSet<u64>,
-    /// Upper bound of the bytes of short runs that may be joined besides.
-    budget: u64,
-}
-
-/// Chooses the segments to give up, and closes them, so that nothing is appended to them.
-pub(super) fn choose(store: &Store, logs: &[Arc<Log>]) -> Victims {
-    let mut live: BTreeMap<u64, u64> = BTreeMap::new();
-    let (mut thinned, damaged) = (BTreeSet::new(), store.files.lock().damaged.clone());
-    for log in logs {
-        let mut state = log.lock();
-        state.keep_thinned(|run| damaged.contains(&run.file));
-        for run in &state.runs {
-            *live.entry(run.file).or_default() += run.live_bytes(&state.discarded);
-            thinned.extend(state.is_thinned(run).then_some(run.file));
-        }
-    }
-    let mut files = store.files.lock();
-    let FilesState { known, damaged, .. } = &mut *files;
-    let mut thin = Vec::new();
-    let (mut numbers, mut budget) = (BTreeSet::new(), THINNED_BYTES_MAX);
-    for (number, known) in known {
-        let live = live.get(number).copied().unwrap_or(0);
-        if thinned.contains(number) && (live <= budget || numbers.is_empty()) {
-            budget = budget.saturating_sub(live);
-            known.closed = true;
-            numbers.insert(*number);
-            continue;
-        }
-        let much = known.bytes > SPARED_BYTES_MAX && live * LIVE_PARTS_MIN < known.bytes;
-        // A segment without live data is removed anyway, provided that nothing is appended to it.
-        known.closed |= much || live == 0;
-        if much && live > 0 && !damaged.contains(number) {
-            thin.push((live, *number));
-        }
-    }
-    thin.sort_unstable();
-    let (thinned, mut budget) = (numbers.len(), REWRITE_BYTES_MAX);
-    for (live, number) in thin {
-        if live <= budget || numbers.len() == thinned {
-            budget = budget.saturating_sub(live);
-            numbers.insert(number);
-        }
-    }
-    Victims { numbers, budget }
+    /// The offsets before this one are copied or discarded.
+    from: u64,
 }
 
 /// Lists what to rewrite: the live data of the segments that are given up, and short runs.
 pub(super) fn plan(store: &Store, victims: &Victims) -> Vec<Rewriting> {
-    let mut budget = victims.budget;
+    let mut budget = victims.join_bytes_max;
     // Joining would copy the bodies that linked segments have left in place.
     let mut spared = store.files.linked();
     spared.extend(&store.files.lock().damaged);
@@ -114,15 +52,17 @@ pub(super) fn plan(store: &Store, victims: &Victims) -> Vec<Rewriting> {
             .runs
             .chunk_by(|one, other| given_up(one) == given_up(other));
         for group in groups.filter(|group| group.first().is_some_and(given_up)) {
-            plan.extend(Rewriting::new(&log, group.to_vec(), &state));
+            plan.extend(Rewriting::new(store, &log, group.to_vec(), &state));
         }
         let joined = join(&state.runs, |run| {
             !given_up(run) && !spared.contains(&run.file)
         });
         let bytes: u64 = joined.iter().map(|run| u64::from(run.bytes)).sum();
-        if bytes <= budget {
+        if bytes > 0 && bytes <= budget {
+            // The old runs are dead bytes from now on.
+            store.has_discarded.store(true, Ordering::Relaxed);
             budget -= bytes;
-            plan.extend(Rewriting::new(&log, joined, &state));
+            plan.extend(Rewriting::new(store, &log, joined, &state));
         }
     }
     plan
@@ -151,15 +91,16 @@ fn join(runs: &[Run], fit: impl Fn(&Run) -> bool) -> Vec<Run> {
 }
 
 impl Rewriting {
-    fn new(log: &Arc<Log>, runs: Vec<Run>, state: &super::log::LogState) -> Option<Self> {
-        let live = runs.iter().map(|run| run.live_bytes(&state.discarded));
-        let bytes = live.sum();
-        // Runs without live data need no rewriting.
-        (bytes > 0).then(|| Self {
+    fn new(store: &Store, log: &Arc<Log>, runs: Vec<Run>, state: &LogState) -> Option<Self> {
+        let live = |run| store.measurements.live_bytes_max(run, state);
+        let bytes = runs.iter().map(live).sum();
+        // The manifest drops runs whose offsets are all discarded.
+        let is_used = runs.iter().any(|run| !state.discarded.covers(run.range()));
+        is_used.then(|| Self {
             log: Arc::clone(log),
             runs: runs.into(),
             bytes,
-            block: 0,
+            from: 0,
         })
     }
 
@@ -172,17 +113,18 @@ impl Rewriting {
         let Some(run) = self.runs.front() else {
             return Ok(None);
         };
-        let found = store.block(log.id, run, |_| self.block)?;
+        let from = log.lock().discarded.first_gap(self.from.max(run.first));
+        if from >= run.end {
+            self.runs.pop_front();
+            return Ok(Some(Vec::new()));
+        }
+        let found = store.block(log.id, run, |blocks| index::block_of(blocks, from))?;
         let malformed = ReadError::Corrupt {
             path: store.files.path(run.file),
             at: run.at.into(),
             kind: Corruption::Content,
         };
-        self.block += 1;
-        if found.next >= run.end {
-            self.block = 0;
-            self.runs.pop_front();
-        }
+        self.from = found.next;
         let mut parts = Vec::new();
         for frame in found.frames.iter() {
             let live = log.lock().discarded.gaps(frame.header.range());

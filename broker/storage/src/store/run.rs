@@ -5,8 +5,6 @@ use std::ops::Range;
 use millrace_types::Wall;
 use serde::{Deserialize, Serialize};
 
-use crate::range_set::RangeSet;
-
 /// Neighbouring frames of one log in one segment, with an index behind them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Run {
@@ -42,16 +40,6 @@ impl Run {
     /// Where the run ends in the segment's file, its index included.
     pub(crate) fn bytes_end(&self) -> u64 {
         u64::from(self.at) + u64::from(self.bytes) + u64::from(self.index_bytes)
-    }
-
-    /// Estimates how many bytes of the frames belong to messages that are alive.
-    pub(crate) fn live_bytes(&self, discarded: &RangeSet) -> u64 {
-        let missing = (self.end - self.first).saturating_sub(u64::from(self.messages));
-        let gone = discarded.count_within(self.range());
-        // Messages that were missing when the run was written are in `discarded`, too.
-        let gone = gone.saturating_sub(missing).min(u64::from(self.messages));
-        let live = u64::from(self.messages) - gone;
-        (u64::from(self.bytes) * live).div_ceil(u64::from(self.messages).max(1))
     }
 
     /// True if the numbers are consistent, on which other code relies.

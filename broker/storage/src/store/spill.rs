@@ -17,7 +17,8 @@ use super::files::Known;
 use super::linked::LinkTable;
 use super::log::Log;
 use super::parts::live_parts;
-use super::rewrite::{self, Rewriting, Victims};
+use super::reclaim::{self, Pressure, Victims};
+use super::rewrite::{self, Rewriting};
 use super::run::Run;
 use super::segment::{self, SEGMENT_BYTES_MAX, SegmentHeader};
 use super::segment_writer::{BatchPart, Frames, SegmentWriter};
@@ -39,10 +40,10 @@ pub(super) const OWN_BYTES_MIN: u64 = 1 << 20;
 pub(crate) struct Cut(u64);
 
 /// How much a checkpoint does besides what is necessary.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) enum Effort {
     /// Rewrites segments and joins runs, too.
-    Full,
+    Full(Pressure),
     /// Writes only what it must, because the disk is full.
     Least,
 }
@@ -130,7 +131,10 @@ impl Store {
         Spill {
             index: covered.index,
             cut,
-            victims: (effort == Effort::Full).then(|| rewrite::choose(self, &logs)),
+            victims: match effort {
+                Effort::Full(pressure) => Some(reclaim::choose(self, &logs, pressure)),
+                Effort::Least => None,
+            },
             waiting: logs.into_iter().map(Task::Spill).collect(),
             current: None,
             linkable: self.dir.links().linkable(&self.dir, covered.term),
@@ -205,6 +209,7 @@ impl Store {
                         // The old runs stay in use, and the manifest does not list what was copied
                         // of them.
                         tracing::error!(%error, "a segment is damaged; it is not rewritten");
+                        self.put_off_reclaim();
                         spill.end_run(&current);
                         return spill.retire(Target::Own(current.log.id));
                     }
@@ -413,6 +418,7 @@ impl Store {
 
     /// Gives back the room that a failed attempt took on the disk.
     pub(crate) fn abandon(&self, spill: Spill) {
+        self.put_off_reclaim();
         let disk = self.dir.disk();
         for touched in spill.touched {
             let path = self.files.path(touched.number);

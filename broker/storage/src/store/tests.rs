@@ -106,6 +106,7 @@ mod index;
 mod linking;
 mod memory;
 mod packed;
+mod reclaiming;
 mod rewriting;
 mod space;
 mod thinning;

@@ -71,24 +71,15 @@ impl Store {
         });
     }
 
-    /// Size of the frames that a log has on disk, with the discarded messages in them; `None` while
-    /// thinned bodies of the log wait for a checkpoint.
-    #[must_use]
-    pub fn unthinned_bytes(&self, log: LogId) -> Option<u64> {
-        let Some(log) = self.log(log) else {
-            return Some(0);
-        };
-        let state = log.lock();
-        let sizes = state.runs.iter().map(|run| u64::from(run.bytes));
-        state.thinned.is_none().then(|| sizes.sum())
-    }
-
     fn change_thinned(&self, id: LogId, change: impl FnOnce(&mut LogState)) {
         self.before_change(id);
         if let Some(log) = self.log(id) {
             let mut state = log.lock();
             state.was_thinned = true;
             change(&mut state);
+            if state.thinned.is_some() {
+                self.note_discard(&state);
+            }
             drop(state);
             let mut logs = self.logs.write().unwrap_or_else(PoisonError::into_inner);
             logs.thinned.insert(id);

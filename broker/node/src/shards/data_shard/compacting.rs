@@ -4,11 +4,10 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use millrace_engine::command::Command;
-use millrace_engine::{CompactionWork, HELD_LOG, Partition};
+use millrace_engine::{CompactionWork, Partition};
 use millrace_types::LogId;
 
 use super::DataShard;
-use crate::held;
 use crate::pumps::compact::{self, THINNED_RANGES_MAX};
 use crate::shards::owned_shard::OwnedShard as _;
 use crate::worker::input::Proposal;
@@ -33,9 +32,7 @@ impl DataShard {
     /// Whether `compact` or `free_thinned` may have anything to do.
     pub(super) fn has_compaction(&self) -> bool {
         let mut partitions = self.shard().partitions();
-        partitions.any(Partition::may_need_compaction)
-            || self.state.store.thinned_ranges() > 0
-            || held::is_sparse(&self.state)
+        partitions.any(Partition::may_need_compaction) || self.state.store.thinned_ranges() > 0
     }
 
     /// Starts a task for the partitions whose compaction is due, unless the shard has one.
@@ -66,12 +63,9 @@ impl DataShard {
         }
     }
 
-    /// Makes a checkpoint if the store has bodies that compaction has removed, or mostly released
-    /// ones among the held bodies. Each replica does this by itself.
+    /// Makes a checkpoint if the store has bodies that compaction has removed. Each replica does
+    /// this by itself.
     pub(super) fn free_thinned(&mut self, now: Instant) {
-        if !self.plan.is_running() && held::is_sparse(&self.state) {
-            self.state.store.resume_thinning(HELD_LOG);
-        }
         let ranges = self.state.store.thinned_ranges();
         let is_recent = |at| now.saturating_duration_since(at) < CHECKPOINT_EVERY;
         let waits = self.work.compacting.checkpointed.is_some_and(is_recent);

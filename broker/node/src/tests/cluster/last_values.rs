@@ -1,7 +1,6 @@
 //! Tests of last values on three nodes: order, restarts, snapshots, lost leaders and disk space.
 
 use futures::future::join_all;
-use millrace_engine::HELD_LOG;
 use millrace_engine::exchange::{DeclaredExchange, ExchangeType};
 use millrace_storage::Store;
 use millrace_types::{ErrorCode, LiveSource, Qos, SubjectFilter};
@@ -285,7 +284,6 @@ fn values_go_when_they_expire_and_with_their_exchange() {
     });
 }
 
-/// Most messages stay, so the store's own estimate would never rewrite these segments.
 #[test]
 fn large_values_free_their_space_while_many_small_ones_stay_between_them() {
     alone(125, |cluster| async move {
@@ -304,10 +302,8 @@ fn large_values_free_their_space_while_many_small_ones_stay_between_them() {
         let deletions = Vec::from_iter((0..80).map(|n| format!("large.{n}=")));
         cluster.keep(0, deletions).await;
 
-        let since = cluster.host.elapsed();
-        while on_disk().sum::<u64>() > 100 << 10 {
-            cluster.wait(since, "the space is free").await;
-        }
+        cluster.host.sleep(Duration::from_secs(60)).await;
+        assert!(on_disk().sum::<u64>() <= 100 << 10);
         cluster.keep(0, ["small.0.0=2"]).await;
         cluster.kill(0);
         cluster.start(0);
@@ -316,7 +312,7 @@ fn large_values_free_their_space_while_many_small_ones_stay_between_them() {
         assert_eq!((values.len(), &*values[0]), (400, "small.0.0=2"));
         for shard in data_shards() {
             let store = cluster.store_of(0, shard);
-            assert!(store.unthinned_bytes(HELD_LOG).unwrap() < 50 << 10);
+            assert!(store.disk_bytes() < 50 << 10);
         }
     });
 }

@@ -4,7 +4,7 @@ use super::*;
 use crate::disk::SYNC_EVERY_BYTES;
 use crate::size::in_memory;
 use crate::testing::{data_path, random};
-use crate::{Area, CountedDisk, ReserveOptions};
+use crate::{Area, CountedDisk, Reclaim, ReserveOptions};
 
 const RESERVE_BYTES: u64 = 300_000;
 /// Room that must stay free besides the reserve.
@@ -55,16 +55,16 @@ fn a_store_knows_when_a_checkpoint_may_free_space() {
     let checkpointer = steps(&dir);
     append(&store, LOG, 0..1000);
     store.discard(LOG, Offset::new(0)..Offset::new(10));
-    assert!(!store.has_discarded());
+    assert_eq!(store.reclaim(), Reclaim::Never);
     checkpoint(&checkpointer, &store, 1).unwrap();
 
     store.discard(LOG, Offset::new(10)..Offset::new(20));
-    assert!(store.has_discarded());
+    assert_eq!(store.reclaim(), Reclaim::Later);
     checkpoint(&checkpointer, &store, 2).unwrap();
-    assert!(!store.has_discarded());
+    assert_eq!(store.reclaim(), Reclaim::Never);
 
     store.discard_all(LOG);
-    assert!(store.has_discarded());
+    assert_eq!(store.reclaim(), Reclaim::Later);
 }
 
 #[test]

@@ -36,10 +36,12 @@ fn full_files_stay_and_thin_ones_are_freed_without_a_checkpoint() {
     node.pass(100);
     assert!(node.retained().len() >= 3);
     node.empty(0).unwrap();
-    node.pass(50);
+    node.pass(10);
     assert!(node.retained().len() >= 3, "retention may remove the rest");
 
-    node.pass(30);
+    node.pass(15);
+    assert_eq!(node.retained().len(), 2);
+    node.pass(55);
 
     assert_eq!(node.retained().len(), 0);
     node.check();
