@@ -288,6 +288,11 @@ impl DataDir {
         Ok(())
     }
 
+    /// True if a node has run here at this feature level, which has to be 4 or higher.
+    pub(crate) fn has_run_at(&self, feature_level: u32) -> bool {
+        self.lock().version >= identity::version_at(feature_level)
+    }
+
     pub(crate) fn random(&self) -> io::Result<u64> {
         (self.0.random)()
     }

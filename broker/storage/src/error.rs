@@ -107,7 +107,11 @@ pub enum OpenError {
     },
     /// Files that the directory had are missing, as after an incomplete copy.
     #[error(
-        "data directory {path} is incomplete: {missing} is missing{}",
+        "data directory {path} is incomplete: {missing} is missing{}{}",
+        match missing.extension().is_some_and(|it| it == "seg") {
+            true => " (its name may end in .in-journal-* instead)",
+            false => "",
+        },
         match others { 0 => String::new(), others => format!(", and {others} more") }
     )]
     Incomplete {

@@ -15,7 +15,7 @@ use millrace_engine::command::Entry as Command;
 use millrace_engine::{DecodeError, Shard};
 use millrace_replica::{
     Entry, EntryKind, HardState, Mark, Members, Passed, Point, Recovered as Founded, Replica,
-    ReplicaOptions,
+    ReplicaOptions, Seat,
 };
 use millrace_storage::{
     Checkpoint, Cleanup, Corruption, DataDir, JournalRecord, OpenError, ShardRecovery, Store,
@@ -383,14 +383,27 @@ fn load<T: Apply>(
     Ok(recovered)
 }
 
-/// True if this node has the only voter of a shard; `None` if no checkpoint tells the members.
-pub(crate) fn is_only_copy(dir: &DataDir, shard: ShardId) -> Option<bool> {
-    let Some(own) = dir.replica(shard) else {
-        return Some(false);
-    };
-    let checkpoint = Checkpoint::find(dir, shard).ok().flatten();
-    let members = point(dir, shard, checkpoint.as_ref()).ok()?.members;
-    (members != Members::default()).then(|| members.is_only_voter(own))
+/// True if this node has the only voter of a shard, as of its checkpoint.
+pub(crate) fn is_only_copy(dir: &DataDir, shard: ShardId) -> bool {
+    dir.replica(shard)
+        .is_some_and(|own| members(dir, shard).is_only_voter(own))
+}
+
+/// True if the shard can do without this node. One other voter does not show that: the only replica
+/// may have moved here from there since the checkpoint.
+pub(crate) fn is_replaceable(dir: &DataDir, shard: ShardId) -> bool {
+    dir.replica(shard).is_none_or(|own| {
+        let members = members(dir, shard);
+        let others = members.iter().filter(|it| it.replica != own);
+        others.filter(|it| it.seat == Seat::Voter).count() >= 2
+    })
+}
+
+/// The members of a shard as of its checkpoint; none if they cannot be told.
+fn members(dir: &DataDir, shard: ShardId) -> Members {
+    let found = Checkpoint::find(dir, shard).ok();
+    let point = found.and_then(|it| point(dir, shard, it.as_ref()).ok());
+    point.map(|it| it.members).unwrap_or_default()
 }
 
 /// The position at which the log continues. Without a checkpoint, this is where the shard's first

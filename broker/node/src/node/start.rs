@@ -147,8 +147,11 @@ fn open_journal(
         Err(error @ OpenError::Incomplete { .. }) => error,
         opened => return Ok(opened?),
     };
-    let may_be_only_copy = |shard| recovery::is_only_copy(dir, shard) != Some(false);
-    if is_founded_alone(dir) || DataDir::shards().any(may_be_only_copy) {
+    // Without the list, the journal may well be whole.
+    let lacks_list = matches!(&incomplete, OpenError::Incomplete { missing, .. }
+        if missing.ends_with("contents"));
+    let is_replaceable = |shard| recovery::is_replaceable(dir, shard);
+    if lacks_list || is_founded_alone(dir) || !DataDir::shards().all(is_replaceable) {
         return Err(incomplete.into());
     }
     tracing::error!(error = %incomplete, "the node gives up all of its replicas");
@@ -350,7 +353,7 @@ fn unopened(
     let all: BTreeMap<ShardId, &Unusable> = of_data.chain(of_metadata).collect();
     let is_single = || match metadata {
         Some(Ok(found)) => found.state.catalogue.roster().nodes().count() == 1,
-        _ => is_founded_alone(dir) && recovery::is_only_copy(dir, ShardId::METADATA) == Some(true),
+        _ => is_founded_alone(dir) && recovery::is_only_copy(dir, ShardId::METADATA),
     };
     let mut missing = all.values().filter_map(|why| match why {
         Unusable::Missing(path) => Some(path),

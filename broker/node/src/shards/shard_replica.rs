@@ -52,6 +52,8 @@ pub(crate) struct ShardReplica<W: ShardWork> {
     alive: watch::Sender<()>,
     pub(super) clock: Clock,
     pub(super) plan: CheckpointPlan,
+    /// The last applied entry at which the shard was seen with three voters or more.
+    replicated_at: Option<LogIndex>,
     pub(super) steering: Steering,
     reading: ReadIndexQueue<W::Question>,
     /// The state of a snapshot that is being installed.
@@ -81,11 +83,13 @@ impl<W: ShardWork> ShardReplica<W> {
             alive: watch::Sender::new(()),
             clock: Clock::new(wall, elapsed, now),
             plan: found.plan,
+            replicated_at: None,
             steering: Steering::default(),
             reading: ReadIndexQueue::default(),
             prepared: None,
             work: W::default(),
         };
+        this.note_voters();
         W::opened(&mut this);
         this
     }
@@ -202,6 +206,12 @@ impl<W: ShardWork> ShardReplica<W> {
         self.close(&refusal);
     }
 
+    fn note_voters(&mut self) {
+        if self.log.voters() > 2 {
+            self.replicated_at = Some(self.state.applied());
+        }
+    }
+
     fn start_checkpoint(&mut self, pressure: Pressure, now: Instant) {
         let applied = self.state.applied();
         let Some(mut point) = self.log.begin_checkpoint() else {
@@ -209,6 +219,7 @@ impl<W: ShardWork> ShardReplica<W> {
         };
         let at = point.mark.index;
         assert_eq!(at, applied, "the log and the state are at the same entry");
+        self.note_voters();
         self.plan.started(pressure, now);
         let frozen = self.state.freeze();
         if millrace_types::mutant!(CheckpointCoversMore) && !self.proposed.is_empty() {
@@ -332,6 +343,7 @@ impl<W: ShardWork> OwnedShard for ShardReplica<W> {
         let slot = self.node.slots.owned(self.id);
         slot.replace(Content::replica(Arc::clone(store)));
         self.plan.restarted(index);
+        self.note_voters();
         self.node.disk.journal.release(self.id, index);
         let (wall, elapsed) = self.state.time();
         self.clock = Clock::new(wall, elapsed, now);
@@ -360,6 +372,11 @@ impl<W: ShardWork> OwnedShard for ShardReplica<W> {
 
     fn housekeeping(&mut self, now: Instant) {
         W::housekeeping(self, now);
+        if self.replicated_at >= Some(self.plan.covered()) && self.log.voters() == 1 {
+            // A start that misses journal files learns only from the checkpoint that no other node
+            // has the shard any more.
+            self.checkpoint(true, now);
+        }
         let store = self.state.store();
         let (reclaim, state_bytes) = (checkpoint_plan::reclaim_of(store), store.state_bytes());
         if reclaim == Reclaim::Never || self.log.is_installing() {

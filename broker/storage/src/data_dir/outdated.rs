@@ -131,7 +131,7 @@ impl DataDir {
     /// # Errors
     /// If the disk fails.
     pub fn accept_contents(&self) -> Result<(), DiskFailure> {
-        self.remove_durably("contents")
+        crate::journal::inventory::clear(self)
     }
 
     /// Lets disowned replicas vote again after the next start, as the only members of their shards.

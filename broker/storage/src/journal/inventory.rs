@@ -9,8 +9,8 @@
 //! with higher numbers than any that was listed, and then the list is not believed.
 //!
 //! The file has two slots, which are written in turn and in place: a full disk must not keep the
-//! journal from giving files back. If even that takes room (copy-on-write), the list is removed
-//! until there is some, and nothing is checked at a start without it.
+//! journal from giving files back. If even that takes room (copy-on-write), the file is empty
+//! until there is some, and nothing is checked at a start with an empty one.
 
 use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
@@ -28,6 +28,8 @@ use crate::size::in_memory;
 
 const MAGIC: [u8; 8] = *b"MRCONTNT";
 const VERSION: u32 = 1;
+/// From this feature level on, the file always exists. Earlier versions removed it on a full disk.
+const ALWAYS_LEVEL: u32 = 5;
 /// Size of a slot: a page, so that writing one never touches the other.
 const SLOT_BYTES: u64 = 4096;
 const SLOT: usize = in_memory(SLOT_BYTES);
@@ -71,7 +73,16 @@ impl Inventory {
     pub(crate) fn read(dir: &DataDir, found: &BTreeSet<u64>) -> Result<Self, OpenError> {
         let path = dir.contents_path();
         let (file, listed) = match dir.disk().open(&path, OpenMode::Write) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => (None, None),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                if dir.has_run_at(ALWAYS_LEVEL) && !found.is_empty() {
+                    return Err(OpenError::Incomplete {
+                        path: dir.path().into(),
+                        missing: path,
+                        others: 0,
+                    });
+                }
+                (None, None)
+            }
             opened => {
                 let file = opened.map_err(failed(Action::Open, &path))?;
                 let read = || read(&*file).map_err(failed(Action::Read, &path));
@@ -81,7 +92,7 @@ impl Inventory {
                     // A misdirected read may have returned the older slot.
                     listed = read()?;
                 }
-                (Some(file), listed)
+                (listed.is_some().then_some(file), listed)
             }
         };
         if let Some(listed) = &listed {
@@ -166,7 +177,7 @@ impl Inventory {
             Err(failure) if DiskFailure::is_full(&failure) => {
                 // Best effort: the next attempt removes the draft, too.
                 drop(disk.remove(&draft));
-                return Ok(());
+                return clear(&self.dir).or_else(|it| if it.is_full() { Ok(()) } else { Err(it) });
             }
             created => created?,
         };
@@ -177,13 +188,18 @@ impl Inventory {
         Ok(())
     }
 
-    /// Removes the list. An outdated one would still have files that are about to be deleted.
+    /// Empties the list. An outdated one would still have files that are about to be deleted.
     fn give_up(&mut self) -> Result<(), DiskFailure> {
-        let path = self.dir.contents_path();
-        let removed = self.dir.disk().remove(&path);
-        removed.map_err(failed(Action::Remove, &path))?;
-        self.file = None;
-        self.sync_root()
+        match clear(&self.dir) {
+            Err(failure) if failure.is_full() => {
+                let path = self.dir.contents_path();
+                let removed = self.dir.disk().remove(&path);
+                removed.map_err(failed(Action::Remove, &path))?;
+                self.file = None;
+                self.sync_root()
+            }
+            cleared => cleared.map(|()| self.file = None),
+        }
     }
 
     fn sync_root(&self) -> Result<(), DiskFailure> {
@@ -253,6 +269,17 @@ impl Listed {
             files: numbers.map(|_| rest.get_u64_le()).collect(),
         })
     }
+}
+
+/// Leaves an empty file, with which no journal file is missed. Durable when it returns.
+pub(crate) fn clear(dir: &DataDir) -> Result<(), DiskFailure> {
+    let (disk, path) = (dir.disk(), dir.contents_path());
+    let draft = path.with_extension("new");
+    envelope::create(&**disk, &draft)?;
+    disk.rename(&draft, &path)
+        .map_err(failed(Action::Rename, &draft))?;
+    disk.sync_dir(dir.path())
+        .map_err(failed(Action::Sync, dir.path()))
 }
 
 /// Whether the disk returns what was written.

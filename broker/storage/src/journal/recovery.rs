@@ -16,7 +16,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use millrace_types::ShardId;
+use millrace_types::{STREAMS_LEVEL, ShardId};
 
 use super::files;
 use super::fold::Fold;
@@ -128,12 +128,14 @@ fn numbers_in_use(listing: &files::Listing) -> BTreeSet<u64> {
     paths.filter_map(|path| files::number_of(path)).collect()
 }
 
-/// Fails if a checkpoint shows that there has been a journal. Only a restore writes checkpoints
-/// without one.
+/// Fails if the identity or a checkpoint shows that there has been a journal. Only a restore writes
+/// checkpoints without one.
 fn check_first_start(dir: &DataDir) -> Result<(), OpenError> {
     let is_used = |shard: &ShardId| dir.replica(*shard).is_some() && dir.may_vote(*shard);
     let mut used = DataDir::shards().filter(is_used);
-    if dir.restored_from().is_none() && used.any(|it| checkpoint::newest(dir, it).is_some()) {
+    let has_checkpoint =
+        |it| dir.restored_from().is_none() && checkpoint::newest(dir, it).is_some();
+    if used.any(|it| dir.has_run_at(STREAMS_LEVEL) || has_checkpoint(it)) {
         return Err(OpenError::Incomplete {
             path: dir.path().into(),
             missing: dir.journal_path().join("*.journal"),

@@ -266,3 +266,55 @@ fn no_shard_begins_empty_below_its_feature_level() {
     };
     live(1, |it| it.feature_level_max = EMPTY_SHARD_LEVEL - 1, story);
 }
+
+/// Whether a node would start on a copy of its disk that lacks the journal.
+fn starts_without_journal(cluster: &Cluster, node: usize) -> bool {
+    use millrace_storage::Disk as _;
+    let (disk, journal) = (cluster.disk(node).duplicate(), Path::new("data/journal"));
+    for name in disk.list(journal).unwrap() {
+        disk.remove(&journal.join(name)).unwrap();
+    }
+    let life = cluster.host.life();
+    let (on, runs) = (Arc::new(disk), Arc::new(life.clone()));
+    let started = Broker::start_on(on, runs, Arc::new(Alone), options_at("data"));
+    life.kill();
+    started.is_ok()
+}
+
+#[test]
+fn a_node_without_its_journal_does_not_give_up_a_sole_replica_that_has_just_moved_to_it() {
+    let story = |cluster: Cluster| async move {
+        let (shard, from) = cluster.with_scratch_queue().await;
+        let to = (from + 1) % 3;
+        assert!(starts_without_journal(&cluster, to));
+
+        let (broker, since) = (cluster.broker(to), cluster.host.elapsed());
+        broker
+            .move_replica(shard, cluster.id(from), cluster.id(to))
+            .await
+            .unwrap();
+        while cluster.voters(to, shard).contains(&cluster.id(from)) {
+            cluster.wait_long(since, "it has moved").await;
+        }
+
+        assert!(!starts_without_journal(&cluster, to));
+    };
+    live(164, |_| {}, story);
+}
+
+#[test]
+fn a_node_without_its_journal_does_not_give_up_the_last_of_three_replicas() {
+    let story = |cluster: Cluster| async move {
+        cluster.settles(&[0, 1, 2]).await;
+        let (shard, since) = (ShardId::new(1), cluster.host.elapsed());
+        cluster.broker(0).set_replication(1).await.unwrap();
+        while cluster.voters(0, shard).len() > 1 {
+            cluster.wait_long(since, "one replica is left").await;
+        }
+        cluster.host.sleep(ELECTION).await;
+
+        let last = cluster.leader(shard, &[0, 1, 2]).await;
+        assert!(!starts_without_journal(&cluster, last));
+    };
+    live(165, |_| {}, story);
+}

@@ -141,7 +141,7 @@ fn a_disk_that_is_too_full_for_the_list_goes_on_without_it() {
 
     inventory.add(99).unwrap();
 
-    assert!(disk.content(&contents).is_err());
+    assert_eq!(disk.content(&contents).unwrap().len(), 0);
     inventory.remove(&[99]).unwrap();
     disk.set_capacity(None);
     inventory.add(100).unwrap();
@@ -235,4 +235,26 @@ fn with_one_damaged_slot_only_the_last_file_is_missed() {
         assert!(matches!(without_last, Err(OpenError::Incomplete { .. })));
         Inventory::open(&dir, &numbers(&files[1..])).unwrap();
     }
+}
+
+#[test]
+fn the_identity_shows_that_the_list_or_the_whole_journal_is_missing() {
+    let disk = MemoryDisk::new();
+    let files = killed(&disk);
+    open_dir(&disk).bar_older_versions(5).unwrap();
+    let refusal = || {
+        Journal::open(&open_dir(&disk), small())
+            .err()
+            .unwrap()
+            .to_string()
+    };
+
+    disk.remove(&data_path().join("contents")).unwrap();
+    assert!(refusal().ends_with("contents is missing"));
+    let accepted = open_dir(&disk.duplicate());
+    accepted.accept_contents().unwrap();
+    assert_eq!(indexes(&open(&accepted, small()).unwrap().1, 1).len(), 40);
+
+    files.iter().for_each(|path| disk.remove(path).unwrap());
+    assert!(refusal().ends_with("*.journal is missing"));
 }
