@@ -54,6 +54,8 @@ pub(crate) struct ClientState {
     pub objects: Vec<Shape>,
     /// Upper bound for the payload of a message.
     pub message_bytes_max: u64,
+    /// Half of the messages are tiny, and due much later than the others.
+    pub has_reminders: bool,
     /// What some of the messages ask of their queues.
     pub asking: Asking,
     /// The bucket, and what has happened to it.
@@ -92,6 +94,7 @@ impl ClientState {
         Arc::new(Self {
             watch,
             objects: plan.objects.clone(),
+            has_reminders: crate::plan::space::is_small(plan.seed),
             message_bytes_max: plan.node.message_bytes_max,
             asking: plan.asking,
             archive: Archive::default(),

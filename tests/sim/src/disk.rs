@@ -227,6 +227,31 @@ impl Medium {
         self.memory.corrupt(path, *at, *mask).ok();
     }
 
+    /// All files with their content.
+    pub(crate) fn files(&self) -> Vec<(PathBuf, Vec<u8>)> {
+        let mut paths = Vec::new();
+        self.collect(Path::new("/"), &mut paths);
+        let read = |path: PathBuf| self.memory.content(&path).ok().map(|it| (path, it));
+        paths.into_iter().filter_map(read).collect()
+    }
+
+    pub(crate) fn remove(&self, path: &Path) {
+        self.memory
+            .remove(path)
+            .expect("the file was found a moment ago");
+    }
+
+    /// Copies a missing file from another disk, durably.
+    pub(crate) fn bring_back(&self, path: &Path, from: &Self) {
+        let copy = || {
+            let file = self.memory.open(path, OpenMode::CreateNew)?;
+            file.write_all_at(&[IoSlice::new(&from.memory.content(path)?)], 0)?;
+            file.sync_data()?;
+            self.memory.sync_dir(path.parent().unwrap_or(path))
+        };
+        copy().expect("the file is missing, and the disk has room");
+    }
+
     fn collect(&self, directory: &Path, files: &mut Vec<PathBuf>) {
         for name in self.memory.list(directory).unwrap_or_default() {
             let path = directory.join(name);

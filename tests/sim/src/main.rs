@@ -14,7 +14,7 @@ struct Arguments {
     /// Number of seeds
     #[arg(long, default_value_t = 1_000)]
     seeds: u64,
-    /// The first seed; those from 1000000 on have devices with sessions, from 2000000 on backups
+    /// The first seed; from 1000000 on with devices, 2000000 with backups, 3000000 with small disks
     #[arg(long, default_value_t = 0)]
     from: u64,
     /// Run only this seed, and print all events

@@ -11,6 +11,7 @@ mod features;
 pub mod generate;
 mod groups;
 mod script;
+pub(crate) mod space;
 mod spice;
 
 use std::fmt;
@@ -25,6 +26,7 @@ pub use groups::{GroupCall, MEMBERS as GROUP_MEMBERS};
 use millrace_engine::catalogue::BindingStart;
 use millrace_engine::spec::{Compaction, QueueRules};
 use millrace_storage::{Fault, Operation};
+pub use space::FIRST_SEED as FIRST_SPACE_SEED;
 
 /// Everything that a run does. Random choices during the run come from `schedule`.
 #[derive(Clone, Debug)]
@@ -443,6 +445,15 @@ pub enum Step {
         /// Selects the bit.
         at: u64,
     },
+    /// Starts the node without one of its files.
+    Omit {
+        /// Text that the path of the file contains.
+        part: &'static str,
+        /// Selects the file.
+        at: u64,
+    },
+    /// Consumes all messages that are due, and checks that their space comes back.
+    Reclaim,
     /// Plans a silent fault of a disk operation.
     Deceive(PlannedFault),
     /// Makes all shards write checkpoints.

@@ -13,6 +13,7 @@ mod life;
 mod machine;
 mod past;
 mod restoring;
+mod space;
 mod steering;
 
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use crate::client::{Client, ClientState, Consumers};
 use crate::clock::{Clock, Time};
 use crate::host::Turn;
 use crate::network::Net;
+use crate::plan::space::{DISK_BYTES, RESERVE_BYTES, is_small};
 use crate::plan::{Plan, Step};
 use crate::random::{Random, mix};
 use crate::watch::{Violation, Watch};
@@ -106,7 +108,13 @@ impl<'a> World<'a> {
         let watch = Watch::new(&time, clocks.clone(), loud);
         let net = Net::new(&time, &watch, plan);
         let state = ClientState::new(watch, plan);
-        let nodes: Vec<Machine> = clocks.into_iter().map(Machine::new).collect();
+        let mut nodes: Vec<Machine> = clocks.into_iter().map(Machine::new).collect();
+        let mut tune: fn(&mut NodeOptions) = |_| {};
+        if is_small(plan.seed) {
+            nodes[0].capacity = Some(DISK_BYTES);
+            nodes[0].make_room();
+            tune = |options| options.disk_reserve_bytes = RESERVE_BYTES;
+        }
         if mix(plan.seed ^ COPIES_SALT).is_multiple_of(COPIES_ONE_OF) {
             nodes.iter().for_each(|node| node.medium.copy_on_write());
         }
@@ -122,7 +130,7 @@ impl<'a> World<'a> {
             founding: None,
             wiped: false,
             calm: false,
-            tune: |_| {},
+            tune,
         }
     }
 
@@ -307,6 +315,8 @@ impl<'a> World<'a> {
                 self.report.faults += 1;
                 Ok(())
             }
+            Step::Omit { part, at } => self.omit(node, part, *at),
+            Step::Reclaim => self.reclaim(node),
             Step::Flip { part, at } => self.flip(node, part, *at),
             _ => {
                 self.report.operations += 1;

@@ -4,7 +4,7 @@ use std::num::NonZero;
 use std::thread;
 
 use millrace_sim::campaign;
-use millrace_sim::plan::{FIRST_BACKUP_SEED, generate};
+use millrace_sim::plan::{FIRST_BACKUP_SEED, FIRST_SPACE_SEED, generate};
 
 /// Seeds that have failed before.
 const FAILED: &str = include_str!("../seeds.txt");
@@ -68,4 +68,12 @@ fn seeds_with_linked_segments_retain_files_and_keep_every_invariant() {
         retained += report.retained;
     }
     assert!(retained > 0);
+}
+
+#[test]
+fn seeds_with_small_disks_and_missing_files_get_their_space_back() {
+    for seed in (FIRST_SPACE_SEED..).take(4) {
+        let report = campaign::one(seed, false);
+        assert_eq!(report.violation, None, "cargo xtask sim --seed {seed}");
+    }
 }

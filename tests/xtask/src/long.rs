@@ -188,6 +188,8 @@ fn simulation(house: &House, report: &mut Report) {
     report.run("simulation of nine nodes", &[], || sim::run(house, &nine));
     let seeds = sim::Options::of_backups(3..300);
     report.run("simulation of backups", &[], || sim::run(house, &seeds));
+    let seeds = sim::Options::of_small_disks(4..60);
+    report.run("simulation of small disks", &[], || sim::run(house, &seeds));
 }
 
 fn faults(house: &House, report: &mut Report) {

@@ -14,6 +14,7 @@ use crate::tally::Tally;
 /// As in the simulator, on which this crate does not depend.
 const FIRST_DEVICE_SEED: u64 = 1_000_000;
 const FIRST_BACKUP_SEED: u64 = 2_000_000;
+const FIRST_SPACE_SEED: u64 = 3_000_000;
 
 /// Options of `cargo xtask sim`.
 #[derive(Default, clap::Args)]
@@ -21,7 +22,7 @@ pub(crate) struct Options {
     /// Number of seeds; a thousand by default
     #[arg(long)]
     seeds: Option<u64>,
-    /// The first seed; those from 1000000 on have devices with sessions, from 2000000 on backups
+    /// The first seed; from 1000000 on with devices, 2000000 with backups, 3000000 with small disks
     #[arg(long)]
     from: Option<u64>,
     /// Run only this seed, and print all events
@@ -65,6 +66,11 @@ impl Options {
     /// Runs these of the seeds that have backups.
     pub(crate) fn of_backups(seeds: Range<u64>) -> Self {
         Self::of_seeds(FIRST_BACKUP_SEED + seeds.start..FIRST_BACKUP_SEED + seeds.end)
+    }
+
+    /// Runs these of the seeds that have a small disk.
+    pub(crate) fn of_small_disks(seeds: Range<u64>) -> Self {
+        Self::of_seeds(FIRST_SPACE_SEED + seeds.start..FIRST_SPACE_SEED + seeds.end)
     }
 
     /// Runs nine nodes with uneven loads.

@@ -24,6 +24,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 const RETRY_MS_MAX: u64 = 40_000;
 /// Makes what a message asks for independent of its content.
 const ASKED_SALT: u64 = 77;
+/// Delay of a reminder: longer than a node may take to free the space of its neighbours.
+const REMINDER_MS: u64 = 120_000;
 /// A time to live that no run reaches.
 const FOR_EVER_MS: u64 = 1 << 40;
 
@@ -216,7 +218,10 @@ impl Client {
             let facts = &mut state.facts;
             let place = facts.batches.len();
             for number in messages.clone() {
-                let asked = asked(asking, number, facts.wall_ms);
+                let (mut asked, mut bytes_max) = (asked(asking, number, facts.wall_ms), bytes_max);
+                if self.state.has_reminders && number.is_multiple_of(2) {
+                    (asked.due_wall, bytes_max) = (Some(facts.wall_ms + REMINDER_MS), 0);
+                }
                 let message = message::make(number, bytes_max, asked);
                 facts.messages.insert(number, (message, place));
             }

@@ -79,7 +79,7 @@ pub enum DeviceCall {
 pub(super) const fn are_in(seed: u64) -> bool {
     match backups::are_in(seed) {
         true => backups::has_devices(seed),
-        false => seed >= FIRST_SEED,
+        false => seed >= FIRST_SEED && !super::space::is_small(seed),
     }
 }
 

@@ -8,7 +8,7 @@ use millrace_storage::Operation;
 use super::features::Feature;
 use super::{
     Asking, backups, by_clients, cluster, compaction, devices, exchanges, features, groups, script,
-    spice,
+    space, spice,
 };
 use super::{
     Bound, Cluster, End, Fleet, From, LEASE_MS_MIN, Loss, NodeShape, Plan, QueueShape, Shape, Step,
@@ -66,6 +66,10 @@ pub fn plan(seed: u64) -> Plan {
         fleet: Fleet::default(),
         steps,
     };
+    if space::is_small(seed) {
+        space::take_over(&mut plan);
+        return plan;
+    }
     if devices::are_in(seed) {
         devices::take_over(&mut plan);
         backups::add(&mut plan);
@@ -82,7 +86,7 @@ pub fn plan(seed: u64) -> Plan {
 /// Whether the plan of a seed has several nodes.
 #[must_use]
 pub fn has_several_nodes(seed: u64) -> bool {
-    cluster::has_several_nodes(seed)
+    !space::is_small(seed) && cluster::has_several_nodes(seed)
 }
 
 /// Whether backups are made in this plan.

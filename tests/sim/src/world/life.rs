@@ -151,7 +151,7 @@ impl World<'_> {
         })
     }
 
-    fn try_start(&mut self, node: usize) -> Result<Life, StartError> {
+    pub(super) fn try_start(&mut self, node: usize) -> Result<Life, StartError> {
         let host = self.host(node);
         let machine = &mut self.nodes[node];
         machine.medium.begin();

@@ -24,6 +24,8 @@ pub(super) struct Machine {
     /// Silent faults that are planned for the next process.
     pub(super) ahead: Vec<PlannedFault>,
     pub(super) open: DamagedBatches,
+    /// Size of the disk; `None` if it has no limit.
+    pub(super) capacity: Option<u64>,
     /// When the disk stops being full.
     full_until: Option<Duration>,
     /// When the node is started again.
@@ -54,6 +56,7 @@ impl Machine {
             loss: Loss::Nothing,
             ahead: Vec::new(),
             open: DamagedBatches::default(),
+            capacity: None,
             full_until: None,
             down_until: None,
             is_founder: true,
@@ -108,7 +111,7 @@ impl Machine {
 
     /// Gives the disk free space again.
     pub(super) fn make_room(&mut self) {
-        self.medium.set_capacity(None);
+        self.medium.set_capacity(self.capacity);
         self.full_until = None;
     }
 
