@@ -168,7 +168,7 @@ pub struct BrokerClusterSpec {
     pub config: BrokerConfig,
     /// Certificates of the brokers, for clients and other brokers that use TLS. The ports stay the
     /// same, and connections without TLS are accepted unless a port requires it. Default:
-    /// certificates of the cluster's own authority.
+    /// certificates of the cluster's own CA.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
     /// Ports for clients of other protocols than gRPC.
@@ -193,7 +193,7 @@ pub struct BrokerClusterSpec {
     #[serde(default)]
     pub update: Update,
     /// Ids of brokers whose disks are lost for good, as listed in `status.nodes`. The operator
-    /// deletes the claim of each, and the broker starts anew on an empty disk, once the other
+    /// deletes the PVC of each, and the broker starts anew on an empty disk, once the other
     /// brokers have confirmed that they can do without it. A broker that still serves is not
     /// replaced, and ids that no broker has any more are ignored. At most 9.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -205,8 +205,8 @@ pub struct BrokerClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recover: Option<Recover>,
     /// The backup that the cluster begins with; it brings its shards, and a higher `config.shards`
-    /// adds more. Has no effect on a cluster that was founded already. Default: the cluster begins
-    /// empty.
+    /// adds more. Has no effect on a cluster that was bootstrapped already. Default: the cluster
+    /// begins empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Restore>,
     /// Whether the operator carries out changes of this resource. Queues and topics are updated in

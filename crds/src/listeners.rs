@@ -97,7 +97,7 @@ pub const LISTENERS: &[ListenerKind] = &[
     ListenerKind {
         name: "ui",
         protocol: "ui",
-        clients: "the web page",
+        clients: "the web UI",
         port: 7074,
         alpn: &["http/1.1"],
         scheme: "http",
@@ -174,7 +174,7 @@ pub enum TlsMode {
     RequiredInEnforce,
 }
 
-/// What the web page offers to a visitor without a login, in the access modes `Open` and `Audit`.
+/// What the web UI offers to a visitor without a login, in the access modes `Open` and `Audit`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum AnonymousAccess {
     /// Names and figures, but neither payloads nor actions.

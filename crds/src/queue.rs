@@ -185,7 +185,8 @@ pub struct QueueSpec {
     #[serde(default, rename = "orphanTTL", skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = between("1s", "87600h"))]
     pub orphan_ttl: Option<Span>,
-    /// Limits for the verdicts of the queue, and verdicts that it never gets. Alerts follow them.
+    /// Limits for the health statuses of the queue, and health statuses that it never gets. Alerts
+    /// follow them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alerts: Option<QueueAlerts>,
     /// Whether the queue has time series of its own in the metrics.
@@ -255,8 +256,8 @@ pub struct Delivery {
     #[serde(default = "ack_deadline")]
     #[x_kube(validation = between("1s", "12h"))]
     pub ack_deadline: Span,
-    /// Upper bound for messages that all consumers together have received and not yet settled. 1 to
-    /// 100000, default 1000.
+    /// Upper bound for messages that all consumers together have received and not yet acknowledged.
+    /// 1 to 100000, default 1000.
     #[serde(default = "max_in_flight")]
     #[schemars(range(min = 1, max = 100_000))]
     pub max_in_flight: u32,
@@ -369,12 +370,12 @@ pub struct DeadLetter {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue_ref: Option<QueueRef>,
     /// An exchange that routes each dead letter, or a stored topic. It may be created later, and
-    /// dead letters wait until then. A letter that no binding matches is dropped, and so is one
+    /// dead letters wait until then. A message that no binding matches is dropped, and so is one
     /// that would return to a queue without a rejection on its way.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic_ref: Option<TopicRef>,
     /// In place of `topicRef`: each dead letter goes to the queue whose name is its subject, as
-    /// with the default exchange of RabbitMQ. Letters are dropped as with `topicRef`.
+    /// with the default exchange of RabbitMQ. Messages are dropped as with `topicRef`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by_subject: Option<bool>,
     /// With `topicRef` or `bySubject`: the new subject of dead letters, at most 255 bytes. Default:
@@ -414,7 +415,8 @@ pub struct DeadLetterLimits {
     .field_path(".overflow")
 )]
 pub struct QueueLimits {
-    /// Upper bound for the number of messages that are not settled. At least 1. Default: no limit.
+    /// Upper bound for the number of messages that are not acknowledged. At least 1. Default: no
+    /// limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub max_messages: Option<i64>,
@@ -463,7 +465,7 @@ pub struct QueueStatus {
     /// Number, size and age of the queue's messages.
     #[serde(default)]
     pub backlog: QueueBacklog,
-    /// The brokers' verdict, with its evidence.
+    /// The brokers' health status, with its evidence.
     #[serde(default)]
     pub verdict: crate::VerdictStatus,
 }

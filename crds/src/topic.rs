@@ -113,9 +113,9 @@ pub struct TopicSpec {
     /// delays its delivery. Default: false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delayed: Option<bool>,
-    /// With `storage: None` and `type: Topic`: narrows the rights `publish` and `consume`, in every
-    /// protocol. If there are rules, a caller may use only the subjects that they grant to it. At
-    /// most 64. Default: a right covers all subjects.
+    /// With `storage: None` and `type: Topic`: narrows the permissions `publish` and `consume`, in
+    /// every protocol. If there are rules, a caller may use only the subjects that they grant to
+    /// it. At most 64. Default: a permission covers all subjects.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub subjects: Vec<SubjectRule>,
@@ -247,7 +247,7 @@ pub struct TopicStatus {
     /// Number and size of the topic's messages.
     #[serde(default)]
     pub content: TopicContent,
-    /// The brokers' verdict, with its evidence.
+    /// The brokers' health status, with its evidence.
     #[serde(default)]
     pub verdict: crate::VerdictStatus,
 }

@@ -21,11 +21,11 @@ pub struct VerdictStatus {
     #[serde(default = "unknown")]
     #[schemars(length(max = 16))]
     pub severity: String,
-    /// The reason for the verdict, with the figures at `observedAt`.
+    /// The reason for the health status, with the figures at `observedAt`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub evidence: Option<String>,
-    /// Time at which the verdict began, if that is known.
+    /// Time at which the health status began, if that is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
     /// Time at which the brokers gave this evidence. Figures that change in it cause no update.

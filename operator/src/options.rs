@@ -80,7 +80,7 @@ pub struct SelfTestOptions {
     #[arg(long)]
     pub storage_class: Option<String>,
     /// File with a token for the audience `millrace.dev/self-test`, of a ServiceAccount in that
-    /// namespace. With it, the test's cluster enforces rights.
+    /// namespace. With it, the test's cluster enforces permissions.
     #[arg(long, env = "MILLRACE_SELF_TEST_TOKEN_FILE")]
     pub token_file: Option<PathBuf>,
 }

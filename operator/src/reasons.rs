@@ -101,11 +101,11 @@ reasons! {
         "The broker pod starts and does not serve yet.",
         "";
     FOUNDING = "Founding", [READY, PROGRESSING, STABLE],
-        "The brokers are about to found the cluster. All of them have to answer first.",
+        "The brokers are about to bootstrap the cluster. All of them have to answer first.",
         "If this lasts longer than some minutes, find out why a broker pod does not start.";
     FOUNDER_LOST = "FounderLost", [READY, PROGRESSING, STABLE, STALLED],
-        "A broker lost its disk before the cluster was founded, and too few brokers are left to \
-         found it.",
+        "A broker lost its disk before the cluster was bootstrapped, and too few brokers are left \
+         to do so.",
         "The message says how to start again. The cluster has no messages yet.";
     DEGRADED = "Degraded", [READY, STABLE],
         "A majority of the brokers serves, but brokers or leaders of shards are missing.",
@@ -136,7 +136,7 @@ reasons! {
         "The message says why. Remove the field, or correct it.";
     DISK_COPIED = "DiskCopied", [READY, STALLED],
         "The disk of a broker pod is a copy, and its original is in use.",
-        "Stop the other broker, or delete the pod and its claim: the broker joins with an empty \
+        "Stop the other broker, or delete the pod and its PVC: the broker joins with an empty \
          disk.";
     NO_QUORUM = "NoQuorum", [READY],
         "Too few brokers serve to form a majority, so publishes are refused.",
@@ -247,7 +247,7 @@ reasons! {
         "The Service of a single broker has no address yet, so clients outside cannot reach it.",
         "Look at the events of the Service, or set `advertisedHost` for that broker.";
     AUTHORITY_UNUSABLE = "AuthorityUnusable", [WARNING],
-        "An authority in `spec.auth.certificates` is left out, and the clients with its \
+        "A CA in `spec.auth.certificates` is left out, and the clients with its \
          certificates are refused.",
         "Put its certificate into the key `ca.crt` of the Secret or ConfigMap that the message \
          names. The operator reads it within five minutes.";
@@ -257,23 +257,23 @@ reasons! {
         "The operator's log says what the broker answers. Check also that `spec.reconcile` is \
          `Active`.";
     AUTHORITY_CHANGING = "AuthorityChanging", [WARNING],
-        "The brokers' certificates move to a new authority. The message has the step, and the \
+        "The brokers' certificates move to a new CA. The message has the step, and the \
          brokers that it waits for.",
-        "Wait. Clients that have a copy of the authorities need the new one from the ConfigMap \
+        "Wait. Clients that have a copy of the CAs need the new one from the ConfigMap \
          `NAME-ca`.";
     AUTHORITY_BLOCKED = "AuthorityBlocked", [WARNING],
-        "The cluster cannot have an authority of its own, because an object whose name it needs \
+        "The cluster cannot have a CA of its own, because an object whose name it needs \
          belongs to somebody else.",
         "Delete or rename the object that the message names, or set `spec.tls.nodes` to `None`.";
     INVALID = "Invalid", [READY, SYNCED, PROGRESSING, STABLE, DRAINED, STALLED],
         "The resource cannot be read, or contradicts itself. An API server with the current \
-         resource definitions refuses such a resource.",
-        "Correct the field that the message names, and update the resource definitions.";
+         CRDs refuses such a resource.",
+        "Correct the field that the message names, and update the CRDs.";
     NAME_TAKEN = "NameTaken", [READY, PROGRESSING, STABLE, STALLED],
         "An object whose name the cluster needs belongs to somebody else.",
         "Delete or rename the object that the message names.";
     IDENTITY_CONFLICT = "IdentityConflict", [READY, PROGRESSING, STABLE, STALLED],
-        "Claims, StatefulSet and status name different cluster ids.",
+        "PVCs, StatefulSet and status name different cluster ids.",
         "Find out which data belongs to this cluster. The message says where each id was found.";
     PREDECESSOR_LEAVING = "PredecessorLeaving", [READY, PROGRESSING, STABLE],
         "Objects of a deleted cluster with the same name still exist.",
@@ -324,8 +324,8 @@ reasons! {
         "If this lasts, look at the conditions and pods of the BrokerCluster.";
     WRONG_CLUSTER = "WrongCluster", [READY, SYNCED, PROGRESSING, STABLE, DRAINED, STALLED],
         "A broker pod has the disk of another cluster.",
-        "Check which claims the broker pods use. If the disk is wanted, create the cluster with \
-         the id that the message names, by the annotation `millrace.dev/cluster-id` of its claims.";
+        "Check which PVCs the broker pods use. If the disk is wanted, create the cluster with \
+         the id that the message names, by the annotation `millrace.dev/cluster-id` of its PVCs.";
     SYNCING = "Syncing", [READY, SYNCED],
         "The brokers have not applied the newest generation everywhere yet.",
         "";
@@ -384,14 +384,14 @@ reasons! {
         "The message has the cause. Check the URL, the endpoint and the Secret, and that no \
          NetworkPolicy stops connections from the brokers to the bucket.";
     RESTORING = "Restoring", [READY, PROGRESSING, STABLE],
-        "The cluster is being founded from the backup in `spec.restore`.",
+        "The cluster is being bootstrapped from the backup in `spec.restore`.",
         "";
     RESTORE_FAILED = "RestoreFailed", [READY, PROGRESSING, STABLE, STALLED],
-        "The backup in `spec.restore` cannot be restored. No empty cluster is founded instead.",
+        "The backup in `spec.restore` cannot be restored. No empty cluster is started instead.",
         "Correct what the message names; the brokers try again by themselves.";
     RESTORE_IGNORED = "RestoreIgnored", [WARNING],
-        "`spec.restore` has no effect, because the cluster was founded before.",
-        "Remove it, or restore to a new BrokerCluster with new claims.";
+        "`spec.restore` has no effect, because the cluster was bootstrapped before.",
+        "Remove it, or restore to a new BrokerCluster with new PVCs.";
     SHARDS_UNCHANGED = "ShardsUnchanged", [WARNING],
         "The cluster has another number of shards than `spec.config.shards`, and keeps it.",
         "Set the number that the message names, or finish the upgrade to feature level 4.";

@@ -243,9 +243,9 @@ impl TestObjects {
         };
         match timeout(REMOVAL_LIMIT, gone).await {
             Ok(gone) => gone?,
-            Err(_) => bail!("claim {claim_name} is still there after {REMOVAL_LIMIT:?}"),
+            Err(_) => bail!("PVC {claim_name} is still there after {REMOVAL_LIMIT:?}"),
         }
-        println!("removed BrokerCluster, Queue and claim {claim_name}");
+        println!("removed BrokerCluster, Queue and PVC {claim_name}");
         Ok(())
     }
 

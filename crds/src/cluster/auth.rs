@@ -27,9 +27,10 @@ const PRINCIPAL_BYTES_MAX: u32 = 340;
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Auth {
-    /// What happens to clients without a right: `Open` lets everybody in, `Audit` too, but counts
-    /// and logs what would be refused, `Enforce` refuses. Can be changed at any time, without a
-    /// restart. Default: the mode that the cluster has, `status.authMode`; a new cluster is `Open`.
+    /// What happens to clients without a permission: `Open` lets everybody in, `Audit` too, but
+    /// counts and logs what would be refused, `Enforce` refuses. Can be changed at any time,
+    /// without a restart. Default: the mode that the cluster has, `status.authMode`; a new cluster
+    /// is `Open`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "mode")]
     pub mode: Option<Mode>,
@@ -41,7 +42,7 @@ pub struct Auth {
     /// How tokens of ServiceAccounts are checked.
     #[serde(default)]
     pub service_accounts: AccountTokens,
-    /// Authorities whose certificates clients can show instead of a token. At most 8.
+    /// CAs whose certificates clients can show instead of a token. At most 8.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub certificates: Vec<CertificateAuthority>,
@@ -109,9 +110,9 @@ pub struct CertificateAuthority {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = SUBDOMAIN_PATTERN))]
     pub config_map_name: Option<String>,
-    /// SPIFFE trust domain of the authority, such as `cluster.local`. A certificate for
+    /// SPIFFE trust domain of the CA, such as `cluster.local`. A certificate for
     /// `spiffe://DOMAIN/ns/NAMESPACE/sa/NAME` then proves to be that ServiceAccount. Default: the
-    /// authority cannot speak for ServiceAccounts.
+    /// CA cannot speak for ServiceAccounts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = SUBDOMAIN_PATTERN))]
     pub trust_domain: Option<String>,

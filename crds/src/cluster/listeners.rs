@@ -69,12 +69,12 @@ pub struct Listener {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 9))]
     pub brokers: Vec<BrokerOverride>,
-    /// Whether the page shows the content of messages to users with the right to browse. The
+    /// Whether the web UI shows the content of messages to users with the permission to browse. The
     /// brokers restart when it changes. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payloads: Option<bool>,
-    /// DNS names and IP addresses under which the page answers, such as that of an Ingress, besides
-    /// loopback and the Service's name. The brokers restart when it changes. At most 16.
+    /// DNS names and IP addresses under which the web UI answers, such as that of an Ingress,
+    /// besides loopback and the Service's name. The brokers restart when it changes. At most 16.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(min = 1, max = 253), regex(pattern = HOST_PATTERN)))]
     pub hosts: Vec<String>,

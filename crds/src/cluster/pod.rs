@@ -49,7 +49,7 @@ pub struct Pod {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "shapes::env")]
     pub env: Vec<EnvVar>,
-    /// Additional volumes, as in Kubernetes' Pod: ConfigMaps, Secrets, claims, empty directories
+    /// Additional volumes, as in Kubernetes' Pod: ConfigMaps, Secrets, PVCs, empty directories
     /// and volumes of CSI drivers. At most 16.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "shapes::volumes")]

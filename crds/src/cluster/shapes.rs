@@ -90,7 +90,7 @@ pub(super) fn volumes(_: &mut SchemaGenerator) -> Schema {
     let claim = record(
         &["claimName"],
         json!({
-            "claimName": resource("Name of the claim, which all brokers share."),
+            "claimName": resource("Name of the PVC, which all brokers share."),
             "readOnly": flag("Whether brokers may only read it. Default: false."),
         }),
     );
@@ -136,7 +136,7 @@ pub(super) fn volumes(_: &mut SchemaGenerator) -> Schema {
             "configMap": about("A ConfigMap in the cluster's namespace.", files("name")),
             "secret": about("A Secret in the cluster's namespace.", files("secretName")),
             "emptyDir": about("A directory that goes with the pod.", directory),
-            "persistentVolumeClaim": about("A claim in the cluster's namespace.", claim),
+            "persistentVolumeClaim": about("A PVC in the cluster's namespace.", claim),
             "csi": about("A volume that a CSI driver makes with the pod.", driver),
         }),
     );

@@ -89,7 +89,7 @@ pub struct BrokerClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub control_secret: Option<String>,
-    /// The authority that signs the certificates of the brokers; absent if there is none.
+    /// The CA that signs the certificates of the brokers; absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authority: Option<AuthorityStatus>,
     /// The brokers, by the names of their pods.
@@ -109,8 +109,8 @@ pub struct BrokerClusterStatus {
     /// with `spec.observability.backlog: None`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shared_subscriptions: Option<SharedSubscriptionsStatus>,
-    /// The brokers that founded the cluster, and its first settings. Written before the brokers
-    /// receive them, and never changed.
+    /// The brokers that bootstrapped the cluster, and its first settings. Written before the
+    /// brokers receive them, and never changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub founding: Option<FoundingStatus>,
     /// The disruptive step in progress. Written before the step begins.

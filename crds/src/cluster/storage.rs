@@ -47,8 +47,8 @@ pub struct Storage {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = SUBDOMAIN_PATTERN))]
     pub storage_class_name: Option<String>,
-    /// Free space below which a broker refuses publishes, as a quantity; consumers can still settle
-    /// messages. At least 16Mi, default 64Mi. A change restarts the brokers.
+    /// Free space below which a broker refuses publishes, as a quantity; consumers can still
+    /// acknowledge messages. At least 16Mi, default 64Mi. A change restarts the brokers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = bytes_from("16Mi"))]
     pub reserve: Option<Size>,

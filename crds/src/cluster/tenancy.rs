@@ -23,7 +23,7 @@ pub struct Tenancy {
     /// allowed again.
     #[serde(default)]
     pub allowed_namespaces: AllowedNamespaces,
-    /// Lets clients with the right `declare` create queues and topics while they run, without
+    /// Lets clients with the permission `declare` create queues and topics while they run, without
     /// resources. The brokers restart when this is turned on or off, and take over other changes
     /// within two minutes. Default: with a listener for Kafka or AMQP, 10000 in each of
     /// `allowedNamespaces`; otherwise clients cannot declare anything.

@@ -30,7 +30,7 @@ pub struct Tls {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = SUBDOMAIN_PATTERN))]
     pub secret_name: Option<String>,
-    /// With `Managed`, the cluster has an authority of its own, and the operator gives each broker
+    /// With `Managed`, the cluster has a CA of its own, and the operator gives each broker
     /// a certificate for connections with other brokers and clients. With `None`, it gives and
     /// renews none. Can be changed at any time, without a restart. Default: Managed.
     // Without a default in the schema: an older definition would refuse `tls` without `secretName`.
@@ -71,9 +71,9 @@ pub struct AuthorityStatus {
     /// SHA-256 of its certificate, in hexadecimal digits.
     #[schemars(length(max = 64))]
     pub fingerprint: String,
-    /// Time at which its certificate ends. The operator replaces the authority a year before.
+    /// Time at which its certificate ends. The operator replaces the CA a year before.
     pub expires_at: Time,
-    /// Step of the change from an earlier authority: `Trust` both, `Sign` by the new one, `Forget`
+    /// Step of the change from an earlier CA: `Trust` both, `Sign` by the new one, `Forget`
     /// the old one. Absent when no change is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]

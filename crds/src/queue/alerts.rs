@@ -18,17 +18,18 @@ use crate::topology::{CompileError, duration};
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct QueueAlerts {
-    /// The verdict is FallsBehind if a message has waited for longer than this duration. 1s to 10
-    /// years. With this limit or `backlog`, a growing backlog alone is no reason. Default: none.
+    /// The health status is FallsBehind if a message has waited for longer than this duration. 1s
+    /// to 10 years. With this limit or `backlog`, a growing backlog alone is no reason. Default:
+    /// none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = between("1s", "87600h"))]
     pub oldest: Option<Span>,
-    /// The verdict is FallsBehind if more messages wait than this. At least 1. Default: none.
+    /// The health status is FallsBehind if more messages wait than this. At least 1. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub backlog: Option<i64>,
-    /// Verdicts that the queue never gets, such as NobodyConsumes for a queue that is emptied once
-    /// a night. Default: none.
+    /// Health statuses that the queue never gets, such as NobodyConsumes for a queue that is
+    /// emptied once a night. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 7))]
     pub disabled: Vec<OptionalVerdict>,

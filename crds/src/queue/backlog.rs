@@ -19,7 +19,7 @@ pub struct QueueBacklog {
     #[serde(default = "unknown")]
     #[schemars(length(max = 16))]
     pub ready: String,
-    /// Messages that consumers have received and not yet settled.
+    /// Messages that consumers have received and not yet acknowledged.
     #[serde(default = "unknown")]
     #[schemars(length(max = 16))]
     pub in_flight: String,

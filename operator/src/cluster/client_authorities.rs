@@ -62,7 +62,7 @@ pub(super) fn entries(
         let certificates = read.get(at).map_or(&[][..], Vec::as_slice);
         let pem: String = certificates.iter().map(Certificate::pem).collect();
         if [key.authority_secret(), key.authorities()].contains(name) {
-            troubles.push(format!("{what} has the authority of the brokers"));
+            troubles.push(format!("{what} has the CA of the brokers"));
         } else if pem.is_empty() {
             troubles.push(format!("{what} has no certificate in {AUTHORITIES_KEY}"));
         } else if bytes + pem.len() > BYTES_MAX {

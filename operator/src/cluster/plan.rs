@@ -491,7 +491,7 @@ fn obstacle(desired: &Desired, observed: &Observed, objects: &[Object]) -> Optio
     // Kubernetes keeps a deleted claim as long as its pod exists. Without pods the operator waits,
     // because a new pod would use the claim and block its deletion.
     let in_use = !observed.pods.is_empty();
-    (!in_use).then(|| leaving(&format!("claim {}", leaving_claim.name)))
+    (!in_use).then(|| leaving(&format!("PVC {}", leaving_claim.name)))
 }
 
 fn leaving(what: &str) -> Waiting {

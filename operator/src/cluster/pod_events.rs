@@ -80,7 +80,7 @@ pub(super) async fn explain(client: &Client, desired: &Desired, observed: &mut O
                 };
                 let of_claim = events.of(about).await;
                 if let Some(said) = warning(&of_claim, now) {
-                    let message = format!("pod {} has no disk: claim {name}: {said}", pod.name);
+                    let message = format!("pod {} has no disk: PVC {name}: {said}", pod.name);
                     pod.trouble = Some(PodTrouble { reason, message });
                 }
             }

@@ -509,7 +509,7 @@ async fn announce(
         let note = Note {
             reason: reasons::CLAIMS_ADOPTED,
             action: "Adopt",
-            message: format!("Adopted the existing claims of cluster {id}"),
+            message: format!("Adopted the existing PVCs of cluster {id}"),
             related: None,
         };
         ctx.events.normal(cluster, note).await;

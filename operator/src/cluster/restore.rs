@@ -69,7 +69,7 @@ impl Beginning {
                 return Self::Plain;
             }
             let message = "spec.restore was removed while the brokers restore; put it back, or \
-                           delete the cluster and its claims to begin empty";
+                           delete the cluster and its PVCs to begin empty";
             return blocked(reasons::RESTORE_FAILED, message.to_owned());
         };
         if let Err(problem) = check_place(&restore.from, &cluster.spec.pod.volume_mounts) {

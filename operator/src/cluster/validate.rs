@@ -194,7 +194,7 @@ fn identity(cluster: &BrokerCluster, references: &References) -> Result<ClusterI
     let used = used.filter(|claim| claim.ordinal < asked);
     let claims = used.filter_map(|claim| {
         let id = claim.cluster_id.clone()?;
-        Some((format!("claim {}", claim.name), id))
+        Some((format!("PVC {}", claim.name), id))
     });
     let stateful_set = references.stateful_set_id.clone();
     let stateful_set = stateful_set.map(|id| ("the StatefulSet".to_owned(), id));

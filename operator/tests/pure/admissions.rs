@@ -217,8 +217,8 @@ fn authorities_for_clients_come_to_the_brokers_with_a_name_of_their_own() {
     assert_eq!(reason, reasons::AUTHORITY_UNUSABLE);
     for what in [
         "Secret empty has no certificate in ca.crt",
-        "Secret orders-authority has the authority of the brokers",
-        "ConfigMap orders-ca has the authority of the brokers",
+        "Secret orders-authority has the CA of the brokers",
+        "ConfigMap orders-ca has the CA of the brokers",
         "Secret long is too long",
     ] {
         assert!(message.contains(what), "{message}");

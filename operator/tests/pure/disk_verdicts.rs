@@ -61,7 +61,7 @@ fn a_disk_that_does_not_get_what_it_should_says_why_and_what_to_do() {
 
     let (reason, message) = storage(&desired, &observed);
     assert_eq!(reason, reasons::GROWING);
-    assert_eq!(message, "claim data-orders-0 grows from 10Gi to 20Gi");
+    assert_eq!(message, "PVC data-orders-0 grows from 10Gi to 20Gi");
 
     observed.claims[0].volume.trouble = Some("no space in the pool".to_owned());
     let (reason, message) = storage(&desired, &observed);

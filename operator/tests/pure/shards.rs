@@ -86,7 +86,7 @@ fn a_number_that_the_brokers_would_refuse_is_a_warning() {
     assert!(lower.contains("keeps 4 shards: their number cannot be"));
 
     add(&mut observed, 2, 1);
-    assert!(warning(255, &observed).contains("leave room for 254"));
+    assert!(warning(255, &observed).contains("leave space for 254"));
 
     view(&mut observed).feature_level = 3;
     assert!(warning(8, &observed).contains("needs feature level 4"));

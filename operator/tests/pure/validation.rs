@@ -43,10 +43,7 @@ fn ids_that_do_not_agree_are_refused_with_every_place_named() {
 
     assert_eq!(invalid.reason(), reasons::IDENTITY_CONFLICT);
     let text = invalid.to_string();
-    assert!(
-        text.contains("claim data-orders-0 says \"theirs\""),
-        "{text}"
-    );
+    assert!(text.contains("PVC data-orders-0 says \"theirs\""), "{text}");
     assert!(text.contains("status says \"mine\""), "{text}");
 }
 

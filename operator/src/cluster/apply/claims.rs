@@ -122,7 +122,7 @@ pub(super) async fn resize(
     let note = Note {
         reason,
         action: "Grow",
-        message: format!("Resizing claim {claim} {message}"),
+        message: format!("Resizing PVC {claim} {message}"),
         related: Some(claim_ref(&desired.key.namespace, claim)),
     };
     ctx.events.normal(cluster, note).await;

@@ -145,9 +145,8 @@ async fn certify(
         Some(node_id) => {
             let authority = read(ctx, desired).await.map_err(|error| failed(&error))?;
             let authority = authority.filter(|it| authorities.contains(&it.certificate));
-            let authority = authority.ok_or_else(|| {
-                Unanswered("the authority has changed in the meantime".to_owned())
-            })?;
+            let authority = authority
+                .ok_or_else(|| Unanswered("the CA has changed in the meantime".to_owned()))?;
             let mut names = desired.key.certificate_names(name);
             for host in further_hosts(desired, observed, name) {
                 if !names.contains(&host) {

@@ -258,7 +258,7 @@ pub(in crate::cluster) fn obstacle(desired: &Desired, observed: &Observed) -> Op
     };
     Some(format!(
         "{taken} is being deleted or belongs to another owner; the cluster needs that name for \
-         its own authority"
+         its own CA"
     ))
 }
 

@@ -129,7 +129,7 @@ pub(super) fn record(desired: &Desired, observed: &Observed) -> Result<FoundingS
         return Err(Waiting {
             reason: reasons::FOUNDING,
             message: format!(
-                "{} brokers are to found the cluster; waiting until these answer: {}",
+                "{} brokers are to bootstrap the cluster; waiting until these answer: {}",
                 desired.replicas,
                 missing.join(", ")
             ),
@@ -180,8 +180,8 @@ fn carry_on(desired: &Desired, observed: &Observed, founding: &FoundingStatus) -
     FoundingStage::Waiting(Waiting {
         reason: reasons::FOUNDER_LOST,
         message: format!(
-            "node {} lost its disk before the cluster was founded, and no majority is left; delete \
-             the cluster and its claims and create it again",
+            "node {} lost its disk before the cluster was bootstrapped, and no majority is left; \
+             delete the cluster and its PVCs and create it again",
             first.node_id
         ),
     })

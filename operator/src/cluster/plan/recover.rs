@@ -106,7 +106,7 @@ fn restart_of_learner(observed: &Observed, source: &Source) -> Option<Step> {
     is_due.then(|| Step::RestartPod {
         name: pod.name.clone(),
         uid: pod.uid.clone(),
-        message: "its copy of the catalogue has no vote, and is recovered".to_owned(),
+        message: "its copy of the cluster metadata has no vote, and is recovered".to_owned(),
     })
 }
 

@@ -77,7 +77,7 @@ pub(super) fn total_loss(desired: &Desired, observed: &Observed) -> Option<Waiti
         reason: reasons::DATA_LOST,
         message: format!(
             "cluster {} had data, but every disk is empty or named in spec.replaceNodes. Bring the \
-             volumes back, or delete the BrokerCluster and its claims and create it again: with \
+             volumes back, or delete the BrokerCluster and its PVCs and create it again: with \
              spec.restore to begin with a backup, or without to begin empty",
             desired.cluster_id.as_str()
         ),

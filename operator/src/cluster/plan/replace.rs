@@ -182,7 +182,7 @@ impl Entry<'_> {
             return Err(self.blocked("the operator has just restarted it, and it may serve again"));
         }
         if let Some(other) = leaving(observed) {
-            return Err(self.blocked(&format!("claim {} is deleted first", other.name)));
+            return Err(self.blocked(&format!("PVC {} is deleted first", other.name)));
         }
         let shards = self.only_copies()?;
         let lost = OnlyCopies { node_id, shards };
@@ -192,7 +192,7 @@ impl Entry<'_> {
         Err(Waiting {
             reason: reasons::LOSS_UNCONFIRMED,
             message: format!(
-                "node {node_id} is not replaced: claim {} has the only copy of shards {}. To \
+                "node {node_id} is not replaced: PVC {} has the only copy of shards {}. To \
                  delete it, and lose all messages of their queues and topics: {}",
                 claim.name,
                 lost.numbers(),

@@ -43,7 +43,7 @@ pub(in crate::cluster) fn obstacle(desired: &Desired, observed: &Observed) -> Op
     } else if (1..GROWTH_LEVEL).contains(&level) {
         format!("raising it needs feature level {GROWTH_LEVEL}, and the cluster has {level}")
     } else if asked > limit {
-        format!("those for a replication of their own leave room for {limit}")
+        format!("those for a replication of their own leave space for {limit}")
     } else {
         return None;
     };

@@ -13,12 +13,12 @@ impl Step {
             Self::Remake { object, .. } => {
                 format!("make {} {} anew", object.kind.name(), object.name)
             }
-            Self::Resize { claim, message, .. } => format!("resize claim {claim} {message}"),
-            Self::Adopt { claim, .. } => format!("annotate claim {claim}"),
-            Self::AmendClaim(claim, _) => format!("patch claim {claim}"),
+            Self::Resize { claim, message, .. } => format!("resize PVC {claim} {message}"),
+            Self::Adopt { claim, .. } => format!("annotate PVC {claim}"),
+            Self::AmendClaim(claim, _) => format!("patch PVC {claim}"),
             Self::AmendAuthority(_) => "annotate the Secret of the CA".to_owned(),
-            Self::Release { claim, .. } => format!("take the node off claim {claim}"),
-            Self::DeleteClaim { claim, .. } => format!("delete claim {claim}"),
+            Self::Release { claim, .. } => format!("take the node off PVC {claim}"),
+            Self::DeleteClaim { claim, .. } => format!("delete PVC {claim}"),
             Self::Bootstrap { pod, .. } => format!("tell pod {pod} to found the cluster"),
             Self::Steer { act, node_id } => format!("{} node {node_id}", act.verb()),
             Self::TellVolume { pod, .. } => format!("tell pod {pod} which volume it has"),
@@ -31,8 +31,8 @@ impl Step {
             Self::SetReplication(copies) => format!("raise the replication to {copies}"),
             Self::Resume => "end the hold".to_owned(),
             Self::Delete { kind, name, .. } => format!("delete {} {name}", kind.name()),
-            Self::CreateAuthority => "create the cluster's authority".to_owned(),
-            Self::DeleteAuthority { .. } => "replace the cluster's authority".to_owned(),
+            Self::CreateAuthority => "create the cluster's CA".to_owned(),
+            Self::DeleteAuthority { .. } => "replace the cluster's CA".to_owned(),
             Self::Certify { pod, .. } => format!("give pod {pod} its certificate"),
             Self::RequireEncryption { pod, .. } => {
                 format!("tell pod {pod} whether connections with it have to be encrypted")

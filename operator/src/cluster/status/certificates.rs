@@ -29,9 +29,9 @@ pub(super) fn warnings(inputs: Inputs<'_>, desired: &Desired) -> Vec<(&'static s
     let authority = inputs.previous.authority.as_ref();
     if let Some(step) = authority.and_then(AuthorityStep::of) {
         let what = match step {
-            AuthorityStep::Trust => "brokers and clients learn of the new authority",
-            AuthorityStep::Sign => "brokers get certificates of the new authority",
-            AuthorityStep::Forget => "brokers and clients forget the old authority",
+            AuthorityStep::Trust => "brokers and clients learn of the new CA",
+            AuthorityStep::Sign => "brokers get certificates of the new CA",
+            AuthorityStep::Forget => "brokers and clients forget the old CA",
         };
         let waits_for = waits_for(desired, observed, step).join(", ");
         let message = match waits_for.as_str() {

@@ -106,7 +106,7 @@ pub(super) fn remedy(inputs: Inputs<'_>) -> Option<String> {
             Some(id) if desired.replace_nodes.contains(id) => return None,
             Some(id) => format!("add {id} to spec.replaceNodes"),
             None if claim.volume.given == 0 => return None,
-            None => format!("delete claim {} and the pod", claim.name),
+            None => format!("delete PVC {} and the pod", claim.name),
         };
         Some(format!(
             "If the volume of pod {name} is lost for good, {action}"

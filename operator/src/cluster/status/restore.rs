@@ -108,7 +108,7 @@ pub(super) fn warning(inputs: Inputs<'_>) -> Option<(&'static str, String)> {
     let (asked, status) = (inputs.desired?.restore.as_ref()?, restore(inputs)?);
     let began = match (status.state.as_str(), &status.backup) {
         _ if asked.if_missing == Some(IfMissing::StartEmpty) => return None,
-        (state::IGNORED | state::STARTED_EMPTY, _) => "was founded without it".to_owned(),
+        (state::IGNORED | state::STARTED_EMPTY, _) => "was bootstrapped without it".to_owned(),
         (state::RESTORED, Some(backup)) if !is_chosen(asked, &status, backup) => {
             format!("began with backup {backup}")
         }
@@ -116,7 +116,7 @@ pub(super) fn warning(inputs: Inputs<'_>) -> Option<(&'static str, String)> {
     };
     let message = format!(
         "spec.restore changes nothing, because the cluster {began}; only a new BrokerCluster with \
-         new claims is restored"
+         new PVCs is restored"
     );
     Some((reasons::RESTORE_IGNORED, message))
 }

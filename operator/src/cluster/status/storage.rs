@@ -38,7 +38,7 @@ pub(super) fn verdict(inputs: Inputs<'_>) -> Verdict {
         .collect();
     troubles.sort_by_key(|trouble| trouble.rank);
     let Some(first) = troubles.first() else {
-        let message = "every disk has the size that it should, and room";
+        let message = "every disk has the size that it should, and free space";
         return verdict(Truth::True, reasons::SETTLED, message);
     };
     let messages: Vec<&str> = troubles.iter().map(|it| it.message.as_str()).collect();
@@ -75,7 +75,7 @@ fn trouble(desired: &Desired, observed: &Observed, claim: &Claim) -> Option<Disk
     let pod = desired.key.pod(claim.ordinal);
     let reserve = Size::of_bytes(reserve);
     let next = growth.map_or_else(
-        || "raise spec.storage.size, or settle or purge messages".to_owned(),
+        || "raise spec.storage.size, or acknowledge or purge messages".to_owned(),
         |growth| growth.message,
     );
     let message = format!(
@@ -99,7 +99,7 @@ fn offline(desired: &Desired) -> String {
     let set = desired.key.stateful_set();
     format!(
         "its driver expands it only while no pod uses it: set spec.reconcile to Paused, kubectl \
-         scale statefulset {set} --replicas 0, wait until the claims have grown, and set it to \
+         scale statefulset {set} --replicas 0, wait until the PVCs have grown, and set it to \
          Active again"
     )
 }
@@ -123,19 +123,19 @@ fn growth(desired: &Desired, observed: &Observed, claim: &Claim) -> Option<DiskT
         let (wanted, said) = (wanted.as_str(), &refusal.message);
         return if refusal.bytes < volume.asked {
             let message = format!(
-                "claim {name} has {has} and keeps requesting more: Kubernetes before 1.32 does \
+                "PVC {name} has {has} and keeps requesting more: Kubernetes before 1.32 does \
                  not allow a lower request ({said})"
             );
             trouble(2, reasons::GROWTH_REFUSED, message)
         } else if said.contains(QUOTA) {
             let message = format!(
-                "claim {name} stays at {has} and should have {wanted}: raise the quota, or \
+                "PVC {name} stays at {has} and should have {wanted}: raise the quota, or \
                  {TAKE_BACK} ({said})"
             );
             trouble(2, reasons::QUOTA_EXCEEDED, message)
         } else {
             let message = format!(
-                "claim {name} stays at {has} and should have {wanted}: its StorageClass must have \
+                "PVC {name} stays at {has} and should have {wanted}: its StorageClass must have \
                  allowVolumeExpansion, and a driver that can; or {TAKE_BACK} ({said})"
             );
             trouble(2, reasons::GROWTH_REFUSED, message)
@@ -151,20 +151,20 @@ fn growth(desired: &Desired, observed: &Observed, claim: &Claim) -> Option<DiskT
                 false => format!("kubectl describe pvc {name} has the storage provider's events"),
             };
             let message = format!(
-                "claim {name} stays at {has} and should have {wanted}; {help}, or {TAKE_BACK}: \
+                "PVC {name} stays at {has} and should have {wanted}; {help}, or {TAKE_BACK}: \
                  {why}"
             );
             return trouble(1, reasons::GROWTH_FAILED, message);
         }
-        let message = format!("claim {name} grows from {has} to {wanted}");
+        let message = format!("PVC {name} grows from {has} to {wanted}");
         return trouble(4, reasons::GROWING, message);
     }
     disks::is_at_its_end(desired, observed, claim).then(|| DiskTrouble {
         rank: 3,
         reason: reasons::CEILING_REACHED,
         message: format!(
-            "claim {name} has {has} and fills up: raise spec.storage.autoExpand.max, or settle or \
-             purge messages"
+            "PVC {name} has {has} and fills up: raise spec.storage.autoExpand.max, or acknowledge \
+             or purge messages"
         ),
     })
 }

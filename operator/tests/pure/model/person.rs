@@ -47,7 +47,7 @@ impl World {
         } else if let Some(id) = between("good, add ", " to spec.replaceNodes") {
             self.log.push(format!("* replace {id}"));
             self.desired.replace_nodes.push(id.to_owned());
-        } else if let Some(ordinal) = between("delete claim data-orders-", " ") {
+        } else if let Some(ordinal) = between("delete PVC data-orders-", " ") {
             self.lose_volume(ordinal.parse().unwrap());
         } else if text.contains(reasons::IMAGE_UNAVAILABLE) {
             self.set("image", json!("millrace:corrected"));
