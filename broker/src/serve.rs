@@ -152,20 +152,20 @@ pub(crate) struct Args {
         value_parser = clap::value_parser!(u16).range(1..=256)
     )]
     workers: Option<u16>,
-    /// Memory for messages, arriving requests and unread answers, such as 512Mi [default: half of
+    /// Memory for messages, arriving requests and unread responses, such as 512Mi [default: half of
     /// the cgroup's limit or else of the machine's memory; in a pod without a limit 512Mi]
     #[arg(long, value_name = "SIZE", env = "MILLRACE_MEMORY_LIMIT", value_parser = size)]
     memory_limit: Option<u64>,
     /// Refuse new messages while the disk has less free space than this; consumers can still take
-    /// and settle messages [default: 64Mi]
+    /// and acknowledge messages [default: 64Mi]
     #[arg(long, value_name = "SIZE", env = "MILLRACE_DISK_RESERVE", value_parser = size)]
     disk_reserve: Option<u64>,
     /// Size of a journal file, which is also the amount of journal after which a shard writes a
     /// checkpoint. With a small size, tests see checkpoints within seconds instead of hours
     #[arg(long, value_name = "SIZE", hide = true, value_parser = size)]
     journal_file_size: Option<u64>,
-    /// How long a cause holds before it becomes a verdict. The other times of verdicts follow from
-    /// it, so that tests see them within seconds [default: 30s]
+    /// How long a cause holds before it becomes a health status. The other times of health statuses
+    /// follow from it, so that tests see them within seconds [default: 30s]
     #[arg(
         long,
         value_name = "DURATION",

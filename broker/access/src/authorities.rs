@@ -71,14 +71,14 @@ impl Authorities {
         });
         let anchors = anchors.collect::<Option<Vec<_>>>().unwrap_or_default();
         if anchors.is_empty() {
-            return Err(("", "has no certificate of an authority in PEM"));
+            return Err(("", "has no certificate of a CA in PEM"));
         }
         // Names can have colons: `CN=b:ann` behind the prefix `a:` is `CN=ann` behind `a:b:`.
         let overlaps =
             |other: &str| other.starts_with(prefix.as_str()) || prefix.starts_with(other);
         let is_other = |known: &Authority| overlaps(&known.prefix) && known.anchors != anchors;
         if self.0.iter().any(is_other) {
-            return Err((".prefix", "overlaps with that of another authority"));
+            return Err((".prefix", "overlaps with that of another CA"));
         }
         Ok(Authority {
             anchors,

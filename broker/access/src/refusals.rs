@@ -93,7 +93,7 @@ pub fn hidden(principal: &Principal, address: &impl Protected) -> Refusal {
         Resource::Groups => (ErrorCode::NoSuchGroup, "group"),
     };
     let user = principal.user();
-    let text = format!("there is no {kind} {address}, or {user} has no right to it");
+    let text = format!("there is no {kind} {address}, or {user} has no permission to it");
     Refusal::new(code, text)
         .with("address", address.to_string())
         .with("principal", user)

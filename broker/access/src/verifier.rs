@@ -35,16 +35,16 @@ pub enum Unproven {
     #[error("no token was sent")]
     Missing,
     /// No listed authority has signed the certificate.
-    #[error("none of the authorities for clients has signed the certificate for this use")]
+    #[error("none of the CAs for clients has signed the certificate for this use")]
     Authority,
     /// The certificate has a SPIFFE id of a trust domain that its authority does not have.
-    #[error("the certificate has an id of another trust domain than that of its authority")]
+    #[error("the certificate has an id of another trust domain than that of its CA")]
     TrustDomain,
     /// The certificate names no user, or several.
     #[error("the certificate names neither a ServiceAccount nor a single user")]
     Nameless,
     /// The certificate is signed for a broker.
-    #[error("the certificate is that of a broker; clients need one of another authority")]
+    #[error("the certificate is that of a broker; clients need one of another CA")]
     OfBroker,
     /// The credential is neither a valid token nor that of a user in the access file.
     #[error("the token is none of a ServiceAccount, and no user has it")]

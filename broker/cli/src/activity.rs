@@ -29,7 +29,7 @@ pub(crate) fn needs_a_look(kind: Kind) -> bool {
 pub(crate) fn verdict_named(name: &str) -> Result<Kind, String> {
     Kind::from_name(name).ok_or_else(|| {
         let names = Kind::ALL.map(Kind::name).join(", ");
-        format!("the verdicts are {names}")
+        format!("the health statuses are {names}")
     })
 }
 

@@ -22,7 +22,7 @@ enum ClusterVerb {
     /// Send messages to a queue or topic
     #[command(after_help = EXIT_CODES)]
     Publish(publish::Args),
-    /// Send a request to a queue or topic, and print its answer
+    /// Send a request to a queue or topic, and print its reply
     #[command(after_help = EXIT_CODES)]
     Request(request::Args),
     /// Take messages from a queue and print them, or run a command for each
@@ -34,7 +34,7 @@ enum ClusterVerb {
     /// Print the messages of an exchange as they are published, such as those of MQTT's clients
     #[command(after_help = format!("{}\n{EXIT_CODES}", watch::HELP))]
     Watch(watch::Args),
-    /// List, read, set or delete the last values of subjects: MQTT's retained messages
+    /// List, read, set or delete the retained messages: the last value of each subject
     #[command(after_help = format!("{}\n{EXIT_CODES}", last_values::HELP))]
     LastValues(last_values::Args),
     /// Print the messages of a queue without taking them
@@ -46,7 +46,7 @@ enum ClusterVerb {
     /// Count the dead letters of a queue by their cause
     #[command(after_help = EXIT_CODES)]
     DeadLetters(dead_letters::Args),
-    /// Send dead letters back to where they died, or to another queue
+    /// Send dead letters back to their source queues, or to another queue
     #[command(after_help = EXIT_CODES)]
     Redrive(redrive::Args),
     /// Remove all messages of a queue that no consumer holds
@@ -73,10 +73,10 @@ enum ClusterVerb {
     /// List queues and topics
     #[command(after_help = EXIT_CODES)]
     List(list::Args),
-    /// Open the web page of the cluster in a browser, logged in
+    /// Open the web UI of the cluster in a browser, logged in
     #[command(after_help = EXIT_CODES)]
     Ui(ui::Args),
-    /// List and describe consumer groups, reset their cursors, or delete them
+    /// List and describe consumer groups, reset their committed offsets, or delete them
     #[command(after_help = EXIT_CODES)]
     Groups(groups::Args),
     /// List and describe the sessions of MQTT's clients, or delete one

@@ -28,8 +28,8 @@ pub(crate) struct Connection {
     /// reached from here, as through kubectl port-forward
     #[arg(long, env = "MILLRACE_NO_DIRECT", value_parser = clap::builder::FalseyValueParser::new())]
     pub(crate) no_direct: bool,
-    /// With https://: PEM file with the certificates of the authorities that sign the server's
-    /// certificate, or with a self-signed certificate itself [default: the authorities that this
+    /// With https://: PEM file with the certificates of the CAs that sign the server's
+    /// certificate, or with a self-signed certificate itself [default: the CAs that this
     /// machine trusts]
     #[arg(long, value_name = "FILE", env = "MILLRACE_TLS_AUTHORITIES")]
     tls_authorities: Option<PathBuf>,
@@ -146,7 +146,7 @@ impl Connection {
         client.map_err(|error| {
             let is_tls = self.tls_authorities.is_none() && error.message.contains("TLS");
             let hint = match is_tls {
-                true => "; --tls-authorities FILE names the authorities to trust",
+                true => "; --tls-authorities FILE names the CAs to trust",
                 false => "",
             };
             Failure::usage(format_args!("{error}{hint}"))
@@ -158,7 +158,7 @@ impl Connection {
 fn authorities(file: Option<&PathBuf>) -> Result<Option<Vec<u8>>, Failure> {
     let read = |file: &PathBuf| {
         std::fs::read(file).map_err(|error| {
-            let doing = format!("cannot read authorities from {}", file.display());
+            let doing = format!("cannot read CAs from {}", file.display());
             Failure::local(&doing, &error)
         })
     };
@@ -180,8 +180,8 @@ pub(crate) struct ControlPort {
     /// File with the control token. A broker whose control port is on loopback may need none
     #[arg(long, value_name = "FILE", env = "MILLRACE_CONTROL_TOKEN_FILE")]
     control_token_file: Option<PathBuf>,
-    /// With https://: PEM file with the certificates of the authorities that sign the broker's
-    /// certificate [default: the authorities that this machine trusts]
+    /// With https://: PEM file with the certificates of the CAs that sign the broker's
+    /// certificate [default: the CAs that this machine trusts]
     #[arg(long, value_name = "FILE", env = "MILLRACE_TLS_AUTHORITIES")]
     tls_authorities: Option<PathBuf>,
     #[arg(skip)]

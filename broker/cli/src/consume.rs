@@ -45,7 +45,7 @@ pub(crate) struct Args {
         value_parser = clap::value_parser!(u16).range(1..=i64::from(PARALLEL_MAX))
     )]
     parallel: u16,
-    /// Send what the command prints as the answer, if the message is a request; see below
+    /// Send what the command prints as the reply, if the message is a request; see below
     #[arg(long, requires = "exec")]
     reply: bool,
     /// Stop after this many messages; without it, go on until interrupted
@@ -71,8 +71,8 @@ pub(crate) struct Args {
     /// Stop when no message has arrived for this long
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     wait: Option<Duration>,
-    /// How long a message stays with this consumer before others get it, if it is not settled or
-    /// extended; without it, as long as the queue says
+    /// How long a message stays with this consumer before others get it, if it is not acknowledged
+    /// or extended; without it, as long as the queue says
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     lease: Option<Duration>,
     /// How long to keep trying while the server cannot be reached
@@ -119,9 +119,9 @@ When a message counts as done:
   MILLRACE_MESSAGE_KEY, _SUBJECT, _ID, _OFFSET, _ATTEMPTS and _LAST_ATTEMPT (1 or 0). `millrace` in
   the command talks to the same cluster.
 
-  With --reply, what the command prints is the answer to the message, without the last line end. It
+  With --reply, what the command prints is the reply to the message, without the last line end. It
   is sent when the command has succeeded, and before the message is accepted. `millrace request` and
-  the client libraries send messages that ask for an answer.
+  the client libraries send messages that ask for a reply.
 
 Examples:
   millrace consume queue/orders --format raw --exec ./handle-order

@@ -54,7 +54,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let address = holder(&client, named).await?;
     let Counted { all, may_be_low } = count(&client, &address).await?;
     if may_be_low {
-        tell::line("warning: there are too many causes to count; each may have more letters");
+        tell::line("warning: there are too many causes to count; each may have more messages");
     }
     if args.format.is_json() {
         let causes: Value = all.causes.iter().map(as_json).collect();

@@ -260,7 +260,7 @@ fn rules(fields: &mut FieldTable, spec: &QueueSpec) {
     }
     if !alerts.disabled.is_empty() {
         let names: Vec<&str> = alerts.disabled.iter().map(|it| it.kind().name()).collect();
-        fields.add("Disabled verdicts", names.join(", "));
+        fields.add("Disabled health statuses", names.join(", "));
     }
     if let Some(metrics) = spec.observability.and_then(|it| it.metrics) {
         fields.add("Metrics", format_args!("{metrics:?}"));

@@ -16,9 +16,9 @@ Exit codes:
   1  a message was refused or not settled, a command of --exec failed, or a node cannot be stopped
   2  wrong usage
   3  the server cannot be reached
-  4  no such queue, topic, partition, node, session or last value
+  4  no such queue, topic, partition, node, session or retained message
   5  --wait ran out before the count was reached or the node could be stopped, a request got no
-     answer, or a search reached --max-time";
+     reply, or a search reached --max-time";
 
 /// A message was refused or not settled, a document is invalid, or a node cannot be stopped.
 const REFUSED: u8 = 1;

@@ -24,11 +24,11 @@ pub(crate) use shown::{groups_table, summary_json, total_lag};
 enum GroupVerb {
     /// List groups with their lag
     List,
-    /// Show the members and cursors of one group
+    /// Show the members and committed offsets of one group
     Describe,
-    /// Move the cursors of a group that has no members
+    /// Move the committed offsets of a group that has no members
     Reset,
-    /// Delete a group that has no members, with its cursors
+    /// Delete a group that has no members, with its committed offsets
     Delete,
 }
 
@@ -53,11 +53,11 @@ pub(crate) struct Args {
     /// With `list`: only names that contain this text
     #[arg(long = "name", value_name = "TEXT")]
     name_part: Option<String>,
-    /// With `list`: only with one of these verdicts, such as FallsBehind,Rebalancing
+    /// With `list`: only with one of these health statuses, such as FallsBehind,Rebalancing
     #[arg(long, value_delimiter = ',', value_parser = activity::verdict_named)]
     verdict: Vec<Kind>,
     /// With `list` and `reset`: only this topic, topic/NAME or topic/NAMESPACE/NAME. Without it,
-    /// `reset` takes all topics in which the group has cursors
+    /// `reset` takes all topics in which the group has committed offsets
     #[arg(long, value_name = "ADDRESS")]
     topic: Option<String>,
     /// With `reset`: only this partition; can be repeated
@@ -144,7 +144,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             let moved = client.reset_group(request).await.map_err(failed)?;
             if moved.is_empty() {
                 tell::line(format_args!(
-                    "{group} has no cursors: --topic names a topic"
+                    "{group} has no committed offsets: --topic names a topic"
                 ));
             } else if args.dry_run {
                 tell::line("this is a dry run: nothing was changed");

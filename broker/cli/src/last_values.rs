@@ -35,17 +35,17 @@ const PREVIEW_CHARS: usize = 48;
 /// What `millrace last-values` does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum ValueAction {
-    /// List the last values of the subjects that match a pattern
+    /// List the retained messages of the subjects that match a pattern
     List,
-    /// Print the last value of one subject
+    /// Print the retained message of one subject
     Get,
-    /// Make stdin, or --message, the last value of a subject
+    /// Make stdin, or --message, the retained message of a subject
     Set,
-    /// Delete the last value of a subject
+    /// Delete the retained message of a subject
     Delete,
 }
 
-/// How last values are written.
+/// How retained messages are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Format {
     /// Subject, age, size and the beginning of the payload
@@ -101,7 +101,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         ValueAction::List => {
             let (filter, format) = (args.subjects.filter(named)?, Format::Table);
             if print(&args, &client, &filter, args.format.unwrap_or(format)).await? == 0 {
-                tell::line(format_args!("{exchange} has no such last values"));
+                tell::line(format_args!("{exchange} has no such retained messages"));
             }
             Ok(())
         }
@@ -109,7 +109,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             let filter = args.subjects.exact(named)?;
             match print(&args, &client, &filter, args.format.unwrap_or(Format::Raw)).await? {
                 0 => Err(Failure::not_found(format_args!(
-                    "{exchange} has no last value for {}",
+                    "{exchange} has no retained message for {}",
                     terminal::inline(named)
                 ))),
                 _ => Ok(()),
@@ -149,7 +149,7 @@ impl Args {
         };
         if payload.is_empty() {
             return Err(Failure::usage(
-                "a last value cannot be empty; `delete` removes one",
+                "a retained message cannot be empty; `delete` removes one",
             ));
         }
         Ok(payload)
@@ -246,7 +246,7 @@ async fn change(
     };
     let named = terminal::inline(named);
     tell::line(format_args!(
-        "{exchange}: the last value of {named} is {done}"
+        "{exchange}: the retained message of {named} is {done}"
     ));
     Ok(())
 }

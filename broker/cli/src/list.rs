@@ -53,7 +53,7 @@ pub(crate) struct Args {
     /// Only names that contain this text
     #[arg(long, value_name = "TEXT")]
     name: Option<String>,
-    /// Only with one of these verdicts, such as NobodyConsumes,FallsBehind
+    /// Only with one of these health statuses, such as NobodyConsumes,FallsBehind
     #[arg(long, value_delimiter = ',', value_parser = activity::verdict_named)]
     verdict: Vec<VerdictKind>,
     /// Only queues with dead letters

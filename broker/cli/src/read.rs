@@ -48,8 +48,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "N")]
     partition: Option<u32>,
     /// Read as a member of this consumer group: only the partitions that the broker assigns, from
-    /// the group's cursors on, which move with the output. Implies --follow; --from counts only
-    /// for a group that is new to the topic. NAME, or group/NAMESPACE/NAME
+    /// the group's committed offsets on, which move with the output. Implies --follow; --from
+    /// counts only for a group that is new to the topic. NAME, or group/NAMESPACE/NAME
     #[arg(long, value_name = "GROUP", conflicts_with = "partition")]
     group: Option<String>,
     /// With --group: keep the partitions for 30 seconds after the end, for a reader with this id

@@ -41,8 +41,8 @@ pub(crate) struct Args {
     pub(crate) target: Target,
     #[command(flatten)]
     pub(crate) connection: Connection,
-    /// The queue that gets the letters, queue/NAME or queue/NAMESPACE/NAME [default: each goes back
-    /// to the queue in which it died]
+    /// The queue that gets the messages, queue/NAME or queue/NAMESPACE/NAME [default: each goes
+    /// back to its source queue]
     #[arg(long, value_name = "QUEUE")]
     to: Option<String>,
     /// Send at most this many
@@ -51,22 +51,22 @@ pub(crate) struct Args {
     /// Send at most this many in a second
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     rate: Option<u64>,
-    /// Only show how many letters would go where
+    /// Only show how many messages would go where
     #[arg(long)]
     dry_run: bool,
-    /// Only letters that died in this queue
+    /// Only dead letters from this queue
     #[arg(long, value_name = "QUEUE")]
     died_in: Option<String>,
-    /// Only letters that died for this reason
+    /// Only dead letters with this reason
     #[arg(long, value_enum)]
     reason: Option<Why>,
-    /// Only letters with this subject
+    /// Only messages with this subject
     #[arg(long, value_name = "TEXT")]
     subject: Option<String>,
-    /// Only letters whose last consumer left a note that contains this text
+    /// Only messages whose last consumer left a note that contains this text
     #[arg(long, value_name = "TEXT")]
     note: Option<String>,
-    /// Only letters with exactly this note; "" for those without one
+    /// Only messages with exactly this note; "" for those without one
     #[arg(
         long,
         value_name = "TEXT",
@@ -74,7 +74,7 @@ pub(crate) struct Args {
         allow_hyphen_values = true
     )]
     whole_note: Option<String>,
-    /// Only letters below this offset, such as those that `dead-letters` has counted
+    /// Only messages below this offset, such as those that `dead-letters` has counted
     #[arg(long, value_name = "OFFSET")]
     before: Option<u64>,
     /// Start the task on the broker, print its id, and do not wait for its end
@@ -103,7 +103,7 @@ const SENDING: [&str; 11] = [
     "detach",
 ];
 
-/// Why a message died.
+/// Why a message was dead-lettered.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum Why {
     /// Its deliveries failed too often
@@ -112,7 +112,7 @@ pub(crate) enum Why {
     Rejected,
     /// Its time to live was over
     Expired,
-    /// The queue was full, and newer messages needed its room
+    /// The queue was full, and newer messages needed its space
     Displaced,
 }
 
@@ -379,7 +379,7 @@ impl Progress {
 
     fn summary(&self) -> String {
         let (done, total, chosen) = (self.done, self.total, self.sent.values().sum::<u64>());
-        format!("looked at {done} of {total} letters, chose {chosen}")
+        format!("looked at {done} of {total} messages, chose {chosen}")
     }
 
     fn report(&self) -> Result<(), Failure> {

@@ -30,10 +30,10 @@ pub(crate) struct Args {
     /// Header, such as region=eu; may be given several times
     #[arg(long, value_name = "NAME=VALUE", value_parser = publish::header)]
     header: Vec<Header>,
-    /// How the answer is written
+    /// How the reply is written
     #[arg(long, value_enum, default_value = "raw")]
     format: MessageFormat,
-    /// How long to wait for the answer
+    /// How long to wait for the reply
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     timeout: Duration,
 }

@@ -60,10 +60,10 @@ pub(crate) struct Args {
     /// Only dead letters with exactly this note; "" for those without one
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     whole_note: Option<String>,
-    /// With --whole-note: only letters that died in this queue
+    /// With --whole-note: only dead letters from this queue
     #[arg(long, value_name = "QUEUE", requires = "whole_note")]
     died_in: Option<String>,
-    /// With --whole-note: only letters that died for this reason
+    /// With --whole-note: only dead letters with this reason
     #[arg(long, value_enum, requires = "whole_note")]
     reason: Option<Why>,
     /// Begin with the oldest message, and not with the newest

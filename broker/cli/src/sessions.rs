@@ -20,7 +20,7 @@ use crate::{output, tell, terminal};
 
 /// Text of `--help` after the options.
 pub(crate) const HELP: &str = "\
-Each connection of MQTT has a session. A lasting one keeps its subscriptions, and an inbox with
+Each connection of MQTT has a session. A persistent one keeps its subscriptions, and an inbox with
 the messages that its client has missed, until it expires.
 
 Examples:

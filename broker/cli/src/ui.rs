@@ -21,7 +21,7 @@ const RENEW_EVERY: Duration = Duration::from_secs(20);
 /// Options of `millrace ui`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Address of the page, such as that of an Ingress [default: the one that the broker tells]
+    /// Address of the web UI, such as that of an Ingress [default: the one that the broker tells]
     #[arg(long, value_name = "URL", value_parser = PageUrl::parse)]
     url: Option<PageUrl>,
     /// Only print the link. Otherwise the program in $BROWSER opens it, or the desktop's browser
@@ -59,7 +59,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         ));
     }
     if login["readOnly"] == true {
-        tell::line("rights are not enforced, so the page only reads; see docs/page.md");
+        tell::line("permissions are not enforced, so the web UI only reads; see docs/page.md");
     }
     if !args.no_browser {
         open_browser(&link);
@@ -68,7 +68,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     if args.once || (session.is_none() && args.forwarded.is_none()) {
         return Ok(());
     }
-    tell::line("keep this command running while you use the page; Ctrl-C ends it");
+    tell::line("keep this command running while you use the web UI; Ctrl-C ends it");
     tokio::select! {
         () = interrupts.next() => {}
         () = renew(&url, &args.connection, session) => tell::line("the browser has logged out"),
@@ -90,11 +90,11 @@ async fn find(args: &Args) -> Result<PageUrl, Failure> {
     }
     let client = args.connection.client()?;
     let address = client.listener_address("ui").await;
-    let failed = |error| Failure::call("cannot ask for the web page", client.url(), &error);
+    let failed = |error| Failure::call("cannot ask for the web UI", client.url(), &error);
     let Some(address) = address.map_err(failed)? else {
         return Err(Failure::not_found(format_args!(
-            "{} tells of no web page: start the broker with --ui-listen 127.0.0.1:7074, or name \
-             the page with --url if it listens on all interfaces",
+            "{} tells of no web UI: start the broker with --ui-listen 127.0.0.1:7074, or name \
+             the web UI with --url if it listens on all interfaces",
             client.url()
         )));
     };

@@ -41,7 +41,7 @@ pub(crate) struct Args {
     pub(crate) subjects: Subjects,
     #[command(flatten)]
     pub(crate) connection: Connection,
-    /// Begin with the last values that match: MQTT's retained messages
+    /// Begin with the retained messages that match
     #[arg(short, long)]
     last_values: bool,
     /// Stop after this many messages

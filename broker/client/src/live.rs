@@ -74,7 +74,7 @@ impl Client {
         &self,
         request: ListLastValuesRequest,
     ) -> Result<ListLastValuesResponse, Error> {
-        self.require_live("a last value").await?;
+        self.require_live("a retained message").await?;
         let ask = |route: Route| {
             let request = request.clone();
             async move { route.live().list_last_values(request).await }
@@ -95,7 +95,7 @@ impl Client {
         &self,
         request: PublishLastValueRequest,
     ) -> Result<PublishLastValueResponse, Error> {
-        self.require_live("a last value").await?;
+        self.require_live("a retained message").await?;
         let ask = |route: Route| {
             let request = request.clone();
             async move { route.live().publish_last_value(request).await }

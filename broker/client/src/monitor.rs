@@ -51,7 +51,7 @@ impl Admin {
     /// As [`Admin::overview`]; only a request with `verdicts` needs feature level 4.
     pub async fn filtered(&self, request: ListRequest) -> Result<ListResponse, Error> {
         if !request.verdicts.is_empty() {
-            self.require_monitor("a list by verdict").await?;
+            self.require_monitor("a list by health status").await?;
         }
         let mut listed = self.pages(request.clone()).await?;
         // Brokers of earlier versions ignore the filters.

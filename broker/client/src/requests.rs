@@ -117,7 +117,7 @@ impl Client {
     /// published.
     pub async fn reply(&self, request: &Message, answer: Message) -> Result<bool, Error> {
         if request.reply_to.is_empty() {
-            let text = "the message asks for no answer: it has no reply_to".to_owned();
+            let text = "the message asks for no reply: it has no reply_to".to_owned();
             let code = Code::InvalidArgument;
             return Err(Error::local("INVALID_ARGUMENT", code, Applied::No, text));
         }
@@ -242,10 +242,10 @@ impl Answering {
                         ..error.clone()
                     };
                 }
-                (Applied::No, "no address for answers could be opened")
+                (Applied::No, "no reply inbox could be opened")
             }
             Progress::Publishing => (Applied::Unknown, "the request was not confirmed"),
-            Progress::Published => (Applied::Unknown, "no answer came"),
+            Progress::Published => (Applied::Unknown, "no reply came"),
         };
         let text = format!("{text} within {limit:?}");
         Error::local(Error::NO_ANSWER, Code::DeadlineExceeded, applied, text)

@@ -53,8 +53,8 @@ pub(crate) struct ClusterOptions {
         global = true
     )]
     cluster: Option<String>,
-    /// Publish, consume and look as this ServiceAccount. You need the right to create its tokens
-    /// [default: `default` in the namespace, unless the cluster lets everybody in]
+    /// Publish, consume and look as this ServiceAccount. You need the permission to create its
+    /// tokens [default: `default` in the namespace, unless the cluster lets everybody in]
     #[arg(long, value_name = "[NAMESPACE/]NAME", value_parser = Account::parse, global = true)]
     as_service_account: Option<Account>,
 }

@@ -8,14 +8,14 @@ use millrace_crds::listeners::TlsMode;
 pub(crate) fn port(listeners: &Listeners, namespace: &str, name: &str) -> Result<u16, Failure> {
     match listeners.0.iter().find(|(kind, _)| kind.is_for_page()) {
         None => Err(Failure::not_found(format_args!(
-            "{namespace}/{name} has no web page. This adds it, and the brokers restart one by \
+            "{namespace}/{name} has no web UI. This adds it, and the brokers restart one by \
              one:\n  kubectl -n {namespace} patch brokercluster {name} --type merge -p \
              '{{\"spec\":{{\"listeners\":{{\"ui\":{{\"port\":7074}}}}}}}}'\nWith the chart, set \
              cluster.listeners.ui.port=7074"
         ))),
         Some((_, listener)) if listener.tls == Some(TlsMode::Required) => {
             Err(Failure::usage(format_args!(
-                "the page of {namespace}/{name} requires TLS also on a forwarded port: name its \
+                "the web UI of {namespace}/{name} requires TLS also on a forwarded port: name its \
                  https:// address with --url, or remove spec.listeners.ui.tls"
             )))
         }

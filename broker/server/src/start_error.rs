@@ -40,8 +40,8 @@ pub enum StartError {
     Tls(#[from] TlsError),
     /// A listener needs a front that is not compiled in.
     #[error(
-        "this program was built without the front for {protocol}: leave out --{name}-listen, or \
-         build it with --features {protocol}"
+        "this program was built without the protocol adapter for {protocol}: leave out \
+         --{name}-listen, or build it with --features {protocol}"
     )]
     FrontMissing {
         /// Name of the listener.

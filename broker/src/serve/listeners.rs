@@ -117,17 +117,17 @@ fn page_options(kind: &ListenerKind) -> Vec<Arg> {
     vec![
         option(kind, ListenerOption::Payloads, "BOOL")
             .value_parser(value_parser!(bool))
-            .help("Whether the web page shows the content of messages [default: true]"),
+            .help("Whether the web UI shows the content of messages [default: true]"),
         option(kind, ListenerOption::Hosts, "HOST,...")
             .value_parser(host)
             .value_delimiter(',')
             .action(clap::ArgAction::Append)
-            .help("Names under which the web page answers, besides loopback and its own address"),
+            .help("Names under which the web UI answers, besides loopback and its own address"),
         option(kind, ListenerOption::Anonymous, "ACCESS")
             .value_parser(anonymous)
             .help(
-                "What the web page offers without a login, unless rights are enforced; `full` adds \
-                 payloads and actions [default: full on loopback, otherwise read-only]",
+                "What the web UI offers without a login, unless permissions are enforced; `full` \
+                 adds payloads and actions [default: full on loopback, otherwise read-only]",
             ),
     ]
 }

@@ -109,7 +109,7 @@ pub(super) struct Options {
         requires = "node_tls_authorities"
     )]
     node_tls_key: Option<PathBuf>,
-    /// PEM file with the authorities that sign certificates of nodes, and nothing else
+    /// PEM file with the CAs that sign certificates of nodes, and nothing else
     #[arg(
         long,
         value_name = "FILE",

@@ -52,7 +52,7 @@ pub(super) struct RestoreFlags {
         requires = "restore_from"
     )]
     restore_region: Option<String>,
-    /// PEM file with further authorities for the certificate of the bucket's server
+    /// PEM file with further CAs for the certificate of the bucket's server
     #[arg(
         long,
         value_name = "FILE",

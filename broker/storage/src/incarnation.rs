@@ -9,7 +9,7 @@
 //!   journal was synced.
 //!
 //! A node sends a `Claim` to the other nodes before it votes, and they check it with
-//! `Peers::judge`. `docs/internals/replication.md` has the reasons, and the cases that remain
+//! `Peers::judge`. `docs/internals/membership.md` has the reasons, and the cases that remain
 //! unnoticed.
 
 mod own;

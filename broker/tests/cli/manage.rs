@@ -103,7 +103,7 @@ fn an_interrupted_redrive_says_how_far_it_came_and_the_next_one_sends_the_rest()
 
     assert_eq!(stopped.status.code(), Some(130), "{stopped:?}");
     let stderr = String::from_utf8(stopped.stderr).unwrap();
-    assert!(stderr.contains("of 500 letters"), "{stderr}");
+    assert!(stderr.contains("of 500 messages"), "{stderr}");
     let sent = |table: &str| -> u64 { table.split_whitespace().last().unwrap().parse().unwrap() };
     let first = sent(&String::from_utf8(stopped.stdout).unwrap());
     assert_eq!(first + sent(&node.text(&redrive, b"")), 499);

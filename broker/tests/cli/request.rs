@@ -54,7 +54,7 @@ fn a_request_without_an_answer_ends_with_its_own_exit_code() {
     let request = ["request", "queue/q", "--message", "a", "--timeout", "3s"];
     let (code, stdout, stderr) = node.run(&request, b"");
     assert_eq!((code, stdout.len()), (Some(5), 0), "{stderr}");
-    assert!(stderr.contains("no answer"), "{stderr}");
+    assert!(stderr.contains("no reply"), "{stderr}");
     let nowhere = ["request", "queue/none", "--message", "a", "--timeout", "5s"];
     assert_eq!(node.run(&nowhere, b"").0, Some(4));
 }

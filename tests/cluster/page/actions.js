@@ -86,8 +86,8 @@ export async function actions() {
   await link(page, "Reset…").click();
   await page.getByLabel("Move to").selectOption("earliest");
   await button(page, "Dry run").click();
-  await button(page, "Reset 2 cursors").click();
-  await heading(page, "Reset 2 cursors");
+  await button(page, "Reset 2 offsets").click();
+  await heading(page, "Reset 2 offsets");
   await eventually(async () => {
     await open(page, href("group", { ns: "shop", name: "readers" }));
     assert.match(await page.innerText("#figures"), /Lag\s+30\b/);

@@ -226,7 +226,7 @@ impl Failure {
                 format!("the clocks of this machine and of {endpoint} differ too much")
             }
             "AccessDenied" | "AuthorizationPermissionMismatch" => {
-                format!("the credentials have no right to {action}")
+                format!("the credentials have no permission to {action}")
             }
             _ if is_elsewhere && matches!(status, 301 | 307 | 400) => {
                 format!("the bucket {bucket} is in the region {region}, not in {given}")

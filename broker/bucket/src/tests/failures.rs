@@ -67,7 +67,7 @@ async fn each_wrong_setting_has_its_own_words_and_is_not_tried_again() {
             "ExpiredToken",
             "the session token is wrong or has expired",
         ),
-        (403, "AccessDenied", "the credentials have no right to"),
+        (403, "AccessDenied", "the credentials have no permission to"),
         (404, "NoSuchBucket", "the bucket backups does not exist"),
         (403, "RequestTimeTooSkewed", "the clocks"),
         (400, "Novel", "answers with status 400, Novel"),

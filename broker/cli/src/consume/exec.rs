@@ -135,12 +135,10 @@ impl Ended {
             Ok(true) => self,
             Ok(false) => {
                 let offset = delivery.offset;
-                tell::line(format_args!(
-                    "message {offset}: nobody waits for the answer"
-                ));
+                tell::line(format_args!("message {offset}: nobody waits for the reply"));
                 self
             }
-            Err(error) => Self::Failed(format!("the answer was not sent: {error}")),
+            Err(error) => Self::Failed(format!("the reply was not sent: {error}")),
         }
     }
 }

@@ -28,7 +28,7 @@ pub(super) async fn compare(
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) if error.code == Code::PermissionDenied => {
                 for (path, _) in &declaration.unsent {
-                    let text = "is not compared without the right to browse";
+                    let text = "is not compared without the permission to browse";
                     tell::line(format_args!("warning: {address}: {path} {text}"));
                 }
                 Ok(None)

@@ -28,7 +28,7 @@ pub(super) const REFUSED: [(&str, &str); 8] = [
     ),
     (
         "subjects",
-        "only YAML can narrow rights: any client that may declare could delete this exchange",
+        "only YAML can narrow permissions: any client that may declare could delete this exchange",
     ),
     (
         "subscriberNamespaces",

@@ -28,7 +28,7 @@ pub(super) fn settings(fields: &mut FieldTable, exchange: &Exchange) {
     let rows: Vec<_> = rows.collect();
     if !rows.is_empty() {
         let text = table(&["USERS", "GROUPS", "PUBLISH", "SUBSCRIBE"], &rows);
-        fields.section("Rights by subject", &text);
+        fields.section("Permissions by subject", &text);
     }
 }
 

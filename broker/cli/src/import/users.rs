@@ -101,7 +101,7 @@ pub(super) fn access_file(
                 let names = grant.names.map_or(vec!["*"], |names| {
                     let (wild, plain) = names.into_iter().partition(|it| it.contains('*'));
                     for name in wild {
-                        let why = format!("a right to {name:?} would cover other names, too");
+                        let why = format!("a permission to {name:?} would cover other names, too");
                         findings.lose(&subject, why);
                     }
                     plain
@@ -209,7 +209,8 @@ fn report_topic_permissions(
     for limit in &definitions.topic_permissions {
         if text(limit, "user") == user && host(limit) == vhost {
             let exchange = text(limit, "exchange");
-            let why = format!("its rights to the exchange {exchange:?} hold for all routing keys");
+            let why =
+                format!("its permissions to the exchange {exchange:?} hold for all routing keys");
             findings.lose(&named("topic permission of", user, vhost), why);
         }
     }

@@ -67,7 +67,7 @@ impl Diagnosis {
     pub(super) fn headline(&self) -> String {
         match self.listed.len() as u64 + self.unlisted {
             0 if self.is_complete => self.all_clear.to_owned(),
-            0 => "Some verdicts are not known yet".to_owned(),
+            0 => "Some health statuses are not known yet".to_owned(),
             1 => "1 thing needs a look".to_owned(),
             count => format!("{count} things need a look"),
         }
@@ -227,7 +227,7 @@ mod tests {
         }
         assert_eq!(headline(well), "All is well");
         for unknown in [without_sums, overview(&[(Kind::Unspecified, 1)])] {
-            assert_eq!(headline(unknown), "Some verdicts are not known yet");
+            assert_eq!(headline(unknown), "Some health statuses are not known yet");
         }
 
         let mut outage = overview(&[(Kind::NoLeader, 500), (Kind::Full, 3)]);

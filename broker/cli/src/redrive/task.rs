@@ -82,7 +82,7 @@ async fn look(client: &Client, from: &Address, id: &str) -> Result<Redrive, Fail
         if listed.silent_nodes.is_empty() || Instant::now() >= until {
             return Err(Failure::failed(format_args!(
                 "{from}: the broker that ran the redrive has stopped or does not answer, and may \
-                 have sent more letters; run the command again to go on"
+                 have sent more messages; run the command again to go on"
             )));
         }
         tokio::time::sleep(LOOK_EVERY).await;
@@ -142,7 +142,7 @@ pub(super) async fn cancel(client: &Client, from: &Address, id: &str) -> Result<
         return Err(Failure::failed(text));
     };
     tell::line(format_args!(
-        "{from}: the redrive stops; it has sent {} letters",
+        "{from}: the redrive stops; it has sent {} messages",
         sent(&task)
     ));
     Ok(())

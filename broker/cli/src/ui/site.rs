@@ -82,8 +82,8 @@ impl PageUrl {
         match (page.is_loopback(), server.is_loopback()) {
             (true, true) => Ok(page),
             (true, false) => Err(format!(
-                "the page listens at {address} on the broker's own machine: forward that port, and \
-                 name it with --url"
+                "the web UI listens at {address} on the broker's own machine: forward that port, \
+                 and name it with --url"
             )),
             (false, is_local) => Ok(Self {
                 is_tls: server.is_tls || is_local,
@@ -112,14 +112,14 @@ impl PageUrl {
         let sent = timeout(REPLY_WITHIN, self.send(connection.authorities()?, request)).await;
         let sent = sent.unwrap_or_else(|_| Err("there is no reply".into()));
         let (status, body) = sent.map_err(|error| {
-            Failure::unreachable(format_args!("cannot reach the page at {self}: {error}"))
+            Failure::unreachable(format_args!("cannot reach the web UI at {self}: {error}"))
         })?;
         let reply = serde_json::from_slice::<Value>(&body).unwrap_or_default();
         let why = match reply["error"].as_str() {
             None if status.is_success() && reply.is_object() => return Ok(reply),
-            None => format!("the reply, {status}, is not that of a broker's web page"),
+            None => format!("the reply, {status}, is not that of a broker's web UI"),
             Some(_) if status == StatusCode::UNAUTHORIZED && token.is_none() => {
-                "rights are enforced; name a token with --token-file".to_owned()
+                "permissions are enforced; name a token with --token-file".to_owned()
             }
             Some(error) => error.to_owned(),
         };
@@ -143,9 +143,8 @@ impl PageUrl {
         }
         let name = ServerName::try_from(self.host.clone())?;
         let stream = connector(authorities)?.connect(name, socket).await;
-        let stream = stream.map_err(|error| {
-            format!("{error}; --tls-authorities FILE names the authorities to trust")
-        })?;
+        let stream = stream
+            .map_err(|error| format!("{error}; --tls-authorities FILE names the CAs to trust"))?;
         exchange(stream, request).await
     }
 }

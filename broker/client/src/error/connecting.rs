@@ -37,7 +37,7 @@ fn tls(error: &(dyn Error + 'static)) -> Option<String> {
         rustls::Error::InvalidCertificate(CertificateError::Other(other))
             if format!("{other:?}").contains("CaUsedAsEndEntity") =>
         {
-            "the server's certificate is self-signed and marked as an authority's; it needs one \
+            "the server's certificate is self-signed and marked as a CA's; it needs one \
              with the basic constraint CA:FALSE"
                 .to_owned()
         }

@@ -209,7 +209,7 @@ async fn leave(replies: Streaming<AnswersReply>, awaited: Arc<Awaited>, number: 
 }
 
 fn lost() -> Error {
-    let text = "the broker that kept the address for answers has stopped or cannot be reached; \
+    let text = "the broker that kept the reply inbox has stopped or cannot be reached; \
                 the request may have been handled";
     let code = Code::Unavailable;
     Error::local(Error::NO_ANSWER, code, Applied::Unknown, text.to_owned())

@@ -193,8 +193,8 @@ impl AdminLayer {
         if cursors.is_empty() {
             let (namespace, name) = (name.namespace(), name.name());
             let text = format!(
-                "group {name:?} of namespace {namespace} has no cursors: name its `topic`, so that \
-                 it can start from zero"
+                "group {name:?} of namespace {namespace} has no committed offsets: name its \
+                 `topic`, so that it can start from zero"
             );
             return Err(Refusal::new(ErrorCode::NoSuchGroup, text));
         }

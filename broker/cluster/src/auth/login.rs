@@ -131,8 +131,8 @@ impl AuthLayer {
         }
         let source = logged_in.caller.source();
         tokio::time::sleep(access.delay_refusal(source, Moment::now().clock)).await;
-        let text = "the name or the password is wrong: SCRAM needs a known user also while rights \
-                    are not enforced, and PLAIN does not";
+        let text = "the name or the password is wrong: SCRAM needs a known user also while \
+                    permissions are not enforced, and PLAIN does not";
         Err(Refusal::new(ErrorCode::Unauthenticated, text).with("cause", Unproven::Unknown.cause()))
     }
 

@@ -39,7 +39,7 @@ pub fn destination(text: &str) -> Result<Destination, Refusal> {
     }
     let parsed = AnswerAddress::parse(text).map(Destination::Requester);
     parsed.ok_or_else(|| {
-        let why = "is no address for answers; use `reply_to` of the request as it is";
+        let why = "is no reply inbox; use `reply_to` of the request as it is";
         invalid("address", why).with("address", shortened(text))
     })
 }
@@ -137,7 +137,7 @@ mod tests {
         assert!(matches!(declared, Destination::Declared(_)));
         let text = format!("reply/{:016x}/{:032x}", 1, 2);
         let Destination::Requester(address) = destination(&text).unwrap() else {
-            panic!("{text} is an address for answers");
+            panic!("{text} is a reply inbox");
         };
         assert_eq!(address.to_string(), text);
         let refusal = destination("reply/somebody").unwrap_err();

@@ -107,7 +107,10 @@ fn alerts(alerts: &v1::QueueAlerts) -> Result<AlertRules, Refusal> {
     }
     let (field, mut disabled) = ("queue.alerts.disabled", 0);
     if alerts.disabled.len() > Kind::ALL.len() {
-        return Err(invalid(field, "has more entries than there are verdicts"));
+        return Err(invalid(
+            field,
+            "has more entries than there are health statuses",
+        ));
     }
     let optional = Kind::Full as i32..=Kind::FallsBehind as i32;
     for number in &alerts.disabled {

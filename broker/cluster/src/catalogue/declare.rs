@@ -136,7 +136,7 @@ impl CatalogueLayer {
             allowed.extend(admitted);
             let references = after.spec.references(&[]);
             if let Some(new) = references.iter().find(|it| !allowed.contains(it)) {
-                let text = format!("the right to {} was not checked", new.address());
+                let text = format!("the permission to {} was not checked", new.address());
                 return Err(Refusal::new(ErrorCode::Internal, text));
             }
             Ok(after)

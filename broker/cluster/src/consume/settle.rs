@@ -61,7 +61,7 @@ impl ConsumeLayer {
     async fn admit_tags(&self, caller: &Caller, queue: &Address) -> Result<(), Refusal> {
         match self.admit(caller, Verb::Consume, queue).await {
             Err(refusal) if refusal.code == ErrorCode::NoSuchQueue => {
-                let text = "the caller has no right to the queue of this delivery";
+                let text = "the caller has no permission to the queue of this delivery";
                 Err(Refusal::new(ErrorCode::Forbidden, text).with("verb", "consume"))
             }
             admitted => admitted.map(drop),

@@ -66,7 +66,7 @@ fn ordered(
     order: v1::ProducerOrder,
 ) -> Result<OrderedBatch, Refusal> {
     if producer.floor != 0 {
-        let text = "is not for an ordered producer";
+        let text = "is not for an idempotent producer";
         return Err(invalid(format!("{field}.producer.floor"), text));
     }
     let sequence = u32::try_from(producer.sequence).ok();

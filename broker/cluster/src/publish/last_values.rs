@@ -80,7 +80,7 @@ impl PublishLayer {
             Ok(principal) if principal.namespace().is_none() => None,
             Ok(_) => {
                 let text = format!(
-                    "a ServiceAccount cannot store last values in the built-in exchange \
+                    "a ServiceAccount cannot store retained messages in the built-in exchange \
                      {exchange}: declare an exchange, or give the cluster a listener for MQTT"
                 );
                 Some(Refusal::new(ErrorCode::NotAllowed, text).with("namespace", namespace))

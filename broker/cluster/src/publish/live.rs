@@ -42,7 +42,7 @@ impl LiveOptions {
     /// Encodes a checked message for subscribers.
     pub(super) fn encode(self, message: &v1::Message, now: Wall) -> Result<LiveMessage, Refusal> {
         if self.retain && LiveMessage::is_delayed(message, now) {
-            let text = "is in the future, but a last value holds from its publish on";
+            let text = "is in the future, but a retained message holds from its publish on";
             return Err(invalid("message.deliver_at", text));
         }
         Ok(LiveMessage::new(

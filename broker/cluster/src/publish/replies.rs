@@ -119,7 +119,7 @@ impl PublishLayer {
     #[crate::boxed]
     pub async fn answers(&self, caller: &Caller, session: &[u8]) -> Result<AnswerStream, Refusal> {
         let caller = &self.admit_known(caller).await?;
-        let (level, field) = (ANSWERS_LEVEL, "an address for answers");
+        let (level, field) = (ANSWERS_LEVEL, "a reply inbox");
         check_level(self.broker().feature_level(), Needs { level, field })?;
         let here = self.broker().node_id();
         let (owned, key) = if session.is_empty() {
@@ -213,7 +213,7 @@ fn gone(address: AnswerAddress) -> Refusal {
 }
 
 fn expired() -> Refusal {
-    let text = "the address for answers is gone; open a new one";
+    let text = "the reply inbox is gone; open a new one";
     Refusal::new(ErrorCode::SessionExpired, text).with("field", "session")
 }
 
@@ -294,7 +294,7 @@ impl LocalAnswers {
                 }
                 NextAnswer::Nothing => changed.await,
                 NextAnswer::TakenOver => {
-                    let text = "another connection gets the answers now";
+                    let text = "another connection gets the replies now";
                     let refusal = Refusal::new(ErrorCode::SessionExpired, text);
                     return AnswerEvent::Ended(refusal);
                 }
@@ -312,7 +312,7 @@ impl Drop for LocalAnswers {
             return;
         }
         let tasks = self.cluster.tasks();
-        tasks.spawn(Kind::Stream, "end of an address for answers", async move {
+        tasks.spawn(Kind::Stream, "end of a reply inbox", async move {
             tokio::select! {
                 () = stop.draining() => {}
                 () = sleep(SESSION_TTL) => {}

@@ -69,7 +69,7 @@ pub(crate) async fn run(call: &Call, input: Input) -> Result<Answer, Fault> {
         "TagQueue" => tags::tag(call, input.read()?).await?,
         "UntagQueue" => tags::untag(call, input.read()?).await?,
         "AddPermission" | "RemovePermission" => {
-            let text = format!("{action} is not supported: rights are those of the cluster.");
+            let text = format!("{action} is not supported: permissions are those of the cluster.");
             return Err(Fault::unsupported(text));
         }
         _ => {

@@ -160,7 +160,7 @@ impl Target {
         cluster.note_page_action(&visit.caller, action, &self.name, refusal);
         result.map_err(|mut refusal| {
             if refusal.applied != Applied::No {
-                let advice = ". It may have taken effect all the same: look before you repeat it.";
+                let advice = ". It may have taken effect all the same: look before you retry.";
                 refusal.message.push_str(advice);
             }
             refusal.into()
@@ -191,6 +191,6 @@ async fn queue(visit: &Visit<'_>, address: &Address) -> Result<(QueueFacts, Desc
 
 /// The fault of a form that the visitor is not offered.
 fn lacking(right: &str, object: &Target) -> Fault {
-    let text = format!("This needs the right {right} for {}.", object.name);
+    let text = format!("This needs the permission {right} for {}.", object.name);
     Fault::new(StatusCode::FORBIDDEN, text)
 }

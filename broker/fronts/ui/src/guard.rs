@@ -17,7 +17,7 @@ pub(crate) fn check(browser: &Browser, head: &Parts) -> Result<(), Fault> {
     let is_own = |authority: &str| host_of(authority).is_some_and(|it| is_own_host(browser, &it));
     if head.headers.get_all("host").iter().count() != 1 || !is_own(header(head, "host")) {
         return refused(
-            "The page does not answer under this host name. List the name in \
+            "The web UI does not answer under this host name. List the name in \
              spec.listeners.ui.hosts, or in --ui-hosts.",
         );
     }
@@ -25,7 +25,7 @@ pub(crate) fn check(browser: &Browser, head: &Parts) -> Result<(), Fault> {
     let (mode, peer) = (site.cluster.access().mode(), browser.link.address().ip());
     if !browser.link.is_encrypted() && needs_tls(site.settings.tls, mode, peer) {
         return refused(
-            "The page needs https:// here. For a proxy that ends TLS, set spec.listeners.ui.tls \
+            "The web UI needs https:// here. For a proxy that ends TLS, set spec.listeners.ui.tls \
              to Optional, or --ui-tls to optional.",
         );
     }

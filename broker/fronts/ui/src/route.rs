@@ -165,7 +165,7 @@ fn is_prefix(name: &str) -> bool {
 }
 
 fn read_only() -> Fault {
-    let text = "Without a login this page only reads. Enforce rights, or set \
+    let text = "Without a login this page only reads. Enforce permissions, or set \
                 spec.listeners.ui.anonymous to Full, or --ui-anonymous to full.";
     Fault::new(StatusCode::FORBIDDEN, text)
 }

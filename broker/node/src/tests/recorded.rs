@@ -1,5 +1,5 @@
 //! Tests with recordings: data directories that released versions wrote with every feature they
-//! have. `docs/internals/storage.md` describes them. No test here reads the system's clock.
+//! have. `docs/internals/formats.md` describes them. No test here reads the system's clock.
 
 mod features;
 mod incomplete;

@@ -97,8 +97,8 @@ impl AdminLayer {
             let old = present.get(&topic).and_then(|it| it.get(&partition));
             if old.map(|old| old.offset) != cursor.before {
                 let text = format!(
-                    "the cursor in partition {partition} of {topic} has moved since the dry run; \
-                     nothing was reset"
+                    "the committed offset in partition {partition} of {topic} has moved since the \
+                     dry run; nothing was reset"
                 );
                 return Err(Refusal::new(ErrorCode::InUse, text));
             }

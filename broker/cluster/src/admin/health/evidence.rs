@@ -217,7 +217,7 @@ fn stuck(it: &Situation<'_>) -> String {
     let (consumers, held) = (consumers(it), counted(it.seen.in_flight, MESSAGES));
     match it.seen.in_flight {
         _ if it.seen.role == ObjectRole::Group => {
-            format!("No cursor has moved for {time}, with {consumers}.")
+            format!("No committed offset has moved for {time}, with {consumers}.")
         }
         0 => format!("Nothing has been settled for {time}, with {consumers}."),
         _ => format!("Nothing has been settled for {time}, with {consumers} holding {held}."),

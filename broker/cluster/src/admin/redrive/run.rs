@@ -108,7 +108,8 @@ impl Run {
     /// Sends letters to one target, at the rate of the task.
     async fn send_paced(&mut self, to: &str, offsets: &[Offset]) -> Result<(), Refusal> {
         if self.targets.len() >= TARGETS_MAX && !self.targets.contains_key(to) {
-            let text = format!("the letters died in more than {TARGETS_MAX} queues; run it again");
+            let text =
+                format!("the dead letters come from more than {TARGETS_MAX} queues; run it again");
             let refusal = Refusal::new(ErrorCode::LimitReached, text);
             return Err(refusal.with("limit", TARGETS_MAX.to_string()));
         }

@@ -80,7 +80,8 @@ impl Unread {
         }
         timeout(READ_WAIT_MAX, self.roomy()).await.map_err(|_| {
             let held = self.0.describe(Share::Replies);
-            let text = format!("there is no memory for another answer until clients read: {held}");
+            let text =
+                format!("there is no memory for another response until clients read: {held}");
             Refusal::new(ErrorCode::Overloaded, text).retry_after_millis(RETRY_AFTER_MS)
         })
     }

@@ -144,7 +144,7 @@ impl Operation for ListMemoryQueue {
             None => Ok(Ok(())),
         };
         let result = result.unwrap_or_else(|_| {
-            let text = format!("the catalogue has not taken {address} within {WAIT_MAX:?}");
+            let text = format!("the cluster metadata has not taken {address} within {WAIT_MAX:?}");
             Err(Refusal::new(ErrorCode::ShardUnavailable, text))
         });
         Ok(ListingReply {

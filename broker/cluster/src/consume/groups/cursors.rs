@@ -202,7 +202,7 @@ impl ConsumeLayer {
         group: &GroupName,
         partitions: BTreeMap<Address, Vec<u32>>,
     ) -> Result<BTreeMap<Address, Result<(), Refusal>>, Refusal> {
-        let caller = &caller.doing("delete cursors");
+        let caller = &caller.doing("delete committed offsets");
         let admitted = &self.admit_at_group(caller, &REMOVING, group).await?;
         let (mut results, mut topics) = (BTreeMap::new(), Vec::new());
         for (topic, partitions) in partitions {

@@ -54,7 +54,9 @@ impl RepeatingPublisher {
         let mut waiting = lock(&held_back.waiting);
         if waiting.is_none() {
             let task = self.clone().release_all();
-            cluster.tasks().spawn(Kind::Stream, "last values", task);
+            cluster
+                .tasks()
+                .spawn(Kind::Stream, "retained messages", task);
         }
         waiting.get_or_insert_default().push_back(HeldMessage {
             all,

@@ -163,7 +163,7 @@ impl Publishable for SingleMessage<'_> {
             if live.is_delayed && live.message.retain {
                 return Err(invalid(
                     FIELD,
-                    "has a delay, but a last value holds from its publish on",
+                    "has a delay, but a retained message holds from its publish on",
                 ));
             }
             routes.listened.retain(|it| *it != self.address);

@@ -96,7 +96,7 @@ impl Mailboxes {
     ) -> Result<MailboxKey, Refusal> {
         let mut shelf = lock(&self.0);
         if shelf.mailboxes.len() >= ADDRESSES_MAX {
-            let text = format!("this node has {ADDRESSES_MAX} addresses for answers, and no more");
+            let text = format!("this node has {ADDRESSES_MAX} reply inboxes, and no more");
             return Err(Refusal::new(ErrorCode::LimitReached, text)
                 .with("limit", ADDRESSES_MAX.to_string())
                 .retry_after_millis(RETRY_AFTER_MS));
@@ -106,8 +106,7 @@ impl Mailboxes {
             let share = shelf.shares.entry(owner.clone()).or_default();
             let held = share.addresses;
             if held >= free {
-                let text =
-                    format!("{owner} has {held} addresses for answers on this node, and no more");
+                let text = format!("{owner} has {held} reply inboxes on this node, and no more");
                 return Err(full(Refusal::new(ErrorCode::LimitReached, text), held));
             }
             share.addresses += 1;
@@ -161,7 +160,7 @@ impl Mailboxes {
         let more = answers.iter().map(Bytes::len).sum::<usize>();
         mailbox.check(answers.len(), more)?;
         if *bytes + more > NODE_BYTES_MAX {
-            let text = format!("{bytes} bytes of answers wait on this node for their clients");
+            let text = format!("{bytes} bytes of replies wait on this node for their clients");
             let refusal = Refusal::new(ErrorCode::Overloaded, text);
             return Err(Some(full(refusal, NODE_BYTES_MAX)));
         }
@@ -171,7 +170,7 @@ impl Mailboxes {
             let (held, left) = (share.bytes, NODE_BYTES_MAX - *bytes - more);
             // A single answer fits as long as the node has room for it.
             if held > 0 && held + more > left {
-                let text = format!("{held} bytes of answers wait for the owner of this address");
+                let text = format!("{held} bytes of replies wait for the owner of this address");
                 return Err(Some(full(Refusal::new(ErrorCode::QueueFull, text), left)));
             }
             share.bytes += more;
@@ -247,7 +246,7 @@ impl Mailbox {
         } else {
             return Ok(());
         };
-        let text = format!("{waiting} answers wait at this address, and the client does not read");
+        let text = format!("{waiting} replies wait at this address, and the client does not read");
         Err(full(Refusal::new(ErrorCode::QueueFull, text), limit))
     }
 }

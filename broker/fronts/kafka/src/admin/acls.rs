@@ -10,7 +10,8 @@ use kafka_protocol::protocol::StrBytes;
 use crate::call::Call;
 use crate::reader::{Malformed, Reader};
 
-const REASON: &str = "Millrace has no ACLs: rights are Kubernetes' roles, or in the access file";
+const REASON: &str =
+    "Millrace has no ACLs: permissions are Kubernetes' roles, or in the access file";
 
 /// Counts no refusal: tools ask at intervals to learn whether there are ACLs.
 pub(crate) async fn describe_acls(

@@ -125,7 +125,7 @@ pub(super) async fn set(call: &Call, request: SetAttributes) -> Result<Value, Fa
         return match properties::difference(call, &queue, &wanted).await? {
             None => Ok(Value::Null),
             Some(name @ allow_policy::NAME) => Err(Fault::unsupported(format!(
-                "{} is declared in YAML, where rights take the place of a {name}",
+                "{} is declared in YAML, where permissions take the place of a {name}",
                 queue.address
             ))),
             Some(name) => Err(of_yaml(&queue, &format!("set {}", properties::field(name)))),

@@ -70,7 +70,7 @@ async fn page(visit: &Visit<'_>, fault: Option<Fault>) -> Result<Reply, Fault> {
                 }
                 div.plan {
                     p.grow {
-                        "Messages stay in the queue, and consumers can settle what they hold. "
+                        "Messages stay in the queue, and consumers can acknowledge what they hold. "
                         "While publishing is paused, publishers are refused."
                     }
                     (target.cancel())

@@ -52,7 +52,7 @@ pub(super) async fn run(visit: &Visit<'_>, form: &Query) -> Result<Reply, Fault>
     spend_ticket(visit, form).await?;
     let reset = (visit.cluster).reset_group_as_planned(&visit.caller, &group, &plan.cursors);
     target.audited(visit, "reset", reset.await)?;
-    let title = format!("Reset {}", counted(plan.cursors.len() as u64, "cursor"));
+    let title = format!("Reset {}", counted(plan.cursors.len() as u64, "offset"));
     let text = html! { p { "Members that join now read from there." } };
     Ok(target.done(visit, &title, text))
 }
@@ -147,7 +147,7 @@ async fn dry_run(visit: &Visit<'_>, group: &GroupName, target: &Target) -> Resul
         .reset_group(&visit.caller, &request, to)
         .await?;
     let action = Href::to("reset").with("ns", group.namespace());
-    let cursors = counted(plan.cursors.len() as u64, "cursor");
+    let cursors = counted(plan.cursors.len() as u64, "offset");
     let ticket = ticket(visit)?;
     Ok(html! {
         section {
@@ -158,7 +158,7 @@ async fn dry_run(visit: &Visit<'_>, group: &GroupName, target: &Target) -> Resul
                     (ticket)
                     input type="hidden" name="plan"
                         value=(URL_SAFE_NO_PAD.encode(plan.encode_to_vec()));
-                    p.grow { "Exactly these offsets are set, unless a cursor moves before." }
+                    p.grow { "Exactly these offsets are set, unless the group commits first." }
                     (target.cancel())
                     button.go.bad { "Reset " (cursors) }
                 }

@@ -54,7 +54,7 @@ pub(super) async fn show(visit: &Visit<'_>) -> Result<Reply, Fault> {
                 div.plan { p.grow { "No such dead letter waits here." } (target.cancel()) }
             } @else {
                 (table(&found.causes, unlisted))
-                p.plan { "Each arrives once, in the queue where it died. Later ones stay." }
+                p.plan { "Each arrives once, in its source queue. Later ones stay." }
                 form.plan method="post" action=(action) {
                     label.grow {
                         "Messages a second "
@@ -145,7 +145,7 @@ fn table(causes: &[v1::CauseCount], unlisted: u64) -> Markup {
     let rows = rows.filter_map(|it| Some((it.cause.as_ref()?, it.letters)));
     html! {
         table {
-            thead { tr { th { "Goes to" } th.l { "Cause" } th.l { "Note" } th { "Letters" } } }
+            thead { tr { th { "Goes to" } th.l { "Cause" } th.l { "Note" } th { "Messages" } } }
             tbody {
                 @for (cause, letters) in rows {
                     tr {

@@ -88,14 +88,14 @@ const fn remedy(kind: Kind) -> &'static str {
         }
         Kind::NobodyConsumes => {
             "Start the consumers, and read their logs: they may crash, or be refused. If messages \
-             are meant to wait here, switch this verdict off in the queue's spec.alerts."
+             are meant to wait here, switch this health status off in the queue's spec.alerts."
         }
         Kind::ConsumersStuck => {
             "Look at what the consumers wait for, or restart them. Their messages are then \
              delivered again."
         }
         Kind::Failing => {
-            "The notes of dead letters and parked messages say what fails. Mend that, and then \
+            "The notes of dead letters and parked messages say what fails. Fix that, and then \
              send the dead letters back."
         }
         Kind::FallsBehind => {

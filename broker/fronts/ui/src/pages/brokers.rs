@@ -42,7 +42,7 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
     let content = html! {
         header { div { h1 { "Brokers" } small { "Answering: " (remark) } } }
         (card("brokers", "Machines", html! {}, table(&columns, rows)))
-        (card("shards", "Shards", aside("Shard 0 has the catalogue"), shards(&all)))
+        (card("shards", "Shards", aside("Shard 0 has the cluster metadata"), shards(&all)))
     };
     Ok(Page::live("Brokers", content))
 }

@@ -177,7 +177,7 @@ fn of_dead_letters(queue: &v1::Summary, cause: Option<String>) -> Option<Finding
             counted(recent, "new dead letter"),
             address.name()
         ),
-        text: cause.unwrap_or_else(|| "They have died within the last hour.".to_owned()),
+        text: cause.unwrap_or_else(|| "They were dead-lettered within the last hour.".to_owned()),
         href: links::tab(&address, letters_tab(queue)),
         link: "Look at them",
     })

@@ -146,14 +146,14 @@ fn cursors(
         "Topic",
         "Partition",
         "<Member",
-        "Cursor",
+        "Committed offset",
         "End",
         "Committed",
         "Lag",
     ];
     columns.push("<Against the largest");
     let body = match shown.is_empty() {
-        true => nothing("The group has no cursor in a topic that you may read."),
+        true => nothing("The group has no committed offset in a topic that you may read."),
         false => html! { (table(&columns, rows)) (pages) },
     };
     Ok(card("cursors", "Lag by partition", html! {}, body))

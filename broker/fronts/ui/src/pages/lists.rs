@@ -186,7 +186,7 @@ fn framed(visit: &Visit<'_>, page: &'static str, title: &str, listing: &Listing)
                 (carried(visit, &["ns"]))
                 (field(visit, "q", "Name contains"))
                 @if matches!(page, "queues" | "groups") {
-                    label { "Verdict" select name="verdict" {
+                    label { "Health status" select name="verdict" {
                         option value="" { "Any" }
                         option value=(ATTENTION) selected[chosen == ATTENTION] { "Needs a look" }
                         @for kind in Kind::ALL {
@@ -231,7 +231,7 @@ fn dead_letter_table(queues: &[v1::Summary], scope: &str) -> Markup {
     let columns = [
         "Queue",
         "<Verdict",
-        "Letters",
+        "Messages",
         "Of the last hour",
         "Dying/s",
         "Action",

@@ -90,7 +90,7 @@ fn summary(all: &v1::OverviewResponse) -> String {
     }
     for (kind, words) in [
         (Kind::Paused, "paused"),
-        (Kind::Unspecified, "without a verdict"),
+        (Kind::Unspecified, "without a health status"),
     ] {
         let found = all.verdicts.iter().filter(|it| it.kind() == kind);
         let number: u64 = found.map(|it| it.queues + it.groups).sum();

@@ -101,7 +101,7 @@ fn figures(totals: v1::ClientSessionTotals) -> Markup {
         dl id="figures" {
             (number("Sessions", totals.sessions, ""))
             (number("Connected", totals.connected, ""))
-            (number("Lasting", totals.lasting, ""))
+            (number("Persistent", totals.lasting, ""))
             (number("In inboxes", totals.inbox_messages, &size))
             (number("Dropped", totals.dropped, "messages"))
         }

@@ -297,7 +297,7 @@ impl ShownTopic<'_> {
     fn readers(&self) -> Markup {
         let body = match &self.groups {
             Err(fault) => reason(fault),
-            Ok(all) if all.groups.is_empty() => nothing("No group has a cursor in it."),
+            Ok(all) if all.groups.is_empty() => nothing("No group has a committed offset in it."),
             Ok(all) => html! {
                 (tables::groups(&all.groups, self.address.namespace()))
                 @if !all.next_page_token.is_empty() { (nothing("The list of groups has more.")) }

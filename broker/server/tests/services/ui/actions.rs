@@ -162,7 +162,7 @@ async fn a_reset_sets_the_offsets_of_its_dry_run_unless_a_cursor_has_moved() {
 
     let form = get(&node, path, ADMIN).await.form(&[]);
     node.publish(TOPIC, vec![message("late")]).await;
-    send(&node, &form, ADMIN).await.is(200, "Reset 1 cursor");
+    send(&node, &form, ADMIN).await.is(200, "Reset 1 offset");
     get(&node, path, ADMIN).await.is(200, "Skips 1");
 
     using(&node, USERS);
@@ -185,7 +185,7 @@ async fn what_a_visitor_is_not_offered_is_refused_all_the_same() {
         ("send-back", DEAD),
     ] {
         let path = format!("{action}?address={address}");
-        get(&node, &path, ANN).await.is(403, "needs the right");
+        get(&node, &path, ANN).await.is(403, "needs the permission");
         let form = get(&node, &path, ADMIN).await.form(&typed);
         send(&node, &form, ANN).await.is(403, "ann may not");
     }

@@ -124,7 +124,7 @@ fn take(
         Some(Frame::Released(released)) => reader.release(released.partition, released.offset)?,
         Some(Frame::Leave(_)) => return Ok(MemberWish::Leave),
         Some(Frame::Credit(_)) => {
-            return Err(invalid("credit", "is not for groups: commits make room"));
+            return Err(invalid("credit", "is not for groups: commits make space"));
         }
         Some(Frame::Open(_)) => {
             return Err(invalid("open", "came twice; it is the first frame only"));

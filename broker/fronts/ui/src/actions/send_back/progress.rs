@@ -83,7 +83,7 @@ async fn find(visit: &Visit<'_>, address: &Address, id: &str) -> Result<v1::Redr
     task.ok_or_else(|| match found.silent_nodes.is_empty() {
         true => Fault::new(
             StatusCode::NOT_FOUND,
-            "This task is not known. A task ends with its broker, and unsent letters stay.",
+            "This task is not known. A task ends with its broker, and unsent messages stay.",
         ),
         false => Fault::new(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -100,7 +100,7 @@ fn errors(task: &v1::Redrive) -> Markup {
         @for target in &task.targets {
             @if let Some(error) = &target.error {
                 section.why.bad { p {
-                    "The letters for " (Plain(&target.address)) " stay: " (Plain(&error.message))
+                    "The messages for " (Plain(&target.address)) " stay: " (Plain(&error.message))
                 } }
             }
         }

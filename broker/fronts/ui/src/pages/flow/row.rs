@@ -121,7 +121,7 @@ impl FlowRow {
                 recent => (Tone::Warning, format!("{} this hour", count(recent))),
             };
             let href = links::tab(&address, "dead");
-            let tile = Tile::new(href, counted(letters, "letter"), line);
+            let tile = Tile::new(href, counted(letters, "message"), line);
             let stream = Stream::of(rates(activity).map(|it| it.dead));
             (stream, Tile { tone, ..tile })
         });

@@ -51,7 +51,7 @@ pub(super) async fn tab(visit: &Visit<'_>, queue: &ShownQueue<'_>) -> Result<Dea
         cluster.causes(caller, &holder),
         cluster.redrives(caller, tasks),
         actions::offered(visit, &holder),
-        search::card(visit, &holder, "Letters"),
+        search::card(visit, &holder, "Messages"),
     )
     .await;
     let (letters, causes) = (letters?, causes.map_err(Fault::from));
@@ -141,13 +141,13 @@ fn by_cause(
         (aside(&extent(counts)))
         @if offered.send_back { a.button href=(send) { "Send all back…" } }
         @if offered.purge && !is_shared {
-            a.button.bad href=(Href::to("purge").with("address", holder)) { "Purge letters…" }
+            a.button.bad href=(Href::to("purge").with("address", holder)) { "Purge messages…" }
         }
     };
     let columns = [
         "Note of the consumer",
         "<Reason",
-        "Letters",
+        "Messages",
         "First",
         "Last",
         "Action",

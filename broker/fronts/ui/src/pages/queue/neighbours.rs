@@ -100,7 +100,7 @@ pub(super) fn consumers(visit: &Visit<'_>, queue: &ShownQueue<'_>) -> Result<Mar
         "<Address",
         "In flight",
     ];
-    columns.extend(["Since", "Last settled"]);
+    columns.extend(["Since", "Last acknowledged"]);
     let body = match sessions.is_empty() && pollers.is_empty() {
         true => nothing("No consumer is connected, and none has polled within the last minute."),
         false => html! { (table(&columns, rows)) (pages) },
