@@ -74,19 +74,19 @@ spec:
             description: The desired state of a Queue.
             properties:
               alerts:
-                description: >-
-                  Limits for the verdicts of the queue, and verdicts that it never gets. Alerts
+                description: |-
+                  Limits for the health statuses of the queue, and health statuses that it never gets. Alerts
                   follow them.
                 properties:
                   backlog:
-                    description: "The verdict is FallsBehind if more messages wait than this. At least 1. Default: none."
+                    description: "The health status is FallsBehind if more messages wait than this. At least 1. Default: none."
                     format: int64
                     minimum: 1.0
                     type: integer
                   disabled:
                     description: |-
-                      Verdicts that the queue never gets, such as NobodyConsumes for a queue that is emptied once
-                      a night. Default: none.
+                      Health statuses that the queue never gets, such as NobodyConsumes for a queue that is
+                      emptied once a night. Default: none.
                     items:
                       description: A verdict that a queue can do without.
                       enum:
@@ -102,8 +102,9 @@ spec:
                     type: array
                   oldest:
                     description: |-
-                      The verdict is FallsBehind if a message has waited for longer than this duration. 1s to 10
-                      years. With this limit or `backlog`, a growing backlog alone is no reason. Default: none.
+                      The health status is FallsBehind if a message has waited for longer than this duration. 1s
+                      to 10 years. With this limit or `backlog`, a growing backlog alone is no reason. Default:
+                      none.
                     maxLength: 20
                     type: string
                     x-kubernetes-validations:
@@ -234,7 +235,7 @@ spec:
                   bySubject:
                     description: |-
                       In place of `topicRef`: each dead letter goes to the queue whose name is its subject, as
-                      with the default exchange of RabbitMQ. Letters are dropped as with `topicRef`.
+                      with the default exchange of RabbitMQ. Messages are dropped as with `topicRef`.
                     type: boolean
                   drop:
                     description: "Whether messages that would become dead letters are dropped instead. Default: false."
@@ -288,7 +289,7 @@ spec:
                   topicRef:
                     description: |-
                       An exchange that routes each dead letter, or a stored topic. It may be created later, and
-                      dead letters wait until then. A letter that no binding matches is dropped, and so is one
+                      dead letters wait until then. A message that no binding matches is dropped, and so is one
                       that would return to a queue without a rejection on its way.
                     properties:
                       name:
@@ -449,8 +450,8 @@ spec:
                   maxInFlight:
                     default: 1000
                     description: |-
-                      Upper bound for messages that all consumers together have received and not yet settled. 1 to
-                      100000, default 1000.
+                      Upper bound for messages that all consumers together have received and not yet acknowledged.
+                      1 to 100000, default 1000.
                     maximum: 100000.0
                     minimum: 1.0
                     type: integer
@@ -572,7 +573,9 @@ spec:
                       rule: >-
                         string(self).matches('^[0-9]{1,19}([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$') && quantity(string(self)).compareTo(quantity('1')) >= 0 && quantity(string(self)).compareTo(quantity('16Mi')) <= 0
                   maxMessages:
-                    description: "Upper bound for the number of messages that are not settled. At least 1. Default: no limit."
+                    description: |-
+                      Upper bound for the number of messages that are not acknowledged. At least 1. Default: no
+                      limit.
                     format: int64
                     minimum: 1.0
                     type: integer
@@ -727,7 +730,7 @@ spec:
                     type: string
                   inFlight:
                     default: unknown
-                    description: Messages that consumers have received and not yet settled.
+                    description: Messages that consumers have received and not yet acknowledged.
                     maxLength: 16
                     type: string
                   oldest:
@@ -817,10 +820,10 @@ spec:
                 default:
                   name: Unknown
                   severity: Unknown
-                description: The brokers' verdict, with its evidence.
+                description: The brokers' health status, with its evidence.
                 properties:
                   evidence:
-                    description: The reason for the verdict, with the figures at `observedAt`.
+                    description: The reason for the health status, with the figures at `observedAt`.
                     maxLength: 1024
                     type: string
                   name:
@@ -842,7 +845,7 @@ spec:
                     maxLength: 16
                     type: string
                   since:
-                    description: Time at which the verdict began, if that is known.
+                    description: Time at which the health status began, if that is known.
                     format: date-time
                     type: string
                 type: object

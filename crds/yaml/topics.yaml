@@ -388,9 +388,9 @@ spec:
                 type: string
               subjects:
                 description: |-
-                  With `storage: None` and `type: Topic`: narrows the rights `publish` and `consume`, in every
-                  protocol. If there are rules, a caller may use only the subjects that they grant to it. At
-                  most 64. Default: a right covers all subjects.
+                  With `storage: None` and `type: Topic`: narrows the permissions `publish` and `consume`, in
+                  every protocol. If there are rules, a caller may use only the subjects that they grant to
+                  it. At most 64. Default: a permission covers all subjects.
                 items:
                   description: |-
                     Grants subjects to users and groups. In a pattern, dots divide words, as `/` divides the levels
@@ -605,10 +605,10 @@ spec:
                 default:
                   name: Unknown
                   severity: Unknown
-                description: The brokers' verdict, with its evidence.
+                description: The brokers' health status, with its evidence.
                 properties:
                   evidence:
-                    description: The reason for the verdict, with the figures at `observedAt`.
+                    description: The reason for the health status, with the figures at `observedAt`.
                     maxLength: 1024
                     type: string
                   name:
@@ -630,7 +630,7 @@ spec:
                     maxLength: 16
                     type: string
                   since:
-                    description: Time at which the verdict began, if that is known.
+                    description: Time at which the health status began, if that is known.
                     format: date-time
                     type: string
                 type: object

@@ -4,6 +4,7 @@ kind: CustomResourceDefinition
 metadata:
   annotations:
     helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
   labels:
     {{- include "crds.labels" . | nindent 4 }}
   name: brokerbackups.millrace.dev
@@ -83,8 +84,8 @@ spec:
                 properties:
                   last:
                     description: |-
-                      After each success, all but so many of the cluster's backups at `to.url` are deleted,
-                      whoever took them. 1 to 1000.
+                      After each success, all but so many of this resource's backups at `to.url` are deleted.
+                      1 to 1000.
                     maximum: 1000.0
                     minimum: 1.0
                     type: integer
@@ -99,21 +100,31 @@ spec:
                 - message: must be 64Ki to 512Pi, as a number of bytes like 512Mi or 10G, without a B
                   rule: >-
                     string(self).matches('^[0-9]{1,19}([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$') && quantity(string(self)).compareTo(quantity('64Ki')) >= 0 && quantity(string(self)).compareTo(quantity('512Pi')) <= 0
+              maxPackAge:
+                description: |-
+                  Messages are sent again before the object that has them is this old. A duration, 1h to
+                  87600h. Default: 336h.
+                maxLength: 20
+                type: string
+                x-kubernetes-validations:
+                - message: >-
+                    must be 1h to 87600h, in hours, minutes and seconds like 36h, 1h30m or 500ms (a
+                    day is 24h, a week 168h)
+                  rule: >-
+                    self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
+                    duration('1h') && duration(self) <= duration('87600h')
               schedule:
                 description: |-
                   When backups are taken after the first, which is taken at once. As in a CronJob: minute,
                   hour, day of the month, month, day of the week. A time that was missed is made up once.
                   Default: only the first backup is taken.
                 maxLength: 100
-                minLength: 9
+                minLength: 6
                 type: string
                 x-kubernetes-validations:
-                - message: must be five fields as in a CronJob, like `0 * * * *` for every hour
+                - message: must be five fields as in a CronJob, like `0 2 * * sat`, or a word like `@daily`
                   rule: >-
-                    self.matches('^([*]|[0-5]?[0-9])([-,/][0-5]?[0-9])*
-                    ([*]|[01]?[0-9]|2[0-3])([-,/]([01]?[0-9]|2[0-3]))*
-                    ([*]|0?[1-9]|[12][0-9]|3[01])([-,/](0?[1-9]|[12][0-9]|3[01]))* ([*]|0?[1-9]|1[0-2]|[A-Z]{3})([-,/](0?[1-9]|1[0-2]|[A-Z]{3}))*
-                    ([*]|[0-7]|[A-Z]{3})([-,/]([0-7]|[A-Z]{3}))*$')
+                    self.matches('^([[:space:]]*,*([*?]|0*[0-5]?[0-9])(-(0*[0-5]?[0-9]))?(/0*[1-9][0-9]{0,3})?(,+([*?]|0*[0-5]?[0-9])(-(0*[0-5]?[0-9]))?(/0*[1-9][0-9]{0,3})?)*,*[[:space:]]+,*([*?]|0*(1?[0-9]|2[0-3]))(-(0*(1?[0-9]|2[0-3])))?(/0*[1-9][0-9]{0,3})?(,+([*?]|0*(1?[0-9]|2[0-3]))(-(0*(1?[0-9]|2[0-3])))?(/0*[1-9][0-9]{0,3})?)*,*[[:space:]]+,*([*?]|0*([1-9]|[12][0-9]|3[01]))(-(0*([1-9]|[12][0-9]|3[01])))?(/0*[1-9][0-9]{0,3})?(,+([*?]|0*([1-9]|[12][0-9]|3[01]))(-(0*([1-9]|[12][0-9]|3[01])))?(/0*[1-9][0-9]{0,3})?)*,*[[:space:]]+,*([*?]|0*([1-9]|1[0-2])|[A-Za-z]{3})(-(0*([1-9]|1[0-2])|[A-Za-z]{3}))?(/0*[1-9][0-9]{0,3})?(,+([*?]|0*([1-9]|1[0-2])|[A-Za-z]{3})(-(0*([1-9]|1[0-2])|[A-Za-z]{3}))?(/0*[1-9][0-9]{0,3})?)*,*[[:space:]]+,*([*?]|0*[0-7]|[A-Za-z]{3})(-(0*[0-7]|[A-Za-z]{3}))?(/0*[1-9][0-9]{0,3})?(,+([*?]|0*[0-7]|[A-Za-z]{3})(-(0*[0-7]|[A-Za-z]{3}))?(/0*[1-9][0-9]{0,3})?)*,*[[:space:]]*|@(yearly|annually|monthly|weekly|daily|midnight|hourly|every ([0-9.]+(h|m|s|ms))+))$')
               suspend:
                 default: false
                 description: |-
@@ -145,13 +156,31 @@ spec:
               to:
                 description: Where the backups go. Deleting this resource deletes none of them.
                 properties:
+                  caSecretName:
+                    description: |-
+                      Name of a Secret in this namespace whose `ca.crt` the endpoint is verified with. Default:
+                      that of `secretName`.
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                    type: string
+                  checksums:
+                    description: "Whether an S3 other than Amazon's gets the checksums for Object Lock. Default: false."
+                    type: boolean
                   endpoint:
-                    description: "Address of the S3 server, such as `https://minio.storage:9000`. Default: Amazon S3."
+                    description: |-
+                      Address of the server, such as `https://minio.storage:9000`. Azure needs it:
+                      `https://ACCOUNT.blob.core.windows.net`. Default: Amazon's or Google's.
                     maxLength: 512
                     type: string
                     x-kubernetes-validations:
                     - message: must be an address without credentials, like https://minio.storage:9000
                       rule: self.matches('^(https?://[^@?#[:space:]]+)?$')
+                  kmsKeyId:
+                    description: "Id, alias or ARN of the KMS key with which S3 encrypts. Default: the bucket's encryption."
+                    maxLength: 2048
+                    minLength: 1
+                    type: string
                   region:
                     description: "Region of the bucket. Default: us-east-1."
                     maxLength: 64
@@ -161,24 +190,29 @@ spec:
                       rule: self.matches('^[A-Za-z0-9_-]*$')
                   secretName:
                     description: |-
-                      Name of a Secret in this namespace with the keys `AWS_ACCESS_KEY_ID` and
-                      `AWS_SECRET_ACCESS_KEY`. It may also have `AWS_SESSION_TOKEN`, and `ca.crt` to verify the
-                      endpoint with.
+                      Name of a Secret in this namespace. For S3 it has `AWS_ACCESS_KEY_ID`,
+                      `AWS_SECRET_ACCESS_KEY` and perhaps `AWS_SESSION_TOKEN`; for Google
+                      `GOOGLE_SERVICE_ACCOUNT_KEY`; for Azure `AZURE_STORAGE_KEY` or `AZURE_STORAGE_SAS_TOKEN`. It
+                      may also have `ca.crt` to verify the endpoint with.
                     maxLength: 253
                     minLength: 1
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                     type: string
                   url:
                     description: |-
-                      `s3://BUCKET/PREFIX`; or `file:///DIRECTORY` in a volume of the cluster's
+                      `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`; or
+                      `file:///DIRECTORY` in a volume of the cluster's
                       `spec.pod.volumeMounts` that all brokers share.
                     maxLength: 512
                     minLength: 1
                     type: string
                     x-kubernetes-validations:
-                    - message: must be s3://BUCKET/PREFIX or file:///DIRECTORY, like s3://backups/main
+                    - message: must be s3://BUCKET/PREFIX, the same with gs:// or az://, or file:///DIRECTORY
                       rule: >-
-                        self.matches('^(s3://[A-Za-z0-9][A-Za-z0-9._-]*(/[A-Za-z0-9._=+-]+)*|file://(/[A-Za-z0-9._=+-]+)+)/?$')
+                        self.matches('^((s3|gs|az)://[A-Za-z0-9][A-Za-z0-9._-]*(/[A-Za-z0-9._=+-]+)*|file://(/[A-Za-z0-9._=+-]+)+)/?$')
+                  virtualHosted:
+                    description: "Whether the name of an S3 bucket goes before the host of `endpoint`. Default: false."
+                    type: boolean
                   workloadIdentity:
                     description: |-
                       Whether brokers log in with the identity of their pod or machine instead of a Secret. Only
@@ -189,8 +223,16 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - fieldPath: .secretName
-                  message: an s3 URL needs either secretName or workloadIdentity, and a file URL neither
+                  message: a bucket needs either secretName or workloadIdentity, and a file URL neither
                   rule: "(has(self.secretName) ? 1 : 0) + (has(self.workloadIdentity) && self.workloadIdentity ? 1 : 0) == (self.url.startsWith('file:') ? 0 : 1)"
+                - fieldPath: .url
+                  message: kmsKeyId, virtualHosted and checksums need an s3 URL
+                  rule: >-
+                    self.url.startsWith('s3:') || !(has(self.kmsKeyId) || has(self.virtualHosted)
+                    || has(self.checksums))
+                - fieldPath: .endpoint
+                  message: an az URL needs an endpoint like https://ACCOUNT.blob.core.windows.net
+                  rule: "!self.url.startsWith('az:') || (has(self.endpoint) && self.endpoint != '')"
             required:
             - cluster
             - to
@@ -307,6 +349,10 @@ spec:
                   finishedAt:
                     description: Time at which it was complete.
                     format: date-time
+                    type: string
+                  missing:
+                    description: The queues and topics that it lacks, because their only replica was away.
+                    maxLength: 1024
                     type: string
                   moment:
                     description: It has everything that was acknowledged before this time.

@@ -4,6 +4,7 @@ kind: CustomResourceDefinition
 metadata:
   annotations:
     helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
   labels:
     {{- include "crds.labels" . | nindent 4 }}
   name: brokerclusters.millrace.dev
@@ -67,7 +68,7 @@ spec:
                 description: How clients prove who they are, and what they may do.
                 properties:
                   certificates:
-                    description: Authorities whose certificates clients can show instead of a token. At most 8.
+                    description: CAs whose certificates clients can show instead of a token. At most 8.
                     items:
                       description: |-
                         An authority whose certificates prove who a client is. Its own certificate is the key `ca.crt`
@@ -90,9 +91,9 @@ spec:
                           type: string
                         trustDomain:
                           description: |-
-                            SPIFFE trust domain of the authority, such as `cluster.local`. A certificate for
+                            SPIFFE trust domain of the CA, such as `cluster.local`. A certificate for
                             `spiffe://DOMAIN/ns/NAMESPACE/sa/NAME` then proves to be that ServiceAccount. Default: the
-                            authority cannot speak for ServiceAccounts.
+                            CA cannot speak for ServiceAccounts.
                           maxLength: 253
                           minLength: 1
                           pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
@@ -145,9 +146,10 @@ spec:
                     type: array
                   mode:
                     description: |-
-                      What happens to clients without a right: `Open` lets everybody in, `Audit` too, but counts
-                      and logs what would be refused, `Enforce` refuses. Can be changed at any time, without a
-                      restart. Default: the mode that the cluster has, `status.authMode`; a new cluster is `Open`.
+                      What happens to clients without a permission: `Open` lets everybody in, `Audit` too, but
+                      counts and logs what would be refused, `Enforce` refuses. Can be changed at any time,
+                      without a restart. Default: the mode that the cluster has, `status.authMode`; a new cluster
+                      is `Open`.
                     enum:
                     - Open
                     - Audit
@@ -232,13 +234,13 @@ spec:
                     default: 3
                     description: |-
                       Number of replicas of each shard, each on another broker. With fewer brokers, every broker
-                      has one. 1 to 5, default 3. Cannot be changed.
+                      has one. 1 to 5, default 3. Can be raised without a restart, but not lowered.
                     maximum: 5.0
                     minimum: 1.0
                     type: integer
                     x-kubernetes-validations:
-                    - message: replication cannot be changed
-                      rule: self == oldSelf
+                    - message: replication can be raised, but not lowered
+                      rule: self >= oldSelf
                   shards:
                     description: |-
                       Number of data shards, among which queues and partitions are distributed. 2 to 256. Can be
@@ -253,8 +255,8 @@ spec:
                 type: object
               image:
                 description: |-
-                  Image of the brokers, with tag or digest. Default: the operator's own, pinned in
-                  `status.image` when the cluster is created.
+                  Image of the brokers, with tag or digest. Default: the operator's own when the cluster is
+                  created. Removing the field returns to `status.defaultImage`.
                 maxLength: 512
                 minLength: 1
                 type: string
@@ -470,6 +472,32 @@ spec:
                             - Cluster
                             - Local
                             type: string
+                          ipFamilyPolicy:
+                            description: |-
+                              As in Kubernetes' Service. Brokers listen on IPv6 only where it is the first family of the
+                              Kubernetes cluster. Default: SingleStack.
+                            enum:
+                            - SingleStack
+                            - PreferDualStack
+                            - RequireDualStack
+                            type: string
+                          labels:
+                            additionalProperties:
+                              maxLength: 63
+                              pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                              type: string
+                            description: Additional labels. Those of the operator cannot be set. At most 32.
+                            maxProperties: 32
+                            type: object
+                          loadBalancerClass:
+                            description: |-
+                              The controller that provides the load balancer, such as `service.k8s.aws/nlb`. Only has an
+                              effect with type LoadBalancer, and cannot change then. Default: that of the cloud.
+                            maxLength: 317
+                            minLength: 1
+                            pattern: >-
+                              ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                            type: string
                           loadBalancerSourceRanges:
                             description: |-
                               Address ranges that may connect to the load balancer, such as `10.0.0.0/8`. Default: all. At
@@ -479,6 +507,13 @@ spec:
                               type: string
                             maxItems: 32
                             type: array
+                          trafficDistribution:
+                            description: "As in Kubernetes' Service. Default: connections go to any broker."
+                            enum:
+                            - PreferClose
+                            - PreferSameZone
+                            - PreferSameNode
+                            type: string
                           type:
                             default: ClusterIP
                             description: |-
@@ -499,6 +534,9 @@ spec:
                         - fieldPath: .loadBalancerSourceRanges
                           message: is for type LoadBalancer
                           rule: "!has(self.loadBalancerSourceRanges) || size(self.loadBalancerSourceRanges) == 0 || self.type == 'LoadBalancer'"
+                        - fieldPath: .loadBalancerClass
+                          message: "cannot change while type is LoadBalancer: set another type first"
+                          rule: "self.type != 'LoadBalancer' || oldSelf.type != 'LoadBalancer' || (has(self.loadBalancerClass) ? self.loadBalancerClass : '') == (has(oldSelf.loadBalancerClass) ? oldSelf.loadBalancerClass : '')"
                       tls:
                         description: Whether clients have to use TLS.
                         enum:
@@ -709,21 +747,21 @@ spec:
                     type: object
                   ui:
                     description: |-
-                      Port for clients of the web page, usually 7074; `tls` is RequiredInEnforce unless it is set.
+                      Port for clients of the web UI, usually 7074; `tls` is RequiredInEnforce unless it is set.
                       The brokers restart when it is added or removed. Default: no such port.
                     properties:
                       anonymous:
                         description: >-
-                          What the web page offers to a visitor without a login, in the access modes
-                          `Open` and `Audit`.
+                          What the web UI offers to a visitor without a login, in the access modes `Open`
+                          and `Audit`.
                         enum:
                         - ReadOnly
                         - Full
                         type: string
                       hosts:
                         description: |-
-                          DNS names and IP addresses under which the page answers, such as that of an Ingress, besides
-                          loopback and the Service's name. The brokers restart when it changes. At most 16.
+                          DNS names and IP addresses under which the web UI answers, such as that of an Ingress,
+                          besides loopback and the Service's name. The brokers restart when it changes. At most 16.
                         items:
                           maxLength: 253
                           minLength: 1
@@ -741,7 +779,7 @@ spec:
                         type: integer
                       payloads:
                         description: |-
-                          Whether the page shows the content of messages to users with the right to browse. The
+                          Whether the web UI shows the content of messages to users with the permission to browse. The
                           brokers restart when it changes. Default: true.
                         type: boolean
                       port:
@@ -1083,6 +1121,45 @@ spec:
                     description: Additional annotations. Those of the operator cannot be set. At most 32.
                     maxProperties: 32
                     type: object
+                  dnsConfig:
+                    description: Additional settings of the resolver, as in Kubernetes' Pod.
+                    properties:
+                      nameservers:
+                        description: Further servers. At most 2.
+                        items:
+                          description: An IP address.
+                          maxLength: 45
+                          pattern: ^[0-9a-fA-F.:]+$
+                          type: string
+                        maxItems: 2
+                        type: array
+                      options:
+                        description: Such as `ndots`. At most 16.
+                        items:
+                          properties:
+                            name:
+                              description: Its name.
+                              maxLength: 63
+                              type: string
+                            value:
+                              description: Its value.
+                              maxLength: 63
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        maxItems: 16
+                        type: array
+                      searches:
+                        description: Further domains. At most 16.
+                        items:
+                          description: A domain.
+                          maxLength: 253
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                          type: string
+                        maxItems: 16
+                        type: array
+                    type: object
                   env:
                     description: |-
                       Additional environment variables of the broker, as in Kubernetes' Pod. Those of the operator
@@ -1159,6 +1236,9 @@ spec:
                       - fieldPath: .name
                         message: must be letters, digits and `_`, with no digit first
                         rule: self.name.matches('^[A-Za-z_][A-Za-z0-9_]*$')
+                      - fieldPath: .valueFrom
+                        message: is not for a variable that has a value
+                        rule: "!has(self.value) || !has(self.valueFrom)"
                       - fieldPath: .name
                         message: >-
                           is set by the operator; of the broker's own variables, only
@@ -1166,10 +1246,265 @@ spec:
                         rule: >-
                           self.name != 'POD_NAME' && (!self.name.startsWith('MILLRACE_') || self.name in
                           ['MILLRACE_LOG_FORMAT', 'MILLRACE_MEMORY_LIMIT', 'MILLRACE_WORKERS'])
-                      - fieldPath: .valueFrom
-                        message: is not for a variable that has a value
-                        rule: "!has(self.value) || !has(self.valueFrom)"
                     maxItems: 64
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                  envFrom:
+                    description: |-
+                      ConfigMaps and Secrets whose keys become environment variables of the broker. Those of the
+                      operator win. At most 8.
+                    items:
+                      properties:
+                        configMapRef:
+                          description: A ConfigMap in the cluster's namespace.
+                          properties:
+                            name:
+                              description: Its name.
+                              maxLength: 253
+                              pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                              type: string
+                            optional:
+                              description: "Whether pods start without it. Default: false."
+                              type: boolean
+                          required:
+                          - name
+                          type: object
+                        prefix:
+                          description: Text before the name of each variable.
+                          maxLength: 64
+                          type: string
+                        secretRef:
+                          description: A Secret in the cluster's namespace.
+                          properties:
+                            name:
+                              description: Its name.
+                              maxLength: 253
+                              pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                              type: string
+                            optional:
+                              description: "Whether pods start without it. Default: false."
+                              type: boolean
+                          required:
+                          - name
+                          type: object
+                      type: object
+                      x-kubernetes-validations:
+                      - message: must have one of configMapRef, secretRef
+                        rule: "(has(self.configMapRef) ? 1 : 0) + (has(self.secretRef) ? 1 : 0) == 1"
+                    maxItems: 8
+                    type: array
+                  hostAliases:
+                    description: Additional lines of `/etc/hosts`, as in Kubernetes' Pod. At most 16.
+                    items:
+                      properties:
+                        hostnames:
+                          description: Its names. At most 16.
+                          items:
+                            description: A name.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                            type: string
+                          maxItems: 16
+                          type: array
+                        ip:
+                          description: An IP address.
+                          maxLength: 45
+                          pattern: ^[0-9a-fA-F.:]+$
+                          type: string
+                      required:
+                      - hostnames
+                      - ip
+                      type: object
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - ip
+                    x-kubernetes-list-type: map
+                  initContainers:
+                    description: |-
+                      Containers that run to their end before the broker starts, with its restricted privileges.
+                      At most 4.
+                    items:
+                      properties:
+                        args:
+                          description: "Its arguments. Default: those of the image."
+                          items:
+                            description: One word.
+                            maxLength: 4096
+                            type: string
+                          maxItems: 32
+                          type: array
+                        command:
+                          description: "Its program. Default: that of the image."
+                          items:
+                            description: One word.
+                            maxLength: 4096
+                            type: string
+                          maxItems: 32
+                          type: array
+                        env:
+                          description: Its variables. At most 32.
+                          items:
+                            properties:
+                              name:
+                                description: Its name.
+                                maxLength: 128
+                                type: string
+                              value:
+                                description: Its value. `$(NAME)` stands for another variable.
+                                maxLength: 4096
+                                type: string
+                              valueFrom:
+                                description: Where its value comes from, instead of `value`.
+                                properties:
+                                  configMapKeyRef:
+                                    description: A key of a ConfigMap in the cluster's namespace.
+                                    properties:
+                                      key:
+                                        description: The key.
+                                        maxLength: 253
+                                        type: string
+                                      name:
+                                        description: Its name.
+                                        maxLength: 253
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      optional:
+                                        description: "Whether pods start without it. Default: false."
+                                        type: boolean
+                                    required:
+                                    - key
+                                    - name
+                                    type: object
+                                  fieldRef:
+                                    description: A field of the pod.
+                                    properties:
+                                      fieldPath:
+                                        description: Its path, such as `status.hostIP`.
+                                        maxLength: 253
+                                        type: string
+                                    required:
+                                    - fieldPath
+                                    type: object
+                                  secretKeyRef:
+                                    description: A key of a Secret in the cluster's namespace.
+                                    properties:
+                                      key:
+                                        description: The key.
+                                        maxLength: 253
+                                        type: string
+                                      name:
+                                        description: Its name.
+                                        maxLength: 253
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      optional:
+                                        description: "Whether pods start without it. Default: false."
+                                        type: boolean
+                                    required:
+                                    - key
+                                    - name
+                                    type: object
+                                type: object
+                                x-kubernetes-validations:
+                                - message: must have one of configMapKeyRef, secretKeyRef, fieldRef
+                                  rule: "(has(self.configMapKeyRef) ? 1 : 0) + (has(self.secretKeyRef) ? 1 : 0) + (has(self.fieldRef) ? 1 : 0) == 1"
+                            required:
+                            - name
+                            type: object
+                            x-kubernetes-validations:
+                            - fieldPath: .name
+                              message: must be letters, digits and `_`, with no digit first
+                              rule: self.name.matches('^[A-Za-z_][A-Za-z0-9_]*$')
+                            - fieldPath: .valueFrom
+                              message: is not for a variable that has a value
+                              rule: "!has(self.value) || !has(self.valueFrom)"
+                          maxItems: 32
+                          type: array
+                          x-kubernetes-list-map-keys:
+                          - name
+                          x-kubernetes-list-type: map
+                        image:
+                          description: Its image.
+                          maxLength: 512
+                          pattern: ^[!-~]+$
+                          type: string
+                        name:
+                          description: Its name.
+                          maxLength: 63
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          type: string
+                        resources:
+                          description: Its processor time and memory.
+                          properties:
+                            limits:
+                              description: What cannot be exceeded.
+                              properties:
+                                cpu:
+                                  description: Processors, as a text such as `100m`.
+                                  maxLength: 21
+                                  pattern: ^[0-9]{1,6}([.][0-9]{1,3}|m)?$
+                                  type: string
+                                memory:
+                                  description: Memory, as a text such as `64Mi`.
+                                  maxLength: 21
+                                  pattern: ^[0-9]{1,19}([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
+                                  type: string
+                              type: object
+                            requests:
+                              description: What Kubernetes reserves.
+                              properties:
+                                cpu:
+                                  description: Processors, as a text such as `100m`.
+                                  maxLength: 21
+                                  pattern: ^[0-9]{1,6}([.][0-9]{1,3}|m)?$
+                                  type: string
+                                memory:
+                                  description: Memory, as a text such as `64Mi`.
+                                  maxLength: 21
+                                  pattern: ^[0-9]{1,19}([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
+                                  type: string
+                              type: object
+                          type: object
+                        volumeMounts:
+                          description: Its volumes. At most 8.
+                          items:
+                            properties:
+                              mountPath:
+                                description: An absolute path.
+                                maxLength: 512
+                                type: string
+                              name:
+                                description: Name of one of `volumes`.
+                                maxLength: 63
+                                type: string
+                              readOnly:
+                                description: "Whether the container may only read it. Default: false."
+                                type: boolean
+                              subPath:
+                                description: "Path within the volume. Default: all of it."
+                                maxLength: 512
+                                type: string
+                            required:
+                            - mountPath
+                            - name
+                            type: object
+                          maxItems: 8
+                          type: array
+                          x-kubernetes-list-map-keys:
+                          - mountPath
+                          x-kubernetes-list-type: map
+                      required:
+                      - image
+                      - name
+                      type: object
+                      x-kubernetes-validations:
+                      - fieldPath: .name
+                        message: is the name of the broker's container
+                        rule: self.name != 'broker'
+                    maxItems: 4
                     type: array
                     x-kubernetes-list-map-keys:
                     - name
@@ -1182,6 +1517,18 @@ spec:
                     description: Additional labels. Those of the operator cannot be set. At most 32.
                     maxProperties: 32
                     type: object
+                  runtimeClassName:
+                    description: "RuntimeClass of the pods. Default: none."
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                    type: string
+                  schedulerName:
+                    description: "Scheduler of the pods. Default: that of Kubernetes."
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                    type: string
                   securityContext:
                     description: |-
                       User and groups of the broker, as in Kubernetes' Pod. On OpenShift, a cluster that names no
@@ -1245,6 +1592,193 @@ spec:
                     minLength: 1
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                     type: string
+                  sidecars:
+                    description: |-
+                      Containers that start after `initContainers` and stop after the broker, with its restricted
+                      privileges. At most 4.
+                    items:
+                      properties:
+                        args:
+                          description: "Its arguments. Default: those of the image."
+                          items:
+                            description: One word.
+                            maxLength: 4096
+                            type: string
+                          maxItems: 32
+                          type: array
+                        command:
+                          description: "Its program. Default: that of the image."
+                          items:
+                            description: One word.
+                            maxLength: 4096
+                            type: string
+                          maxItems: 32
+                          type: array
+                        env:
+                          description: Its variables. At most 32.
+                          items:
+                            properties:
+                              name:
+                                description: Its name.
+                                maxLength: 128
+                                type: string
+                              value:
+                                description: Its value. `$(NAME)` stands for another variable.
+                                maxLength: 4096
+                                type: string
+                              valueFrom:
+                                description: Where its value comes from, instead of `value`.
+                                properties:
+                                  configMapKeyRef:
+                                    description: A key of a ConfigMap in the cluster's namespace.
+                                    properties:
+                                      key:
+                                        description: The key.
+                                        maxLength: 253
+                                        type: string
+                                      name:
+                                        description: Its name.
+                                        maxLength: 253
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      optional:
+                                        description: "Whether pods start without it. Default: false."
+                                        type: boolean
+                                    required:
+                                    - key
+                                    - name
+                                    type: object
+                                  fieldRef:
+                                    description: A field of the pod.
+                                    properties:
+                                      fieldPath:
+                                        description: Its path, such as `status.hostIP`.
+                                        maxLength: 253
+                                        type: string
+                                    required:
+                                    - fieldPath
+                                    type: object
+                                  secretKeyRef:
+                                    description: A key of a Secret in the cluster's namespace.
+                                    properties:
+                                      key:
+                                        description: The key.
+                                        maxLength: 253
+                                        type: string
+                                      name:
+                                        description: Its name.
+                                        maxLength: 253
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      optional:
+                                        description: "Whether pods start without it. Default: false."
+                                        type: boolean
+                                    required:
+                                    - key
+                                    - name
+                                    type: object
+                                type: object
+                                x-kubernetes-validations:
+                                - message: must have one of configMapKeyRef, secretKeyRef, fieldRef
+                                  rule: "(has(self.configMapKeyRef) ? 1 : 0) + (has(self.secretKeyRef) ? 1 : 0) + (has(self.fieldRef) ? 1 : 0) == 1"
+                            required:
+                            - name
+                            type: object
+                            x-kubernetes-validations:
+                            - fieldPath: .name
+                              message: must be letters, digits and `_`, with no digit first
+                              rule: self.name.matches('^[A-Za-z_][A-Za-z0-9_]*$')
+                            - fieldPath: .valueFrom
+                              message: is not for a variable that has a value
+                              rule: "!has(self.value) || !has(self.valueFrom)"
+                          maxItems: 32
+                          type: array
+                          x-kubernetes-list-map-keys:
+                          - name
+                          x-kubernetes-list-type: map
+                        image:
+                          description: Its image.
+                          maxLength: 512
+                          pattern: ^[!-~]+$
+                          type: string
+                        name:
+                          description: Its name.
+                          maxLength: 63
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          type: string
+                        resources:
+                          description: Its processor time and memory.
+                          properties:
+                            limits:
+                              description: What cannot be exceeded.
+                              properties:
+                                cpu:
+                                  description: Processors, as a text such as `100m`.
+                                  maxLength: 21
+                                  pattern: ^[0-9]{1,6}([.][0-9]{1,3}|m)?$
+                                  type: string
+                                memory:
+                                  description: Memory, as a text such as `64Mi`.
+                                  maxLength: 21
+                                  pattern: ^[0-9]{1,19}([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
+                                  type: string
+                              type: object
+                            requests:
+                              description: What Kubernetes reserves.
+                              properties:
+                                cpu:
+                                  description: Processors, as a text such as `100m`.
+                                  maxLength: 21
+                                  pattern: ^[0-9]{1,6}([.][0-9]{1,3}|m)?$
+                                  type: string
+                                memory:
+                                  description: Memory, as a text such as `64Mi`.
+                                  maxLength: 21
+                                  pattern: ^[0-9]{1,19}([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$
+                                  type: string
+                              type: object
+                          type: object
+                        volumeMounts:
+                          description: Its volumes. At most 8.
+                          items:
+                            properties:
+                              mountPath:
+                                description: An absolute path.
+                                maxLength: 512
+                                type: string
+                              name:
+                                description: Name of one of `volumes`.
+                                maxLength: 63
+                                type: string
+                              readOnly:
+                                description: "Whether the container may only read it. Default: false."
+                                type: boolean
+                              subPath:
+                                description: "Path within the volume. Default: all of it."
+                                maxLength: 512
+                                type: string
+                            required:
+                            - mountPath
+                            - name
+                            type: object
+                          maxItems: 8
+                          type: array
+                          x-kubernetes-list-map-keys:
+                          - mountPath
+                          x-kubernetes-list-type: map
+                      required:
+                      - image
+                      - name
+                      type: object
+                      x-kubernetes-validations:
+                      - fieldPath: .name
+                        message: is the name of the broker's container
+                        rule: self.name != 'broker'
+                    maxItems: 4
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
                   volumeMounts:
                     description: Paths at which the broker mounts the volumes, as in Kubernetes' Pod. At most 32.
                     items:
@@ -1258,7 +1792,7 @@ spec:
                           maxLength: 63
                           type: string
                         readOnly:
-                          description: "Whether the broker may only read it. Default: false."
+                          description: "Whether the container may only read it. Default: false."
                           type: boolean
                         subPath:
                           description: "Path within the volume. Default: all of it."
@@ -1282,7 +1816,7 @@ spec:
                     x-kubernetes-list-type: map
                   volumes:
                     description: |-
-                      Additional volumes, as in Kubernetes' Pod: ConfigMaps, Secrets, claims, empty directories
+                      Additional volumes, as in Kubernetes' Pod: ConfigMaps, Secrets, PVCs, empty directories
                       and volumes of CSI drivers. At most 16.
                     items:
                       properties:
@@ -1382,10 +1916,10 @@ spec:
                           pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                           type: string
                         persistentVolumeClaim:
-                          description: A claim in the cluster's namespace.
+                          description: A PVC in the cluster's namespace.
                           properties:
                             claimName:
-                              description: Name of the claim, which all brokers share.
+                              description: Name of the PVC, which all brokers share.
                               maxLength: 253
                               pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                               type: string
@@ -1456,6 +1990,15 @@ spec:
                 - fieldPath: .volumeMounts
                   message: must each name one of volumes
                   rule: "!has(self.volumeMounts) || self.volumeMounts.all(mount, has(self.volumes) && self.volumes.exists(volume, volume.name == mount.name))"
+                - fieldPath: .initContainers
+                  message: must mount only what volumes names
+                  rule: "!has(self.initContainers) || self.initContainers.all(it, !has(it.volumeMounts) || it.volumeMounts.all(mount, has(self.volumes) && self.volumes.exists(volume, volume.name == mount.name)))"
+                - fieldPath: .sidecars
+                  message: must mount only what volumes names
+                  rule: "!has(self.sidecars) || self.sidecars.all(it, !has(it.volumeMounts) || it.volumeMounts.all(mount, has(self.volumes) && self.volumes.exists(volume, volume.name == mount.name)))"
+                - fieldPath: .sidecars
+                  message: must have other names than initContainers
+                  rule: "!has(self.sidecars) || !has(self.initContainers) || self.sidecars.all(one, self.initContainers.all(other, one.name != other.name))"
               reconcile:
                 default: Active
                 description: |-
@@ -1498,7 +2041,7 @@ spec:
               replaceNodes:
                 description: |-
                   Ids of brokers whose disks are lost for good, as listed in `status.nodes`. The operator
-                  deletes the claim of each, and the broker starts anew on an empty disk, once the other
+                  deletes the PVC of each, and the broker starts anew on an empty disk, once the other
                   brokers have confirmed that they can do without it. A broker that still serves is not
                   replaced, and ids that no broker has any more are ignored. At most 9.
                 items:
@@ -1579,14 +2122,14 @@ spec:
               restore:
                 description: |-
                   The backup that the cluster begins with; it brings its shards, and a higher `config.shards`
-                  adds more. Has no effect on a cluster that was founded already. Default: the cluster begins
-                  empty.
+                  adds more. Has no effect on a cluster that was bootstrapped already. Default: the cluster
+                  begins empty.
                 properties:
                   backup:
                     default: latest
                     description: |-
-                      Which backup: `latest` or `TIME` if the bucket has backups of one cluster only, otherwise
-                      `CLUSTER-ID/latest` or `CLUSTER-ID/TIME`. Default: latest.
+                      Which backup: `latest`, `TIME`, `CLUSTER-ID/latest` or `CLUSTER-ID/TIME`. Among clusters
+                      that were restored one from the other, `latest` is of the last. Default: latest.
                     maxLength: 256
                     minLength: 1
                     type: string
@@ -1598,13 +2141,31 @@ spec:
                   from:
                     description: Where the backups are, as in `spec.to` of the BrokerBackup that took them.
                     properties:
+                      caSecretName:
+                        description: |-
+                          Name of a Secret in this namespace whose `ca.crt` the endpoint is verified with. Default:
+                          that of `secretName`.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                        type: string
+                      checksums:
+                        description: "Whether an S3 other than Amazon's gets the checksums for Object Lock. Default: false."
+                        type: boolean
                       endpoint:
-                        description: "Address of the S3 server, such as `https://minio.storage:9000`. Default: Amazon S3."
+                        description: |-
+                          Address of the server, such as `https://minio.storage:9000`. Azure needs it:
+                          `https://ACCOUNT.blob.core.windows.net`. Default: Amazon's or Google's.
                         maxLength: 512
                         type: string
                         x-kubernetes-validations:
                         - message: must be an address without credentials, like https://minio.storage:9000
                           rule: self.matches('^(https?://[^@?#[:space:]]+)?$')
+                      kmsKeyId:
+                        description: "Id, alias or ARN of the KMS key with which S3 encrypts. Default: the bucket's encryption."
+                        maxLength: 2048
+                        minLength: 1
+                        type: string
                       region:
                         description: "Region of the bucket. Default: us-east-1."
                         maxLength: 64
@@ -1614,24 +2175,29 @@ spec:
                           rule: self.matches('^[A-Za-z0-9_-]*$')
                       secretName:
                         description: |-
-                          Name of a Secret in this namespace with the keys `AWS_ACCESS_KEY_ID` and
-                          `AWS_SECRET_ACCESS_KEY`. It may also have `AWS_SESSION_TOKEN`, and `ca.crt` to verify the
-                          endpoint with.
+                          Name of a Secret in this namespace. For S3 it has `AWS_ACCESS_KEY_ID`,
+                          `AWS_SECRET_ACCESS_KEY` and perhaps `AWS_SESSION_TOKEN`; for Google
+                          `GOOGLE_SERVICE_ACCOUNT_KEY`; for Azure `AZURE_STORAGE_KEY` or `AZURE_STORAGE_SAS_TOKEN`. It
+                          may also have `ca.crt` to verify the endpoint with.
                         maxLength: 253
                         minLength: 1
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                         type: string
                       url:
                         description: |-
-                          `s3://BUCKET/PREFIX`; or `file:///DIRECTORY` in a volume of the cluster's
+                          `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`; or
+                          `file:///DIRECTORY` in a volume of the cluster's
                           `spec.pod.volumeMounts` that all brokers share.
                         maxLength: 512
                         minLength: 1
                         type: string
                         x-kubernetes-validations:
-                        - message: must be s3://BUCKET/PREFIX or file:///DIRECTORY, like s3://backups/main
+                        - message: must be s3://BUCKET/PREFIX, the same with gs:// or az://, or file:///DIRECTORY
                           rule: >-
-                            self.matches('^(s3://[A-Za-z0-9][A-Za-z0-9._-]*(/[A-Za-z0-9._=+-]+)*|file://(/[A-Za-z0-9._=+-]+)+)/?$')
+                            self.matches('^((s3|gs|az)://[A-Za-z0-9][A-Za-z0-9._-]*(/[A-Za-z0-9._=+-]+)*|file://(/[A-Za-z0-9._=+-]+)+)/?$')
+                      virtualHosted:
+                        description: "Whether the name of an S3 bucket goes before the host of `endpoint`. Default: false."
+                        type: boolean
                       workloadIdentity:
                         description: |-
                           Whether brokers log in with the identity of their pod or machine instead of a Secret. Only
@@ -1642,17 +2208,35 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - fieldPath: .secretName
-                      message: an s3 URL needs either secretName or workloadIdentity, and a file URL neither
+                      message: a bucket needs either secretName or workloadIdentity, and a file URL neither
                       rule: "(has(self.secretName) ? 1 : 0) + (has(self.workloadIdentity) && self.workloadIdentity ? 1 : 0) == (self.url.startsWith('file:') ? 0 : 1)"
+                    - fieldPath: .url
+                      message: kmsKeyId, virtualHosted and checksums need an s3 URL
+                      rule: >-
+                        self.url.startsWith('s3:') || !(has(self.kmsKeyId) || has(self.virtualHosted)
+                        || has(self.checksums))
+                    - fieldPath: .endpoint
+                      message: an az URL needs an endpoint like https://ACCOUNT.blob.core.windows.net
+                      rule: "!self.url.startsWith('az:') || (has(self.endpoint) && self.endpoint != '')"
                   hold:
                     default: false
                     description: |-
                       Whether the cluster begins with deliveries, expiry and retention stopped. Set it to false to
                       let them go on, which cannot be taken back. Default: false.
                     type: boolean
+                  ifMissing:
+                    description: What a new cluster does if there is no backup.
+                    enum:
+                    - Fail
+                    - StartEmpty
+                    type: string
                 required:
                 - from
                 type: object
+                x-kubernetes-validations:
+                - fieldPath: .ifMissing
+                  message: "StartEmpty needs backup: latest"
+                  rule: "!has(self.ifMissing) || self.ifMissing == 'Fail' || !has(self.backup) || self.backup == 'latest'"
               scheduling:
                 default:
                   spread: Preferred
@@ -2523,6 +3107,32 @@ spec:
                     - Cluster
                     - Local
                     type: string
+                  ipFamilyPolicy:
+                    description: |-
+                      As in Kubernetes' Service. Brokers listen on IPv6 only where it is the first family of the
+                      Kubernetes cluster. Default: SingleStack.
+                    enum:
+                    - SingleStack
+                    - PreferDualStack
+                    - RequireDualStack
+                    type: string
+                  labels:
+                    additionalProperties:
+                      maxLength: 63
+                      pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                      type: string
+                    description: Additional labels. Those of the operator cannot be set. At most 32.
+                    maxProperties: 32
+                    type: object
+                  loadBalancerClass:
+                    description: |-
+                      The controller that provides the load balancer, such as `service.k8s.aws/nlb`. Only has an
+                      effect with type LoadBalancer, and cannot change then. Default: that of the cloud.
+                    maxLength: 317
+                    minLength: 1
+                    pattern: >-
+                      ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                    type: string
                   loadBalancerSourceRanges:
                     description: |-
                       Address ranges that may connect to the load balancer, such as `10.0.0.0/8`. Default: all. At
@@ -2532,6 +3142,13 @@ spec:
                       type: string
                     maxItems: 32
                     type: array
+                  trafficDistribution:
+                    description: "As in Kubernetes' Service. Default: connections go to any broker."
+                    enum:
+                    - PreferClose
+                    - PreferSameZone
+                    - PreferSameNode
+                    type: string
                   type:
                     default: ClusterIP
                     description: |-
@@ -2550,6 +3167,9 @@ spec:
                 - fieldPath: .loadBalancerSourceRanges
                   message: is for type LoadBalancer
                   rule: "!has(self.loadBalancerSourceRanges) || size(self.loadBalancerSourceRanges) == 0 || self.type == 'LoadBalancer'"
+                - fieldPath: .loadBalancerClass
+                  message: "cannot change while type is LoadBalancer: set another type first"
+                  rule: "self.type != 'LoadBalancer' || oldSelf.type != 'LoadBalancer' || (has(self.loadBalancerClass) ? self.loadBalancerClass : '') == (has(oldSelf.loadBalancerClass) ? oldSelf.loadBalancerClass : '')"
               shutdown:
                 default:
                   drainTimeout: 120s
@@ -2578,6 +3198,15 @@ spec:
                     whenScaled: Retain
                 description: "The disks of the brokers: each broker has its own."
                 properties:
+                  annotations:
+                    additionalProperties:
+                      maxLength: 4096
+                      type: string
+                    description: >-
+                      Additional annotations of the claims, which are treated like `labels`. At most
+                      32.
+                    maxProperties: 32
+                    type: object
                   autoExpand:
                     description: "Lets disks grow automatically when they fill up. Default: their size is fixed."
                     properties:
@@ -2608,10 +3237,20 @@ spec:
                     required:
                     - max
                     type: object
+                  labels:
+                    additionalProperties:
+                      maxLength: 63
+                      pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                      type: string
+                    description: |-
+                      Additional labels of the claims, also of existing ones. A label that is removed here stays
+                      on these. At most 32.
+                    maxProperties: 32
+                    type: object
                   reserve:
                     description: |-
-                      Free space below which a broker refuses publishes, as a quantity; consumers can still settle
-                      messages. At least 16Mi, default 64Mi. A change restarts the brokers.
+                      Free space below which a broker refuses publishes, as a quantity; consumers can still
+                      acknowledge messages. At least 16Mi, default 64Mi. A change restarts the brokers.
                     maxLength: 21
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
@@ -2660,6 +3299,14 @@ spec:
                     description: |-
                       StorageClass of the disks. Default: the default of the Kubernetes cluster. Cannot be
                       changed, added or removed later.
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                    type: string
+                  volumeAttributesClassName:
+                    description: |-
+                      VolumeAttributesClass that each claim gets once it is bound. Needs Kubernetes 1.34. Default:
+                      the claims keep what they have.
                     maxLength: 253
                     minLength: 1
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
@@ -2757,7 +3404,7 @@ spec:
                       rule: has(self.selector) == (self.from == 'Selector')
                   clientObjects:
                     description: |-
-                      Lets clients with the right `declare` create queues and topics while they run, without
+                      Lets clients with the permission `declare` create queues and topics while they run, without
                       resources. The brokers restart when this is turned on or off, and take over other changes
                       within two minutes. Default: with a listener for Kafka or AMQP, 10000 in each of
                       `allowedNamespaces`; otherwise clients cannot declare anything.
@@ -2863,8 +3510,8 @@ spec:
               tls:
                 description: |-
                   Certificates of the brokers, for clients and other brokers that use TLS. The ports stay the
-                  same, and connections without TLS are still accepted. Default: certificates of the cluster's
-                  own authority.
+                  same, and connections without TLS are accepted unless a port requires it. Default:
+                  certificates of the cluster's own CA.
                 properties:
                   extraHosts:
                     description: |-
@@ -2878,9 +3525,16 @@ spec:
                       type: string
                     maxItems: 16
                     type: array
+                  grpc:
+                    description: Whether clients have to use TLS.
+                    enum:
+                    - Optional
+                    - Required
+                    - RequiredInEnforce
+                    type: string
                   nodes:
                     description: |-
-                      With `Managed`, the cluster has an authority of its own, and the operator gives each broker
+                      With `Managed`, the cluster has a CA of its own, and the operator gives each broker
                       a certificate for connections with other brokers and clients. With `None`, it gives and
                       renews none. Can be changed at any time, without a restart. Default: Managed.
                     enum:
@@ -2898,6 +3552,10 @@ spec:
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                     type: string
                 type: object
+                x-kubernetes-validations:
+                - fieldPath: .grpc
+                  message: "needs nodes: Managed, by which the operator reaches the brokers with TLS"
+                  rule: "!has(self.grpc) || self.grpc == 'Optional' || !has(self.nodes) || self.nodes == 'Managed'"
               update:
                 default:
                   strategy: Automatic
@@ -2910,6 +3568,13 @@ spec:
                       that all brokers support.
                     minimum: 1.0
                     type: integer
+                  restartAt:
+                    description: |-
+                      Each change of this text, usually the present time, restarts the brokers one by one. It does
+                      not schedule the restart. At most 64 characters.
+                    maxLength: 64
+                    minLength: 1
+                    type: string
                   strategy:
                     default: Automatic
                     description: |-
@@ -2940,17 +3605,14 @@ spec:
                         schedule:
                           description: |-
                             When the window opens, as in a CronJob: minute, hour, day of the month, month, day of the
-                            week. `0 2 * * 6` is two o'clock on Saturdays.
+                            week. `0 2 * * sat` is two o'clock on Saturdays.
                           maxLength: 100
-                          minLength: 9
+                          minLength: 6
                           type: string
                           x-kubernetes-validations:
-                          - message: must be five fields as in a CronJob, like `0 2 * * 6` for Saturdays at two
+                          - message: must be five fields as in a CronJob, like `0 2 * * sat`, or a word like `@daily`
                             rule: >-
-                              self.matches('^([*]|[0-5]?[0-9])([-,/][0-5]?[0-9])*
-                              ([*]|[01]?[0-9]|2[0-3])([-,/]([01]?[0-9]|2[0-3]))*
-                              ([*]|0?[1-9]|[12][0-9]|3[01])([-,/](0?[1-9]|[12][0-9]|3[01]))* ([*]|0?[1-9]|1[0-2]|[A-Z]{3})([-,/](0?[1-9]|1[0-2]|[A-Z]{3}))*
-                              ([*]|[0-7]|[A-Z]{3})([-,/]([0-7]|[A-Z]{3}))*$')
+                              self.matches('^([[:space:]]*,*([*?]|0*[0-5]?[0-9])(-(0*[0-5]?[0-9]))?(/0*[1-9][0-9]{0,3})?(,+([*?]|0*[0-5]?[0-9])(-(0*[0-5]?[0-9]))?(/0*[1-9][0-9]{0,3})?)*,*[[:space:]]+,*([*?]|0*(1?[0-9]|2[0-3]))(-(0*(1?[0-9]|2[0-3])))?(/0*[1-9][0-9]{0,3})?(,+([*?]|0*(1?[0-9]|2[0-3]))(-(0*(1?[0-9]|2[0-3])))?(/0*[1-9][0-9]{0,3})?)*,*[[:space:]]+,*([*?]|0*([1-9]|[12][0-9]|3[01]))(-(0*([1-9]|[12][0-9]|3[01])))?(/0*[1-9][0-9]{0,3})?(,+([*?]|0*([1-9]|[12][0-9]|3[01]))(-(0*([1-9]|[12][0-9]|3[01])))?(/0*[1-9][0-9]{0,3})?)*,*[[:space:]]+,*([*?]|0*([1-9]|1[0-2])|[A-Za-z]{3})(-(0*([1-9]|1[0-2])|[A-Za-z]{3}))?(/0*[1-9][0-9]{0,3})?(,+([*?]|0*([1-9]|1[0-2])|[A-Za-z]{3})(-(0*([1-9]|1[0-2])|[A-Za-z]{3}))?(/0*[1-9][0-9]{0,3})?)*,*[[:space:]]+,*([*?]|0*[0-7]|[A-Za-z]{3})(-(0*[0-7]|[A-Za-z]{3}))?(/0*[1-9][0-9]{0,3})?(,+([*?]|0*[0-7]|[A-Za-z]{3})(-(0*[0-7]|[A-Za-z]{3}))?(/0*[1-9][0-9]{0,3})?)*,*[[:space:]]*|@(yearly|annually|monthly|weekly|daily|midnight|hourly|every ([0-9.]+(h|m|s|ms))+))$')
                         timeZone:
                           description: "Time zone of the schedule, such as `Europe/Berlin`. Default: UTC."
                           maxLength: 64
@@ -2981,9 +3643,7 @@ spec:
                 - Enforce
                 type: string
               authority:
-                description: >-
-                  The authority that signs the certificates of the brokers; absent if there is
-                  none.
+                description: The CA that signs the certificates of the brokers; absent if there is none.
                 properties:
                   encryptionRequiredSince:
                     description: |-
@@ -2992,9 +3652,7 @@ spec:
                     format: date-time
                     type: string
                   expiresAt:
-                    description: >-
-                      Time at which its certificate ends. The operator replaces the authority a year
-                      before.
+                    description: Time at which its certificate ends. The operator replaces the CA a year before.
                     format: date-time
                     type: string
                   fingerprint:
@@ -3003,7 +3661,7 @@ spec:
                     type: string
                   step:
                     description: |-
-                      Step of the change from an earlier authority: `Trust` both, `Sign` by the new one, `Forget`
+                      Step of the change from an earlier CA: `Trust` both, `Sign` by the new one, `Forget`
                       the old one. Absent when no change is in progress.
                     maxLength: 64
                     type: string
@@ -3075,6 +3733,26 @@ spec:
                 description: Name of the Secret with the token for the control port.
                 maxLength: 253
                 type: string
+              defaultImage:
+                description: The image to which the brokers return when `spec.image` is removed.
+                properties:
+                  featureLevel:
+                    description: >-
+                      Feature level that the cluster had with it. From a higher one, the brokers do
+                      not return.
+                    format: int32
+                    type: integer
+                  insteadOf:
+                    description: The earlier image to which the brokers did not return for that reason.
+                    maxLength: 512
+                    type: string
+                  name:
+                    description: The image, with tag or digest.
+                    maxLength: 512
+                    type: string
+                required:
+                - name
+                type: object
               endpoint:
                 description: "Address for clients: `HOST:PORT`."
                 maxLength: 320
@@ -3087,8 +3765,8 @@ spec:
                 type: integer
               founding:
                 description: |-
-                  The brokers that founded the cluster, and its first settings. Written before the brokers
-                  receive them, and never changed.
+                  The brokers that bootstrapped the cluster, and its first settings. Written before the
+                  brokers receive them, and never changed.
                 properties:
                   done:
                     default: false
@@ -3345,6 +4023,12 @@ spec:
                 description: Number of broker pods that exist.
                 format: int32
                 type: integer
+              replication:
+                description: >-
+                  The last `config.replication` that the brokers have accepted. Absent until it
+                  is raised.
+                format: int32
+                type: integer
               restore:
                 description: The restore that the cluster begins or began with; absent if none was asked for.
                 properties:
@@ -3374,7 +4058,9 @@ spec:
                     format: date-time
                     type: string
                   state:
-                    description: "`Restoring`; `Restored`; or `Ignored`, if the cluster was founded without `spec.restore`."
+                    description: |-
+                      `Restoring`; `Restored`; `StartedEmpty`, if there was no backup; or `Ignored`, if the
+                      cluster was founded without `spec.restore`.
                     maxLength: 64
                     type: string
                   url:
