@@ -19,7 +19,8 @@ pub(crate) struct Args {
     /// [default: default]
     #[arg(short, long, env = "MILLRACE_NAMESPACE")]
     pub(crate) namespace: Option<String>,
-    /// End the hold of a restored cluster, in all namespaces. Paused queues stay paused
+    /// End the hold of a restored cluster, and remove the expired messages that it has kept, in all
+    /// namespaces. Paused queues stay paused
     #[arg(long, conflicts_with = "address")]
     pub(crate) all: bool,
     #[command(flatten)]
