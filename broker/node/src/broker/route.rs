@@ -255,7 +255,7 @@ impl Broker {
         };
         let mut shards = (0..=self.node.data_shards()).map(ShardId::new);
         shards.any(|shard| match self.node.led(shard) {
-            Led::Here => true,
+            Led::Here => self.node.check_fence(shard, self.node.host.now()).is_ok(),
             Led::There(_) => self.node.hosts(shard) || is_in_reach(shard),
             Led::Nobody => false,
         })
