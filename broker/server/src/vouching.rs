@@ -76,6 +76,12 @@ impl From<Refusal> for VouchError {
     }
 }
 
+impl std::fmt::Debug for Memory {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Memory").field(&self.0.node).finish()
+    }
+}
+
 impl Memory {
     pub(crate) fn new(node: NodeId, own: OwnIncarnation, peers: PeerIncarnations) -> Self {
         Self(Arc::new(Inner {
