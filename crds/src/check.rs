@@ -22,6 +22,7 @@ use std::collections::HashMap;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSONSchemaProps;
 use serde_json::{Map, Value};
 
+pub use metadata::is_qualified;
 pub use report::{Problem, Report};
 
 pub(crate) use defaults::fill as fill_defaults;

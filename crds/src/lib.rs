@@ -35,7 +35,7 @@ pub use backup::{
     FailedBackup, FinishedBackup, Keep, LocalClusterRef, RunningBackup,
 };
 pub use bucket::BucketRef;
-pub use check::{Checker, DEFAULT_NAMESPACE, Problem, Report, check};
+pub use check::{Checker, DEFAULT_NAMESPACE, Problem, Report, check, is_qualified};
 pub use cluster::{
     AccountTokens, AllowedFrom, AllowedNamespaces, Amounts, Auth, AuthorityStatus, AutoExpand,
     Backlog, BrokerCluster, BrokerClusterSpec, BrokerClusterStatus, BrokerConfig,

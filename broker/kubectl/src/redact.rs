@@ -17,6 +17,13 @@ pub(crate) fn resource(value: &mut Value) {
             if let Some(Value::Array(variables)) = object.get_mut("env") {
                 variables.iter_mut().for_each(variable);
             }
+            // Users add these containers, and may pass them passwords.
+            for list in ["initContainers", "sidecars"] {
+                let added = object.get_mut(list).and_then(Value::as_array_mut);
+                for container in added.into_iter().flatten().filter_map(Value::as_object_mut) {
+                    container.retain(|field, _| field != "args" && field != "command");
+                }
+            }
             object.values_mut().for_each(resource);
         }
         Value::Array(items) => items.iter_mut().for_each(resource),
@@ -69,6 +76,13 @@ mod tests {
                 ]}]},
             })
         );
+    }
+
+    #[test]
+    fn the_arguments_of_an_added_container_go() {
+        let mut pod = json!({"sidecars": [{"name": "logs", "args": ["--password=hunter2"]}]});
+        resource(&mut pod);
+        assert_eq!(pod, json!({"sidecars": [{"name": "logs"}]}));
     }
 
     #[test]

@@ -151,8 +151,9 @@ fn annotations(annotations: &Value, at: &Path) -> Vec<Violation> {
     found
 }
 
-/// Whether a key has the form `name` or `prefix/name`.
-fn is_qualified(key: &str) -> bool {
+/// Whether Kubernetes accepts this key of a label, such as `example.com/disk`.
+#[must_use]
+pub fn is_qualified(key: &str) -> bool {
     match key.split_once('/') {
         Some((prefix, name)) => is_subdomain(prefix) && is_name(name),
         None => is_name(key),

@@ -389,7 +389,8 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
     plan.steps
         .extend(whereabouts::whereabouts(desired, observed));
     // Last, so that a refused one holds up nothing else.
-    plan.steps.extend(amendments::amendments(desired, observed));
+    let amendments = amendments::amendments(desired, observed, &plan);
+    plan.steps.extend(amendments);
     plan
 }
 

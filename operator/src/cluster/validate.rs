@@ -266,6 +266,12 @@ fn settings(
 }
 
 fn disk(storage: &Storage, key: &ClusterKey) -> Result<Disk, Invalid> {
+    // The schema cannot check keys, and with a wrong one Kubernetes would create no further claim.
+    let mut keys = storage.labels.keys().chain(storage.annotations.keys());
+    if let Some(wrong) = keys.find(|it| !millrace_crds::is_qualified(it)) {
+        let problem = format!("{wrong:?} is no key of a label or annotation");
+        return Err(field("spec.storage", problem));
+    }
     let expansion = storage.auto_expand.as_ref().map(expansion);
     Ok(Disk {
         bytes: bytes("spec.storage.size", &storage.size)?,

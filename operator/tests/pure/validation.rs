@@ -67,6 +67,10 @@ fn a_field_that_an_older_schema_let_through_is_named() {
         (json!({ "replicas": 10 }), "spec.replicas"),
         (json!({ "replicas": 0 }), "spec.replicas"),
         (
+            json!({ "storage": { "labels": { "a b": "c" } } }),
+            "spec.storage",
+        ),
+        (
             json!({ "storage": { "size": "much" } }),
             "spec.storage.size",
         ),

@@ -7,12 +7,12 @@
 use millrace_crds::Reconcile;
 use serde_json::json;
 
-use super::Step;
+use super::{Plan, Step};
 use crate::cluster::certificates::AuthorityState;
 use crate::cluster::desired::Desired;
 use crate::cluster::facts::{Claim, Observed};
 
-pub(super) fn amendments(desired: &Desired, observed: &Observed) -> Vec<Step> {
+pub(super) fn amendments(desired: &Desired, observed: &Observed, plan: &Plan) -> Vec<Step> {
     if desired.reconcile != Reconcile::Active {
         return Vec::new();
     }
@@ -28,6 +28,10 @@ pub(super) fn amendments(desired: &Desired, observed: &Observed) -> Vec<Step> {
         .iter()
         .filter(|it| !it.leaving && it.cluster_id.as_deref() == id);
     steps.extend(ours.clone().filter_map(|claim| metadata(desired, claim)));
+    // Kubernetes may refuse the class for good, which must not hide what other work waits for.
+    if plan.waiting.is_some() || !plan.steps.is_empty() {
+        return steps;
+    }
     let class = &desired.disk.attributes_class;
     let lacks =
         |it: &&Claim| class.is_some() && it.volume.is_there() && it.attributes_class != *class;
