@@ -84,11 +84,11 @@ async fn azurite_keeps_backups_with_a_key_and_with_a_sas_token() -> Result<()> {
 
     let mut sign = Command::new("node");
     sign.arg(cache::source(SCRIPTS).join("sas.mjs"))
-        .args([ACCOUNT, ACCOUNT_KEY]);
-    let sas = program::run(sign, "").await?.lines.concat();
+        .args([ACCOUNT, ACCOUNT_KEY, BUCKET]);
+    let sas = program::run(sign, "").await?.lines;
     let endpoint = format!("http://{address}/{ACCOUNT}");
     program::succeed(put(
-        &format!("{endpoint}/{BUCKET}?restype=container&{sas}"),
+        &format!("{endpoint}/{BUCKET}?restype=container&{}", sas[0]),
         "",
     ))
     .await?;
@@ -103,7 +103,7 @@ async fn azurite_keeps_backups_with_a_key_and_with_a_sas_token() -> Result<()> {
         "{wrong:?}"
     );
     round_trip(&place("AZURE_STORAGE_KEY", ACCOUNT_KEY), "").await?;
-    round_trip(&place("AZURE_STORAGE_SAS_TOKEN", &sas), "").await
+    round_trip(&place("AZURE_STORAGE_SAS_TOKEN", &sas[1]), "").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
