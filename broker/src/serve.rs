@@ -58,6 +58,10 @@ Exit codes:
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXIT_CODES)]
 pub(crate) struct Args {
+    // First, because these options read --dev, --listen and --memory-limit, and clap removes each
+    // value when it fills its field.
+    #[command(flatten)]
+    listeners: listeners::ListenerOptions,
     /// Run a broker for development: every protocol and the web UI at the host of --listen, on
     /// their usual ports or, if those are taken, on free ones. Prints the URLs, lets clients
     /// declare, and logs only warnings. Without --data-dir, the data is deleted at exit
@@ -212,8 +216,6 @@ pub(crate) struct Args {
     /// File to write when the node is ready: its addresses, as JSON
     #[arg(long, value_name = "FILE", env = "MILLRACE_READY_FILE")]
     ready_file: Option<PathBuf>,
-    #[command(flatten)]
-    listeners: listeners::ListenerOptions,
     // These options come last, because clap puts all options after them under the same heading.
     #[command(flatten)]
     peering: peering::Options,
@@ -517,6 +519,20 @@ fn size(text: &str) -> Result<u64, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_listeners_see_the_other_options() {
+        use clap::{Args as _, FromArgMatches as _};
+
+        let command = Args::augment_args(clap::Command::new("serve"));
+        let line = "serve --dev --listen 127.0.0.9:1 --memory-limit 8Mi";
+        let args = Args::from_arg_matches(&command.get_matches_from(line.split(' '))).unwrap();
+        assert_eq!(args.listeners.others.len(), fronts().len());
+        for listener in args.listeners.others {
+            assert_eq!(listener.listen.ip(), args.listen.ip());
+            assert_eq!(listener.settings.connections_max, 4096);
+        }
+    }
 
     #[test]
     fn sizes_are_read_as_kubernetes_writes_them() {
