@@ -94,6 +94,8 @@ impl Client {
             Change::Bind { topic } => broker.bind(binding(topic), Vec::new()).await,
             Change::Unbind { topic } => broker.bind(Vec::new(), binding(topic)).await,
             Change::Publish => {
+                // As the cluster API does: a node that was frozen has missed the declaration.
+                broker.find(&address).await?;
                 let mut records = Vec::new();
                 push_record(
                     &mut records,
