@@ -124,16 +124,16 @@ public final class Client implements AutoCloseable {
   /**
    * Like {@link #cancel(String, long)}, but cannot remove another message by mistake.
    *
-   * @throws IllegalArgumentException if the receipt is not of this queue, or has no offset
+   * @throws IllegalArgumentException unless a publish to this queue has returned this very object,
+   *     with an offset
    */
   public boolean cancel(String queue, Receipt receipt) {
     String whole = complete(queue, "queue");
-    if (!whole.equals(receipt.address())) {
-      throw new IllegalArgumentException(
-          "receipt of \"" + receipt.address() + "\": want one of " + whole);
-    }
     if (receipt.offset().isEmpty()) {
       throw new IllegalArgumentException("receipt without an offset: want one that was synced");
+    }
+    if (!ReceiptOrigins.isOf(receipt, whole)) {
+      throw new IllegalArgumentException("receipt: want the one of a publish to " + whole);
     }
     return cancel(whole, receipt.offset().getAsLong());
   }

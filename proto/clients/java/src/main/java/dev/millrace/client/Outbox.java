@@ -333,9 +333,10 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
             stored.offsets == null
                 ? OptionalLong.empty()
                 : OptionalLong.of(stored.offsets.first + place);
-        receipt.complete(
-            new Receipt(
-                stored.partition, offset, isSynced, stored.replicas, stored.duplicate, address));
+        Receipt made =
+            new Receipt(stored.partition, offset, isSynced, stored.replicas, stored.duplicate);
+        ReceiptOrigins.note(made, address);
+        receipt.complete(made);
       }
     }
     free(batch.items, null);
