@@ -238,7 +238,7 @@ proptest! {
     #[test]
     fn a_quiet_store_ends_with_at_most_twice_its_live_bytes(
         rounds in prop::collection::vec(
-            (0_u64..3, prop::collection::vec(0..=18, 1..30), 0..=18, any::<u64>()),
+            (0_u64..3, prop::collection::vec(0_usize..=18, 1..30), 0_usize..=18, any::<u64>()),
             1..8,
         ),
         is_reopened: bool,
