@@ -170,7 +170,7 @@ fn grown(world: &mut World) -> Result<Verdict> {
 
 fn replicated(world: &mut World) -> Result<Verdict> {
     const HOME: &str = "millrace-test-copies";
-    let resize = |count: u32| {
+    let resize = |world: &World, count: u32| {
         let cluster = serde_json::json!({
             "apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster",
             "metadata": { "name": CLUSTER },
@@ -179,19 +179,19 @@ fn replicated(world: &mut World) -> Result<Verdict> {
         world.shell.apply(HOME, &cluster.to_string())?;
         wait_stable(world, HOME)
     };
-    let story = || {
+    let story = |world: &mut World| {
         world.shell.apply(HOME, LOAD)?;
-        resize(1)?;
+        resize(world, 1)?;
         world.wait_for(HOME, "queue.millrace.dev/load", "Ready", STABLE_LIMIT)?;
         let load = Load::start(world, "copies", HOME)?;
-        let grown = resize(3).and_then(|()| status(world, HOME));
+        let grown = resize(world, 3).and_then(|()| status(world, HOME));
         load.finish(world)?;
         let nodes = &grown?["nodes"];
         ensure!((0..3).all(|at| nodes[at]["votes"] == 5), "{nodes}");
         Ok(Verdict::Holds)
     };
     world.shell.kubectl(&["create", "namespace", HOME])?;
-    let verdict = story();
+    let verdict = story(world);
     super::remove::delete_namespace(world, HOME)?;
     verdict
 }
