@@ -6,11 +6,13 @@ use std::time::SystemTime;
 use futures::future::join_all;
 use hmac::{Hmac, Mac as _};
 use millrace_proto::v1;
+use millrace_proto::v1::publisher_client::PublisherClient;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tonic::Code;
+use tonic::transport::Channel;
 
 use crate::access::using;
 use crate::listeners::{USERS, dropped, metric, with_plain_lines};
@@ -282,13 +284,17 @@ async fn open_streams_of_grpc_are_bounded_and_stop_no_other_namespace() {
             .publish(publish_request(QUEUE, vec![message("x")]))
             .await
             .unwrap();
-        for _ in 0..900 {
-            let (sender, outbound) = frames();
-            match within(publisher.publish_stream(outbound)).await {
-                Ok(replies) => streams.push((sender, replies)),
-                Err(status) => {
-                    refusal = Some(detail(&status));
-                    break;
+        for _ in 0..9 {
+            let open = |mut publisher: PublisherClient<Channel>| async move {
+                let (sender, outbound) = frames();
+                (sender, within(publisher.publish_stream(outbound)).await)
+            };
+            for (sender, opened) in
+                join_all(vec![publisher.clone(); 100].into_iter().map(open)).await
+            {
+                match opened {
+                    Ok(replies) => streams.push((sender, replies)),
+                    Err(status) => refusal = Some(detail(&status)),
                 }
             }
         }
