@@ -26,7 +26,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
-TOPIC = "orders"
+TOPIC = "invoices"
 PARTITIONS = 3
 SECONDS = 60
 
