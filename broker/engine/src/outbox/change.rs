@@ -81,6 +81,8 @@ pub struct DelayedBatch {
     pub dedup: Option<Dedup>,
     /// Lower bound of the time for which the exchange remembers dedup ids.
     pub dedup_ms: u64,
+    /// True if a pump moves the messages. No limit of dedup ids may then stop it.
+    pub is_moved: bool,
 }
 
 /// The messages of one step that a target gets.

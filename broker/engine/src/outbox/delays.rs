@@ -4,7 +4,7 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use millrace_types::{Address, Count, Elapsed, Offset, Stamp, Wall};
+use millrace_types::{Address, Count, Elapsed, ErrorCode, Offset, Stamp, Wall};
 use serde::{Deserialize, Serialize};
 
 use super::{Cause, DelayedBatch, Outbox, Unrouted, session_hash};
@@ -79,6 +79,9 @@ impl Delays {
             match own.seen.look(&attempt) {
                 Ok(None) => own.seen.note(&attempt, held.end()),
                 Ok(Some(offsets)) => return Outcome::Repeated(offsets),
+                Err(it) if batch.is_moved && it.code == ErrorCode::LimitReached => {
+                    own.seen.note(&attempt, held.end());
+                }
                 Err(refusal) => return Outcome::Refused(refusal),
             }
         }

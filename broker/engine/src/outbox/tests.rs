@@ -181,6 +181,7 @@ fn a_full_lane_holds_back_the_due_messages_of_its_exchange_without_a_timer() {
         messages: vec![(at(9).wall, 1), (at(5).wall, large), (at(5).wall, 1)],
         dedup: None,
         dedup_ms: 0,
+        is_moved: false,
     };
     delays.push(&batch, at(0).elapsed, &mut bench.held, &mut bench.changes);
     let mut left = |bench: &mut Bench, now| {

@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use millrace_engine::Way;
 use millrace_engine::catalogue::Role;
 use millrace_engine::outcome::Outcome;
 use millrace_proto::v1;
@@ -51,7 +52,7 @@ impl Broker {
             self.check_delay_memory(exchange)?;
             let permit = node.admit(shard, batch.records.len() as u64)?;
             Ok((
-                node.delay(shard, exchange, batch.records, batch.dedup)?,
+                node.delay(shard, exchange, batch.records, batch.dedup, Way::Publish)?,
                 permit,
             ))
         };

@@ -2,6 +2,7 @@
 //! them: publishes go to the exchange's own, and a pump uses the one that it runs for.
 
 use bytes::Bytes;
+use millrace_engine::Way;
 use millrace_engine::command::{Dedup, DedupId};
 use millrace_engine::outbox::{DelayedBatch, OutboxChange};
 use millrace_engine::outcome::Outcome;
@@ -55,7 +56,8 @@ impl Node {
         shard: ShardId,
         exchange: &Address,
         records: Bytes,
-        dedup: Option<Dedup>,
+        mut dedup: Option<Dedup>,
+        way: Way,
     ) -> Result<Pending<Outcome>, Refusal> {
         let (now, mut body, mut messages) = (self.system_time(), Vec::new(), Vec::new());
         let mut stored =
@@ -72,15 +74,19 @@ impl Node {
             messages.push((stored.published_at, bytes));
         }
         let view = self.catalogue.view.borrow().clone();
-        let dedup_ms = match dedup.map(|it| it.id) {
-            Some(DedupId::Message(_)) => view.topology()?.bound_dedup_ms(exchange),
-            _ => None,
-        };
+        let mut dedup_ms = None;
+        if let Some(dedup) = &mut dedup
+            && matches!(dedup.id, DedupId::Message(_))
+        {
+            dedup.id = id_with_keys(&stored)?;
+            dedup_ms = view.topology()?.bound_dedup_ms(exchange);
+        }
         let change = OutboxChange::Delay(DelayedBatch {
             exchange: exchange.clone(),
             messages,
             dedup,
             dedup_ms: dedup_ms.unwrap_or(DEDUP_MS_DEFAULT),
+            is_moved: way != Way::Publish,
         });
         Ok(self.start(shard, change.into(), body.into_boxed_slice().into()))
     }
@@ -102,6 +108,16 @@ impl Node {
         }
         Ok(())
     }
+}
+
+/// Messages with the same dedup id and other keys may be for other queues, and are no duplicates.
+fn id_with_keys(stored: &LiveMessage) -> Result<DedupId, Refusal> {
+    let message = stored.message()?;
+    let mut parts = MoreKeys::decode(stored.record.clone())
+        .unwrap_or_default()
+        .keys;
+    parts.extend([message.subject, message.dedup_id]);
+    Ok(DedupId::of_message(&parts.join("\0")))
 }
 
 fn too_large(exchange: &Address) -> Refusal {

@@ -122,7 +122,11 @@ async fn a_message_that_is_repeated_at_any_node_waits_once() {
         node.has_every_feature().await;
         node.publish(X, vec![once.clone()]).await;
     }
-    nodes[0].publish(X, vec![after(1.0, "last")]).await;
+    let other_key = v1::Message {
+        dedup_id: once.dedup_id,
+        ..after(1.0, "last")
+    };
+    nodes[0].publish(X, vec![other_key]).await;
 
     assert_eq!(until(&nodes[0], A, "last").await, ["once", "last"]);
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use millrace_engine::Way;
 use millrace_engine::catalogue::DeadRoute;
 use millrace_engine::command::{BatchHeader, Command};
 use millrace_proto::v1::Message;
@@ -268,7 +269,13 @@ async fn to_delay(
     let mut started = Vec::new();
     for letter in letters {
         let dedup = Some(numbered::dedup(outbox.source, letter.number, outbox.first));
-        let one = node.delay(outbox.shard, exchange, letter.delayed.clone(), dedup);
+        let one = node.delay(
+            outbox.shard,
+            exchange,
+            letter.delayed.clone(),
+            dedup,
+            Way::DeadLetter,
+        );
         started.push((letter.number, one));
     }
     for (number, one) in started {

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use millrace_engine::Shard;
 use millrace_engine::command::outbox_source;
 use millrace_engine::exchange::Passage;
 use millrace_engine::outbox::{LaneShare, LaneTarget, OutboxChange, TargetKind, Unrouted};
+use millrace_engine::{Shard, Way};
 use millrace_proto::v1::Message;
 use millrace_types::{Address, LiveSource, Refusal, ShardId, Wall};
 
@@ -82,7 +82,7 @@ pub(super) async fn step(node: &Arc<Node>, shard: ShardId) -> Result<(), PumpEnd
     for (exchange, number, record) in routes.delayed {
         let dedup = Some(numbered::dedup(outbox_source(shard), number, first));
         delaying.push(
-            node.delay(shard, exchange, record, dedup)
+            node.delay(shard, exchange, record, dedup, Way::Copy)
                 .map_err(refused)?
                 .answer(),
         );

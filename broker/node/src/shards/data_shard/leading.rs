@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use millrace_engine::Ahead;
 use millrace_engine::command::Command;
+use millrace_engine::outbox::OutboxChange;
 use millrace_engine::outcome::Outcome;
 use millrace_types::Refusal;
 
@@ -72,6 +73,9 @@ impl DataShard {
             | Command::AcceptDead { .. }
             | Command::LastValues { .. }
             | Command::Clients { .. } => self.node.check_fence(self.id, now),
+            Command::Outbox {
+                outbox_change: Some(change),
+            } if matches!(**change, OutboxChange::Delay(_)) => self.node.check_fence(self.id, now),
             _ => Ok(()),
         }
     }

@@ -187,7 +187,7 @@ fn delayed_messages_of_a_missing_exchange_are_dropped_after_a_minute() {
             .broker(leader)
             .delay_shard(&address(DELAYED))
             .unwrap();
-        node.delay(shard, &gone, records, None)
+        node.delay(shard, &gone, records, None, millrace_engine::Way::Copy)
             .unwrap()
             .answer()
             .await
