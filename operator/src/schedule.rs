@@ -105,19 +105,18 @@ fn is_daily_only_here(fields: &[String]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use millrace_crds::Checker;
     use serde_json::json;
 
     use super::*;
 
-    fn is_in_schema(schedule: &str) -> bool {
+    fn is_in_schema(checker: &mut Checker, schedule: &str) -> bool {
         let cluster = json!({
             "apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster",
             "metadata": { "name": "a" },
             "spec": { "update": { "windows": [{ "schedule": schedule, "duration": "1h" }] } },
         });
-        millrace_crds::check(&cluster.to_string(), "a")
-            .errors
-            .is_empty()
+        checker.check(&cluster.to_string(), "a").errors.is_empty()
     }
 
     fn first_times(schedule: &Schedule) -> String {
@@ -133,10 +132,15 @@ mod tests {
     /// `tests/kube/oracles` checks the same table with the parser of Kubernetes.
     #[test]
     fn schema_and_parser_agree_with_a_cron_job() {
+        let mut checker = Checker::new();
         for line in include_str!("../tests/golden/schedules.txt").lines() {
             let (text, expected) = line.split_once(" => ").unwrap();
             let parsed = Schedule::parse(text, "UTC");
-            assert_eq!(is_in_schema(text), parsed.is_ok(), "{text}: {parsed:?}");
+            assert_eq!(
+                is_in_schema(&mut checker, text),
+                parsed.is_ok(),
+                "{text}: {parsed:?}"
+            );
             let found = parsed.as_ref().map(first_times);
             assert_eq!(found.as_deref().unwrap_or("invalid"), expected, "{text}");
             assert_eq!(parsed.ok().and_then(|it| it.difference), None);
