@@ -133,7 +133,6 @@ pub(crate) fn lasting_reason(refusal: &Refusal) -> Option<ReasonCode> {
         ErrorCode::QueueFull
             | ErrorCode::Paused
             | ErrorCode::MessageTooLarge
-            | ErrorCode::DiskFull
             | ErrorCode::LimitReached
             | ErrorCode::InvalidArgument
             | ErrorCode::Orphaned

@@ -285,9 +285,8 @@ fn a_shard_without_a_leader_is_named_and_a_node_that_leads_nothing_is_not_missed
         cluster.kill(owner);
         cluster.host.sleep(ELECTION).await;
 
-        let refusal = cluster.cut(other, 4 * PAUSE_MAX).await.unwrap_err();
-        let cause = format!("shard {shard} has no leader that answers");
-        assert!(refusal.message.contains(&cause), "{refusal}");
+        let absent = cluster.cut(other, SOON).await.unwrap().absent;
+        assert!(absent.keys().eq([&shard]), "{absent:?}");
 
         cluster.start(owner);
         cluster.kill(third);
