@@ -159,13 +159,12 @@ fn a_node_without_the_catalogue_that_reaches_no_peer_waits_and_knows_no_leader()
         471,
         |_| {},
         |cluster| async move {
-            let new = cluster.add(0, None).await;
-            cluster.settles(&[0, 1, 2, new]).await;
-            let lacks = |node: &usize| !cluster.broker(*node).node.hosts(ShardId::METADATA);
-            let node = (0..4).find(lacks).unwrap();
-            let (broker, id) = (cluster.broker(node), cluster.id(node));
-            cluster.isolate(node);
+            cluster.settles(&[0, 1, 2]).await;
+            let (broker, id) = (cluster.broker(0), cluster.id(0));
+            cluster.isolate(0);
             cluster.host.sleep(SOON).await;
+            let catalogue = broker.node.slots.owned(ShardId::METADATA);
+            catalogue.quarantine("the volume is a copy".into());
             cluster.net.state().calls.clear();
             let since = cluster.host.elapsed();
 

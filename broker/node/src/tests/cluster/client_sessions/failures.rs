@@ -163,7 +163,9 @@ fn only_the_client_of_a_delayed_will_waits_for_it() {
             fleet.watch(lost, "#").await,
             fleet.watch(leader, "will").await,
         );
-        fleet.isolate(lost);
+        // The outbox waits for a silent node for longer than a connect waits for the outbox.
+        let slow = fleet.id(lost);
+        fleet.net.state().call_delays.insert(slow, SILENCE / 2);
         let first = fleet.live_message("a.x", "first", Qos::ExactlyOnce);
         stalling.publish_once(1, first).await.await.unwrap();
         drop(old);
@@ -174,6 +176,7 @@ fn only_the_client_of_a_delayed_will_waits_for_it() {
 
         assert!(bystander.take_predecessors().is_none());
         assert_eq!(wills.try_next(), Ok(None));
+        fleet.net.state().call_delays.clear();
         back.take_predecessors().unwrap().await.unwrap();
         assert_eq!(text_of(&wills.try_next().unwrap().unwrap().message), "c");
     });
