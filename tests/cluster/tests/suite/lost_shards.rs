@@ -35,8 +35,8 @@ async fn confirms_only_what_stays(absence: Absence) -> Result<()> {
     let through_lost = Client::connect(ClientOptions::new(nodes.broker(lost)?.url()).no_direct())?;
     let port = nodes.broker(other)?.addresses().control;
     let empty = format!("recover --from {other_id} --empty-shard {shard}");
-    let refused = given::order(port, &empty).await.unwrap_err();
-    assert_has(&refused.to_string(), "is not lost");
+    let refused = given::order(port, &empty).await.err();
+    assert_has(&format!("{refused:?}"), "is not lost");
 
     match absence {
         Absence::Killed => nodes.kill(lost),
@@ -52,7 +52,15 @@ async fn confirms_only_what_stays(absence: Absence) -> Result<()> {
     let returning = async {
         let launch = match absence {
             Absence::Killed => Some(nodes.launch(lost)?),
-            Absence::Frozen => nodes.resume(lost).map(|()| None)?,
+            Absence::Frozen => {
+                nodes.resume(lost)?;
+                until("the cordoned broker sends clients away", SOON, async || {
+                    let log = nodes.broker(lost)?.log();
+                    Ok(log.contains("sends its clients away").then_some(()))
+                })
+                .await?;
+                None
+            }
         };
         given::order(port, &format!("uncordon {lost_id}")).await?;
         anyhow::Ok(launch)

@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use millrace_types::ErrorCode;
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -15,7 +16,8 @@ use crate::base::system::lock;
 use crate::base::tasks::Kind;
 
 /// What clients and the log are told.
-pub const NO_MAJORITY: &str = "the broker reaches no majority of its cluster; connect to another";
+pub const NO_MAJORITY: &str =
+    "the broker reaches no majority of its cluster, or is cordoned; connect to another";
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Looks in a row without a leader. They are counted, so that a pause of this node closes nothing.
@@ -71,13 +73,16 @@ impl AuthLayer {
 
     fn lacks_majority(&self) -> bool {
         let broker = self.broker();
-        !broker.knows_leaders() && broker.catalogue().borrow().roster().nodes().count() > 1
+        let view = broker.catalogue().borrow().clone();
+        // A cordoned node gives up the catalogue with its last replica, and then finds no queue.
+        let lacks_catalogue = (view.topology()).is_err_and(|it| it.code == ErrorCode::NotLeader);
+        lacks_catalogue || (!broker.knows_leaders() && view.roster().nodes().count() > 1)
     }
 
     fn send_clients_away(&self) {
         let table = self.connection_table();
         if !table.is_cut_off.swap(true, Ordering::Relaxed) {
-            warn!("this node reaches no majority, and sends its clients away until it does");
+            warn!("this node reaches no majority or has no catalogue, and sends its clients away");
         }
         let rows = Vec::from_iter(lock(&table.rows).by_number.values().cloned());
         for row in rows {
