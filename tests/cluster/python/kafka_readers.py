@@ -15,6 +15,7 @@ TOPIC = "shop/events"
 SETTINGS: dict[str, Any] = {
     "bootstrap.servers": sys.argv[1],
     "enable.metrics.push": False,
+    "log_level": 0,
     "reconnect.backoff.max.ms": 500,
     "heartbeat.interval.ms": 500,
 }

@@ -236,13 +236,14 @@ impl DataShard {
         }
         let caller = caller.unwrap_or_else(|| Caller::Reply(Reply::none()));
         self.count_work(&entry.command, body.len());
-        let (outcome, effects) = self.state.apply(index, &entry, body);
+        let (mut outcome, effects) = self.state.apply(index, &entry, body);
         self.note(&entry.command, &outcome);
         if !self.log.leads() {
             self.answer_late(caller, outcome);
             return;
         }
         self.count(&entry.command, &outcome);
+        self.soften_orphaned(&mut outcome);
         match self.check_may_confirm(&entry.command, now) {
             Ok(()) => self.answer(&entry.command, caller, outcome, now),
             Err(refusal) => caller.refuse(refusal.unknown()),

@@ -2,6 +2,7 @@
 //! it, these shards continue with the replicas of this node alone.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use millrace_engine::catalogue::{CatalogueCommand, CatalogueEntry};
@@ -51,10 +52,14 @@ impl Worker {
     pub(super) fn go_on_alone(&mut self, recovery: &Recovery) -> RecoveryOutcome {
         let mut outcome = RecoveryOutcome::default();
         let leaders = &self.node.peers.leaders;
-        let level = self.node.catalogue.view.borrow().roster().feature_level();
         // The level is unknown (0) if the catalogue is lost, too. Then all nodes are assumed to
-        // have the version of this one, which was told to recover.
-        let numbers = (level == 0 || level >= RESTORE_LEVEL).then_some(recovery.at);
+        // offer the level of this one, which was told to recover.
+        let catalogue = &self.node.catalogue;
+        let level = match catalogue.view.borrow().roster().feature_level() {
+            0 => catalogue.feature_level_max.load(Ordering::Relaxed),
+            level => level,
+        };
+        let numbers = (level >= RESTORE_LEVEL).then_some(recovery.at);
         // A stored order is for a disk that was restored from a copy.
         let expired = match self.node.disk.data_dir.recovery_order() {
             Some(_) => Expired::Keep,

@@ -117,14 +117,15 @@ async fn ask(node: &Arc<Node>) -> Option<Roster> {
     sound.max_by_key(Roster::revision)
 }
 
-/// The other nodes that may know the roster: those in the latest roster that this node has, and the
-/// founders.
+/// The other nodes that may know the roster: those in the latest roster that this node has, the
+/// founders, and those that answer pings. A sole founder without a catalogue knows only the last.
 pub(crate) fn others(node: &Node) -> BTreeSet<NodeId> {
     let roster = node.roster();
     let founding = node.disk.data_dir.cluster().and_then(|it| it.founding);
     let founders = founding.iter().flat_map(Founding::founders);
     let founders = founders.map(|founder| founder.node);
     let all = roster.nodes().map(|(id, _)| id).chain(founders);
+    let all = all.chain(node.wall_clock.witnesses(node.host.now()));
     all.filter(|id| *id != node.disk.data_dir.node()).collect()
 }
 

@@ -1,12 +1,36 @@
 //! Decides what the leader of a restored shard must not remove yet.
 
+use std::sync::atomic::Ordering;
+
 use millrace_engine::group::Group;
+use millrace_engine::outcome::Outcome;
 use millrace_engine::{HoldStage, Partition};
+use millrace_types::ErrorCode;
 
 use super::DataShard;
 use crate::catalogue::view::CatalogueView;
+use crate::node::options::RETRY_AFTER_MS;
 
 impl DataShard {
+    /// Makes the refusal of a restored object temporary while its declaration may be on its way.
+    /// Clients that have stayed running would take `ORPHANED` as final.
+    pub(super) fn soften_orphaned(&self, outcome: &mut Outcome) {
+        match outcome {
+            _ if self.shard().hold() == HoldStage::Never => {}
+            Outcome::Several(all) => all.iter_mut().for_each(|it| self.soften_orphaned(it)),
+            Outcome::Refused(refusal) if refusal.code == ErrorCode::Orphaned => {
+                let catalogue = &self.node.catalogue;
+                if catalogue.expects_topology.load(Ordering::Relaxed)
+                    || self.shard().configured_revision() < catalogue.view.borrow().revision()
+                {
+                    refusal.code = ErrorCode::ShardUnavailable;
+                    refusal.retry_after_ms = Some(RETRY_AFTER_MS);
+                }
+            }
+            _ => {}
+        }
+    }
+
     /// Says in the log that a restore has kept expired messages.
     pub(super) fn log_kept_expired(&self) {
         if let messages @ 1.. = self.shard().kept_expired() {

@@ -260,6 +260,10 @@ fn a_queue_that_comes_long_after_its_topic_misses_nothing() {
         cluster.restore(Restored::default()).await;
         let refused = cluster.publish(0, TOPIC, "early").await.unwrap_err();
         assert!(refused.message.contains("restore"), "{refused}");
+        cluster.broker(0).expect_topology();
+        let refused = cluster.publish(0, TOPIC, "early").await.unwrap_err();
+        assert!(refused.code.is_retryable(), "{refused}");
+        cluster.broker(0).topology_came();
         cluster.declare_again(vec![short_lived_topic()]).await;
         cluster.host.sleep(LONG).await;
         assert_eq!(cluster.warnings_of(QUEUE).await, ["AwaitsResource"]);

@@ -230,3 +230,23 @@ fn a_follower_with_a_damaged_journal_is_replaced() {
 fn a_node_whose_catalogue_is_damaged_learns_from_others_that_it_is_replaced() {
     a_follower_loses(134, Some(ShardId::METADATA), Rots::Checkpoint);
 }
+
+#[test]
+fn the_only_founder_finds_the_others_without_its_catalogue() {
+    alone(138, |cluster| async move {
+        for _ in 0..2 {
+            cluster.add(0, None).await;
+        }
+        cluster.settles(&[0, 1, 2]).await;
+        let former = cluster.replica(0, ShardId::METADATA);
+        cluster.isolate(0);
+        cluster.broker(0).disown().await.unwrap();
+        cluster.kill(0);
+        cluster.start(0);
+        cluster.join(0);
+        let wall = cluster.broker(1).wall();
+        cluster.broker(0).heard_clock(cluster.id(1), wall);
+
+        cluster.is_replaced(0, ShardId::METADATA, former).await;
+    });
+}
