@@ -289,7 +289,8 @@ impl DataDir {
     }
 
     /// True if a node has run here at this feature level, which has to be 4 or higher.
-    pub(crate) fn has_run_at(&self, feature_level: u32) -> bool {
+    #[must_use]
+    pub fn has_run_at(&self, feature_level: u32) -> bool {
         self.lock().version >= identity::version_at(feature_level)
     }
 

@@ -56,8 +56,10 @@ impl Catalogue {
         (is_news && stage == present).then_some(Command::Hold { stage })
     }
 
-    /// Does for shards that are added later, and for orphans, what `Command::Renumber` does.
+    /// Does for shards that are added later, and for orphans, what `Command::Renumber` does. The
+    /// catalogue of an older backup rises to the feature level that this needs.
     pub fn renumber(&mut self, at: Wall) {
+        Arc::make_mut(&mut self.roster).require_level(crate::RENUMBER_LEVEL);
         self.topology.renumbered_at = self.topology.renumbered_at.max(Some(at));
         self.topology.keeps_orphans = self.index.first_expiry().is_some_and(|it| it <= at);
     }

@@ -2,7 +2,6 @@
 //! it, these shards continue with the replicas of this node alone.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use millrace_engine::catalogue::{CatalogueCommand, CatalogueEntry};
@@ -53,10 +52,10 @@ impl Worker {
         let mut outcome = RecoveryOutcome::default();
         let leaders = &self.node.peers.leaders;
         // The level is unknown (0) if the catalogue is lost, too. Then all nodes are assumed to
-        // offer the level of this one, which was told to recover.
-        let catalogue = &self.node.catalogue;
-        let level = match catalogue.view.borrow().roster().feature_level() {
-            0 => catalogue.feature_level_max.load(Ordering::Relaxed),
+        // know `BeginAnew`, since this one was told to recover.
+        let level = match self.node.roster().feature_level() {
+            0 if self.node.disk.data_dir.has_run_at(RENUMBER_LEVEL) => RENUMBER_LEVEL,
+            0 => RESTORE_LEVEL,
             level => level,
         };
         let numbers = (level >= RESTORE_LEVEL).then_some(recovery.at);
@@ -99,7 +98,7 @@ fn begin_anew(shard: ShardId, at: Wall, expired: Expired, level: u32) -> Bytes {
 /// The command that skips as many kinds of numbers as a feature level allows.
 pub(crate) const fn renumbering(at: Wall, expired: Expired, level: u32) -> Command {
     match level {
-        1..RENUMBER_LEVEL => Command::BeginAnew { at },
+        0..RENUMBER_LEVEL => Command::BeginAnew { at },
         _ => Command::Renumber { at, expired },
     }
 }

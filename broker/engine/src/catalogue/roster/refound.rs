@@ -51,6 +51,10 @@ impl Roster {
         Ok(roster)
     }
 
+    pub(in crate::catalogue) fn require_level(&mut self, level: u32) {
+        self.feature_level = self.feature_level.max(level);
+    }
+
     /// True from a restore until every data shard has had its voters. The cluster takes no messages
     /// meanwhile, because it would acknowledge them with fewer copies than it promises.
     #[must_use]

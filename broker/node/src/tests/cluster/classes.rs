@@ -15,6 +15,10 @@ impl Cluster {
     /// Publishes to a queue through the node that leads it.
     async fn send(&self, to: &str, text: &str) -> Acknowledged {
         let leader = self.leader(self.shard(to), &self.alive()).await;
+        let (broker, since) = (self.broker(leader), self.host.elapsed());
+        while broker.node.check_room_of(self.shard(to)).is_err() {
+            self.wait(since, "a sole voter has its lease").await;
+        }
         self.publish(leader, to, text).await.unwrap()
     }
 
