@@ -1,7 +1,7 @@
 //! Disk space comes back without traffic, on leaders and followers.
 
 use millrace_engine::spec::Compaction;
-use millrace_storage::{CountedDisk, Disk, OpenMode};
+use millrace_storage::{Area, CountedDisk, Disk, OpenMode};
 use millrace_types::ErrorCode;
 use proptest::prelude::*;
 
@@ -222,13 +222,11 @@ fn a_stream_under_retention_is_written_about_once() {
             removals: Vec::new(),
         };
         broker.apply_topology(delta).await.unwrap();
+        // A disk in memory has no `fallocate`, so its new journal files are filled with zeros.
         let written = || {
-            disk.traffic()
-                .unwrap()
-                .seen()
-                .iter()
-                .map(|it| it.1)
-                .sum::<u64>()
+            let areas = disk.traffic().unwrap().seen().into_iter();
+            let counted = areas.filter(|it| !matches!(it.0, Area::JournalZeros));
+            counted.map(|it| it.1).sum::<u64>()
         };
         let mut before = 0;
         for number in 0..500 {
