@@ -110,6 +110,7 @@ pub enum OpenError {
         "data directory {path} is incomplete: {missing} is missing{}{}",
         match missing.extension().is_some_and(|it| it == "seg") {
             true => " (its name may end in .in-journal-* instead)",
+            false if missing.ends_with("contents") => " (if the journal is whole, create it empty)",
             false => "",
         },
         match others { 0 => String::new(), others => format!(", and {others} more") }

@@ -177,7 +177,7 @@ impl Inventory {
             Err(failure) if DiskFailure::is_full(&failure) => {
                 // Best effort: the next attempt removes the draft, too.
                 drop(disk.remove(&draft));
-                return clear(&self.dir).or_else(|it| if it.is_full() { Ok(()) } else { Err(it) });
+                return self.clear_unless_full();
             }
             created => created?,
         };
@@ -196,9 +196,18 @@ impl Inventory {
                 let removed = self.dir.disk().remove(&path);
                 removed.map_err(failed(Action::Remove, &path))?;
                 self.file = None;
-                self.sync_root()
+                self.sync_root()?;
+                // The removal may have made room.
+                self.clear_unless_full()
             }
             cleared => cleared.map(|()| self.file = None),
+        }
+    }
+
+    fn clear_unless_full(&self) -> Result<(), DiskFailure> {
+        match clear(&self.dir) {
+            Err(failure) if failure.is_full() => Ok(()),
+            cleared => cleared,
         }
     }
 

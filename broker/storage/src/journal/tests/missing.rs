@@ -250,11 +250,26 @@ fn the_identity_shows_that_the_list_or_the_whole_journal_is_missing() {
     };
 
     disk.remove(&data_path().join("contents")).unwrap();
-    assert!(refusal().ends_with("contents is missing"));
+    assert!(refusal().contains("contents is missing"));
     let accepted = open_dir(&disk.duplicate());
     accepted.accept_contents().unwrap();
     assert_eq!(indexes(&open(&accepted, small()).unwrap().1, 1).len(), 40);
 
     files.iter().for_each(|path| disk.remove(path).unwrap());
     assert!(refusal().ends_with("*.journal is missing"));
+}
+
+#[test]
+fn a_list_that_has_to_be_removed_on_a_full_disk_leaves_an_empty_file() {
+    let memory = MemoryDisk::new();
+    let files = killed(&memory);
+    let disk = FaultyDisk::new(Arc::new(memory.clone()));
+    let mut inventory = Inventory::open(&open_dir(&disk), &numbers(&files)).unwrap();
+    disk.fail(Operation::Write, Fault::Full, 0, "contents");
+    disk.fail(Operation::Create, Fault::Full, 0, "contents");
+
+    inventory.add(99).unwrap();
+
+    let left = memory.content(&data_path().join("contents")).unwrap();
+    assert_eq!((disk.faults(), left.len()), (2, 0));
 }
