@@ -229,9 +229,7 @@ async fn a_reply_subject_is_checked_wherever_the_request_goes() {
                 let sent = node.publisher().await.publish(by("of-d1", request)).await;
                 assert_eq!(sent.is_ok(), is_allowed, "{target}: {sent:?}");
             }
-            let sent = repeating
-                .send_routed(&at(target), message.clone(), &[])
-                .await;
+            let sent = repeating.send(&at(target), message.clone()).await;
             assert_eq!(sent.await.is_ok(), is_allowed, "{target}");
         }
     }
