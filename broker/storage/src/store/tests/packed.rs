@@ -68,8 +68,9 @@ fn a_packed_batch_stays_whole_and_hides_what_is_discarded() {
 fn the_rest_of_a_packed_batch_is_rewritten_once() {
     let (disk, steps) = (MemoryDisk::new(), checkpointer());
     let store = Store::open(&open_dir(&disk), SHARD, None).unwrap();
-    append_packed(&store, 0..1000);
-    append_packed(&store, 1000..2000);
+    for offsets in [0..300, 300..600, 600..1000, 1000..2000] {
+        append_packed(&store, offsets);
+    }
     checkpoint(&steps, &store, 1).unwrap();
     discard(&store, LOG, 0..1990);
     for index in 2..6 {

@@ -39,9 +39,9 @@ fn full_files_stay_and_thin_ones_are_freed_without_a_checkpoint() {
     node.pass(10);
     assert!(node.retained().len() >= 3, "retention may remove the rest");
 
-    node.pass(15);
+    node.pass(20);
     assert_eq!(node.retained().len(), 2);
-    node.pass(55);
+    node.pass(50);
 
     assert_eq!(node.retained().len(), 0);
     node.check();
