@@ -54,7 +54,7 @@ pub(crate) enum Area {
     Rabbitmq,
     /// Clients of MQTT for Java, Go and the browser
     Mqtt,
-    /// Lost brokers, full queues and disks, and stalled clients, with every protocol
+    /// Lost brokers, full queues and disks, and stalled clients, beside a bystander
     BadDays,
     /// The web page in Chromium, and each verdict from a real fault
     Page,

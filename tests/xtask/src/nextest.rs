@@ -21,7 +21,7 @@ pub(crate) enum Group {
     Simulator,
     /// Tests that start a released broker.
     Released,
-    /// Every bad day with every protocol, except for one of each kind.
+    /// The bad days of the fronts, except for one of each kind.
     BadDays,
     /// Clients of SQS other than today's boto3, and the login of a pod.
     SqsClients,

@@ -26,7 +26,13 @@ use tokio::time::timeout;
 use super::grpc::Grpc;
 
 millrace_test_kit::scenarios!(Kafka);
-millrace_test_kit::bad_days!(super::Kafka);
+
+mod bad_days {
+    millrace_test_kit::bad_days!(
+        super::Kafka:
+        its_broker_is_cut_off
+    );
+}
 
 const TOPIC: &str = "topic/shop/events";
 const TOPOLOGY: &str = "

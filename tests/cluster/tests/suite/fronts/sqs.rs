@@ -12,7 +12,14 @@ use millrace_test_kit::fronts::{Connection, Front, Habits, Subprocess};
 use millrace_test_kit::ledger::{Copies, Outcome};
 
 millrace_test_kit::scenarios!(Sqs);
-millrace_test_kit::bad_days!(super::Sqs);
+
+mod bad_days {
+    millrace_test_kit::bad_days!(
+        super::Sqs:
+        its_broker_is_cut_off,
+        another_broker_is_killed
+    );
+}
 
 pub(crate) struct Sqs;
 
