@@ -227,7 +227,11 @@ async fn a_reply_subject_is_checked_wherever_the_request_goes() {
             batched.batches.push(batch.clone());
             for request in [publish_request(target, vec![message.clone()]), batched] {
                 let sent = node.publisher().await.publish(by("of-d1", request)).await;
-                assert_eq!(sent.is_ok(), is_allowed, "{target}: {sent:?}");
+                let result = sent.unwrap().into_inner().results.remove(0);
+                match result.outcome {
+                    Some(v1::publish_result::Outcome::Acknowledged(_)) => assert!(is_allowed),
+                    _ => assert_eq!((&*refused(&result).reason, device), ("FORBIDDEN", "d2")),
+                }
             }
             let sent = repeating.send(&at(target), message.clone()).await;
             assert_eq!(sent.await.is_ok(), is_allowed, "{target}");
