@@ -237,6 +237,7 @@ async fn a_reply_subject_is_checked_wherever_the_request_goes() {
             assert_eq!(sent.await.is_ok(), is_allowed, "{target}");
         }
     }
+    using(&node, &format!("mode: Audit{RIGHTS}"));
     assert_eq!(payloads(&node.receive(A, 100).await), ["d1"; 3]);
 }
 

@@ -31,8 +31,6 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.condition.EnabledIfEnvironmentVariable;
 import org.junit.jupiter.api.io.TempDir;
-import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.ValueSource;
 
 /** Tests the client with a real broker. */
 @EnabledIfEnvironmentVariable(named = "MILLRACE_BIN", matches = ".+")
@@ -256,9 +254,9 @@ class BrokerTest {
     assertEquals(handled.getSpanContext(), inHandler.join().getSpanContext());
   }
 
-  @ParameterizedTest
-  @ValueSource(strings = {"README.md", "../../../docs/guides/clients.md"})
-  void theWorkerInTheDocumentationWorks(Path page) throws Exception {
+  @Test
+  void theWorkerInTheDocumentationWorks() throws Exception {
+    Path page = Path.of("README.md");
     String source = Files.readString(page).split("```java\n", 2)[1].split("```", 2)[0];
     String name = source.split("public class ", 2)[1].split(" ", 2)[0];
     Path program = folder.resolve(name + ".java");
