@@ -53,7 +53,7 @@ fn mistakes(good: &Place) -> Result<Vec<Mistake>> {
             url(&format!("s3://user:{SECRET}@backups/main")),
             "URL must not have a user",
         ),
-        (url("gs://backups/main"), "unknown scheme"),
+        (url("ftp://backups/main"), "unknown scheme"),
         (
             endpoint(format!("http://user:{SECRET}@{server}")),
             "endpoint must not have a user",
