@@ -8736,6 +8736,87 @@ pub mod cluster_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// At most 10000 tags, and 10000 copies of messages with 16 MiB for 1024 queues and partitions.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CommitRequest {
+    /// Required: 1 to 64 bytes that no other commit of this user has, for example 16 random ones.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: ::prost::bytes::Bytes,
+    /// Time since the first attempt with an unknown outcome was sent; unset if there was none. After
+    /// five minutes the answer may be RETRY_TOO_LATE, and the outcome stays unknown.
+    #[prost(message, optional, tag = "2")]
+    pub age: ::core::option::Option<::prost_types::Duration>,
+    /// Deliveries of any queues, each at most once. EXTEND is not allowed.
+    #[prost(message, repeated, tag = "3")]
+    pub settlements: ::prost::alloc::vec::Vec<Settlement>,
+    /// Messages for one queue or partition arrive in this order.
+    #[prost(message, repeated, tag = "4")]
+    pub publishes: ::prost::alloc::vec::Vec<CommitPublish>,
+    #[prost(message, optional, tag = "5")]
+    pub cursors: ::core::option::Option<CommitCursors>,
+    /// Commits without settlements and cursors keep their order if they have the same sender, also while
+    /// their messages wait for a target. Optional.
+    #[prost(string, tag = "6")]
+    pub sender: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CommitPublish {
+    /// A queue, topic or exchange.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub message: ::core::option::Option<Message>,
+    /// For topics: the partition, whatever the message's key is.
+    #[prost(uint32, optional, tag = "3")]
+    pub partition: ::core::option::Option<u32>,
+    /// For exchanges: the commit is refused with UNROUTABLE if no binding takes the message and the
+    /// exchange has no subscribers.
+    #[prost(bool, tag = "4")]
+    pub require_route: bool,
+}
+/// Cursors of one consumer group. A member still sends `SubscribeFrame.commit` afterwards, which
+/// makes room for more messages.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CommitCursors {
+    /// `group/NAMESPACE/NAME`, or `NAME` for a group in the namespace of the first topic.
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    /// As in `SubscribeOpen`. Without `member`, the group must have no members.
+    #[prost(string, tag = "2")]
+    pub member: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub instance: ::prost::alloc::string::String,
+    /// The highest `Assigned.epoch` of the partitions, or the generation of a Kafka group.
+    #[prost(uint32, tag = "4")]
+    pub epoch: u32,
+    #[prost(message, repeated, tag = "5")]
+    pub cursors: ::prost::alloc::vec::Vec<CommitCursor>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CommitCursor {
+    /// `topic/NAMESPACE/NAME`.
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// Offset of the first message that this commit has handled. If the group's cursor is beyond it, the
+    /// commit is refused with STALE_DELIVERY.
+    #[prost(uint64, tag = "3")]
+    pub first: u64,
+    /// The new cursor: one past the last handled message.
+    #[prost(uint64, tag = "4")]
+    pub next: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CommitResponse {
+    /// An earlier attempt had already committed.
+    #[prost(bool, tag = "1")]
+    pub duplicate: bool,
+    /// All messages are in their queues and topics. If false, they are committed and still on their way,
+    /// because a target is full or has no leader.
+    #[prost(bool, tag = "2")]
+    pub arrived: bool,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Delivery {
     #[prost(message, optional, tag = "1")]
@@ -9740,6 +9821,302 @@ pub mod consumer_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "millrace.v1.Consumer";
     impl<T> tonic::server::NamedService for ConsumerServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod committer_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Settles deliveries, publishes messages and moves a group's cursors: all or nothing. Needs feature
+    /// level 5.
+    #[derive(Debug, Clone)]
+    pub struct CommitterClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> CommitterClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> CommitterClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            CommitterClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Any broker takes the call. A refusal names its cause in `Error.metadata["part"]`, for example
+        /// `publishes[2]`, `tags[0]` (counted through all settlements) or `cursors`.
+        ///
+        /// After an attempt with an unknown outcome, repeat the same request with `age` set. From then on,
+        /// only success or an error with `metadata["outcome"] = "refused"` tells the outcome. That refusal
+        /// is final for the id.
+        pub async fn commit(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CommitRequest>,
+        ) -> std::result::Result<tonic::Response<super::CommitResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Committer/Commit",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Committer", "Commit"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod committer_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with CommitterServer.
+    #[async_trait]
+    pub trait Committer: std::marker::Send + std::marker::Sync + 'static {
+        /// Any broker takes the call. A refusal names its cause in `Error.metadata["part"]`, for example
+        /// `publishes[2]`, `tags[0]` (counted through all settlements) or `cursors`.
+        ///
+        /// After an attempt with an unknown outcome, repeat the same request with `age` set. From then on,
+        /// only success or an error with `metadata["outcome"] = "refused"` tells the outcome. That refusal
+        /// is final for the id.
+        async fn commit(
+            &self,
+            request: tonic::Request<super::CommitRequest>,
+        ) -> std::result::Result<tonic::Response<super::CommitResponse>, tonic::Status>;
+    }
+    /// Settles deliveries, publishes messages and moves a group's cursors: all or nothing. Needs feature
+    /// level 5.
+    #[derive(Debug)]
+    pub struct CommitterServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> CommitterServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for CommitterServer<T>
+    where
+        T: Committer,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/millrace.v1.Committer/Commit" => {
+                    #[allow(non_camel_case_types)]
+                    struct CommitSvc<T: Committer>(pub Arc<T>);
+                    impl<T: Committer> tonic::server::UnaryService<super::CommitRequest>
+                    for CommitSvc<T> {
+                        type Response = super::CommitResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CommitRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Committer>::commit(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CommitSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for CommitterServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "millrace.v1.Committer";
+    impl<T> tonic::server::NamedService for CommitterServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

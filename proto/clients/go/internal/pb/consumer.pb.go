@@ -145,7 +145,7 @@ func (x Settlement_Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Settlement_Outcome.Descriptor instead.
 func (Settlement_Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{4, 0}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{9, 0}
 }
 
 type PeekedMessage_State int32
@@ -211,7 +211,379 @@ func (x PeekedMessage_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PeekedMessage_State.Descriptor instead.
 func (PeekedMessage_State) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{21, 0}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{26, 0}
+}
+
+// At most 10000 tags, and 10000 copies of messages with 16 MiB for 1024 queues and partitions.
+type CommitRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Required: 1 to 64 bytes that no other commit of this user has, for example 16 random ones.
+	Id []byte `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Time since the first attempt with an unknown outcome was sent; unset if there was none. After
+	// five minutes the answer may be RETRY_TOO_LATE, and the outcome stays unknown.
+	Age *durationpb.Duration `protobuf:"bytes,2,opt,name=age,proto3" json:"age,omitempty"`
+	// Deliveries of any queues, each at most once. EXTEND is not allowed.
+	Settlements []*Settlement `protobuf:"bytes,3,rep,name=settlements,proto3" json:"settlements,omitempty"`
+	// Messages for one queue or partition arrive in this order.
+	Publishes []*CommitPublish `protobuf:"bytes,4,rep,name=publishes,proto3" json:"publishes,omitempty"`
+	Cursors   *CommitCursors   `protobuf:"bytes,5,opt,name=cursors,proto3" json:"cursors,omitempty"`
+	// Commits without settlements and cursors keep their order if they have the same sender, also while
+	// their messages wait for a target. Optional.
+	Sender        string `protobuf:"bytes,6,opt,name=sender,proto3" json:"sender,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CommitRequest) Reset() {
+	*x = CommitRequest{}
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CommitRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CommitRequest) ProtoMessage() {}
+
+func (x *CommitRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CommitRequest.ProtoReflect.Descriptor instead.
+func (*CommitRequest) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *CommitRequest) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *CommitRequest) GetAge() *durationpb.Duration {
+	if x != nil {
+		return x.Age
+	}
+	return nil
+}
+
+func (x *CommitRequest) GetSettlements() []*Settlement {
+	if x != nil {
+		return x.Settlements
+	}
+	return nil
+}
+
+func (x *CommitRequest) GetPublishes() []*CommitPublish {
+	if x != nil {
+		return x.Publishes
+	}
+	return nil
+}
+
+func (x *CommitRequest) GetCursors() *CommitCursors {
+	if x != nil {
+		return x.Cursors
+	}
+	return nil
+}
+
+func (x *CommitRequest) GetSender() string {
+	if x != nil {
+		return x.Sender
+	}
+	return ""
+}
+
+type CommitPublish struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A queue, topic or exchange.
+	Address string   `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	Message *Message `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	// For topics: the partition, whatever the message's key is.
+	Partition *uint32 `protobuf:"varint,3,opt,name=partition,proto3,oneof" json:"partition,omitempty"`
+	// For exchanges: the commit is refused with UNROUTABLE if no binding takes the message and the
+	// exchange has no subscribers.
+	RequireRoute  bool `protobuf:"varint,4,opt,name=require_route,json=requireRoute,proto3" json:"require_route,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CommitPublish) Reset() {
+	*x = CommitPublish{}
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CommitPublish) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CommitPublish) ProtoMessage() {}
+
+func (x *CommitPublish) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CommitPublish.ProtoReflect.Descriptor instead.
+func (*CommitPublish) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *CommitPublish) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *CommitPublish) GetMessage() *Message {
+	if x != nil {
+		return x.Message
+	}
+	return nil
+}
+
+func (x *CommitPublish) GetPartition() uint32 {
+	if x != nil && x.Partition != nil {
+		return *x.Partition
+	}
+	return 0
+}
+
+func (x *CommitPublish) GetRequireRoute() bool {
+	if x != nil {
+		return x.RequireRoute
+	}
+	return false
+}
+
+// Cursors of one consumer group. A member still sends `SubscribeFrame.commit` afterwards, which
+// makes room for more messages.
+type CommitCursors struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// `group/NAMESPACE/NAME`, or `NAME` for a group in the namespace of the first topic.
+	Group string `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	// As in `SubscribeOpen`. Without `member`, the group must have no members.
+	Member   string `protobuf:"bytes,2,opt,name=member,proto3" json:"member,omitempty"`
+	Instance string `protobuf:"bytes,3,opt,name=instance,proto3" json:"instance,omitempty"`
+	// The highest `Assigned.epoch` of the partitions, or the generation of a Kafka group.
+	Epoch         uint32          `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Cursors       []*CommitCursor `protobuf:"bytes,5,rep,name=cursors,proto3" json:"cursors,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CommitCursors) Reset() {
+	*x = CommitCursors{}
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CommitCursors) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CommitCursors) ProtoMessage() {}
+
+func (x *CommitCursors) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CommitCursors.ProtoReflect.Descriptor instead.
+func (*CommitCursors) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *CommitCursors) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *CommitCursors) GetMember() string {
+	if x != nil {
+		return x.Member
+	}
+	return ""
+}
+
+func (x *CommitCursors) GetInstance() string {
+	if x != nil {
+		return x.Instance
+	}
+	return ""
+}
+
+func (x *CommitCursors) GetEpoch() uint32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *CommitCursors) GetCursors() []*CommitCursor {
+	if x != nil {
+		return x.Cursors
+	}
+	return nil
+}
+
+type CommitCursor struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// `topic/NAMESPACE/NAME`.
+	Topic     string `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	Partition uint32 `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
+	// Offset of the first message that this commit has handled. If the group's cursor is beyond it, the
+	// commit is refused with STALE_DELIVERY.
+	First uint64 `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"`
+	// The new cursor: one past the last handled message.
+	Next          uint64 `protobuf:"varint,4,opt,name=next,proto3" json:"next,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CommitCursor) Reset() {
+	*x = CommitCursor{}
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CommitCursor) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CommitCursor) ProtoMessage() {}
+
+func (x *CommitCursor) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CommitCursor.ProtoReflect.Descriptor instead.
+func (*CommitCursor) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *CommitCursor) GetTopic() string {
+	if x != nil {
+		return x.Topic
+	}
+	return ""
+}
+
+func (x *CommitCursor) GetPartition() uint32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *CommitCursor) GetFirst() uint64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *CommitCursor) GetNext() uint64 {
+	if x != nil {
+		return x.Next
+	}
+	return 0
+}
+
+type CommitResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// An earlier attempt had already committed.
+	Duplicate bool `protobuf:"varint,1,opt,name=duplicate,proto3" json:"duplicate,omitempty"`
+	// All messages are in their queues and topics. If false, they are committed and still on their way,
+	// because a target is full or has no leader.
+	Arrived       bool `protobuf:"varint,2,opt,name=arrived,proto3" json:"arrived,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CommitResponse) Reset() {
+	*x = CommitResponse{}
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CommitResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CommitResponse) ProtoMessage() {}
+
+func (x *CommitResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CommitResponse.ProtoReflect.Descriptor instead.
+func (*CommitResponse) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *CommitResponse) GetDuplicate() bool {
+	if x != nil {
+		return x.Duplicate
+	}
+	return false
+}
+
+func (x *CommitResponse) GetArrived() bool {
+	if x != nil {
+		return x.Arrived
+	}
+	return false
 }
 
 type Delivery struct {
@@ -243,7 +615,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -255,7 +627,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[0]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -268,7 +640,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Delivery) GetMessage() *Message {
@@ -371,7 +743,7 @@ type ConsumeFrame struct {
 
 func (x *ConsumeFrame) Reset() {
 	*x = ConsumeFrame{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -383,7 +755,7 @@ func (x *ConsumeFrame) String() string {
 func (*ConsumeFrame) ProtoMessage() {}
 
 func (x *ConsumeFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[1]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -396,7 +768,7 @@ func (x *ConsumeFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeFrame.ProtoReflect.Descriptor instead.
 func (*ConsumeFrame) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{1}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ConsumeFrame) GetFrame() isConsumeFrame_Frame {
@@ -558,7 +930,7 @@ type ConsumeOpen struct {
 
 func (x *ConsumeOpen) Reset() {
 	*x = ConsumeOpen{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -570,7 +942,7 @@ func (x *ConsumeOpen) String() string {
 func (*ConsumeOpen) ProtoMessage() {}
 
 func (x *ConsumeOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -583,7 +955,7 @@ func (x *ConsumeOpen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeOpen.ProtoReflect.Descriptor instead.
 func (*ConsumeOpen) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{2}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ConsumeOpen) GetAddress() string {
@@ -692,7 +1064,7 @@ type ConsumeCredit struct {
 
 func (x *ConsumeCredit) Reset() {
 	*x = ConsumeCredit{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -704,7 +1076,7 @@ func (x *ConsumeCredit) String() string {
 func (*ConsumeCredit) ProtoMessage() {}
 
 func (x *ConsumeCredit) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -717,7 +1089,7 @@ func (x *ConsumeCredit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeCredit.ProtoReflect.Descriptor instead.
 func (*ConsumeCredit) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{3}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ConsumeCredit) GetMessages() uint32 {
@@ -754,7 +1126,7 @@ type Settlement struct {
 
 func (x *Settlement) Reset() {
 	*x = Settlement{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -766,7 +1138,7 @@ func (x *Settlement) String() string {
 func (*Settlement) ProtoMessage() {}
 
 func (x *Settlement) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -779,7 +1151,7 @@ func (x *Settlement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settlement.ProtoReflect.Descriptor instead.
 func (*Settlement) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{4}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Settlement) GetTags() [][]byte {
@@ -829,7 +1201,7 @@ type SettleBatch struct {
 
 func (x *SettleBatch) Reset() {
 	*x = SettleBatch{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -841,7 +1213,7 @@ func (x *SettleBatch) String() string {
 func (*SettleBatch) ProtoMessage() {}
 
 func (x *SettleBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -854,7 +1226,7 @@ func (x *SettleBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleBatch.ProtoReflect.Descriptor instead.
 func (*SettleBatch) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{5}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SettleBatch) GetSequence() uint64 {
@@ -884,7 +1256,7 @@ type SettleResults struct {
 
 func (x *SettleResults) Reset() {
 	*x = SettleResults{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -896,7 +1268,7 @@ func (x *SettleResults) String() string {
 func (*SettleResults) ProtoMessage() {}
 
 func (x *SettleResults) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -909,7 +1281,7 @@ func (x *SettleResults) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleResults.ProtoReflect.Descriptor instead.
 func (*SettleResults) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{6}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SettleResults) GetSequence() uint64 {
@@ -943,7 +1315,7 @@ type SettleRefusal struct {
 
 func (x *SettleRefusal) Reset() {
 	*x = SettleRefusal{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -955,7 +1327,7 @@ func (x *SettleRefusal) String() string {
 func (*SettleRefusal) ProtoMessage() {}
 
 func (x *SettleRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -968,7 +1340,7 @@ func (x *SettleRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRefusal.ProtoReflect.Descriptor instead.
 func (*SettleRefusal) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{7}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SettleRefusal) GetTag() []byte {
@@ -993,7 +1365,7 @@ type Pong struct {
 
 func (x *Pong) Reset() {
 	*x = Pong{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1005,7 +1377,7 @@ func (x *Pong) String() string {
 func (*Pong) ProtoMessage() {}
 
 func (x *Pong) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1018,7 +1390,7 @@ func (x *Pong) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pong.ProtoReflect.Descriptor instead.
 func (*Pong) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{8}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{13}
 }
 
 type ConsumeClose struct {
@@ -1029,7 +1401,7 @@ type ConsumeClose struct {
 
 func (x *ConsumeClose) Reset() {
 	*x = ConsumeClose{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1041,7 +1413,7 @@ func (x *ConsumeClose) String() string {
 func (*ConsumeClose) ProtoMessage() {}
 
 func (x *ConsumeClose) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1054,7 +1426,7 @@ func (x *ConsumeClose) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeClose.ProtoReflect.Descriptor instead.
 func (*ConsumeClose) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{9}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{14}
 }
 
 type ConsumeReply struct {
@@ -1074,7 +1446,7 @@ type ConsumeReply struct {
 
 func (x *ConsumeReply) Reset() {
 	*x = ConsumeReply{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1086,7 +1458,7 @@ func (x *ConsumeReply) String() string {
 func (*ConsumeReply) ProtoMessage() {}
 
 func (x *ConsumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1099,7 +1471,7 @@ func (x *ConsumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeReply.ProtoReflect.Descriptor instead.
 func (*ConsumeReply) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{10}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ConsumeReply) GetReply() isConsumeReply_Reply {
@@ -1220,7 +1592,7 @@ type ConsumeOpened struct {
 
 func (x *ConsumeOpened) Reset() {
 	*x = ConsumeOpened{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1232,7 +1604,7 @@ func (x *ConsumeOpened) String() string {
 func (*ConsumeOpened) ProtoMessage() {}
 
 func (x *ConsumeOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1245,7 +1617,7 @@ func (x *ConsumeOpened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeOpened.ProtoReflect.Descriptor instead.
 func (*ConsumeOpened) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{11}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ConsumeOpened) GetSession() []byte {
@@ -1285,7 +1657,7 @@ type Deliveries struct {
 
 func (x *Deliveries) Reset() {
 	*x = Deliveries{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1297,7 +1669,7 @@ func (x *Deliveries) String() string {
 func (*Deliveries) ProtoMessage() {}
 
 func (x *Deliveries) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1310,7 +1682,7 @@ func (x *Deliveries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deliveries.ProtoReflect.Descriptor instead.
 func (*Deliveries) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{12}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Deliveries) GetDeliveries() []*Delivery {
@@ -1328,7 +1700,7 @@ type Ping struct {
 
 func (x *Ping) Reset() {
 	*x = Ping{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1340,7 +1712,7 @@ func (x *Ping) String() string {
 func (*Ping) ProtoMessage() {}
 
 func (x *Ping) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1353,7 +1725,7 @@ func (x *Ping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ping.ProtoReflect.Descriptor instead.
 func (*Ping) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{13}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{18}
 }
 
 type LeasesLost struct {
@@ -1365,7 +1737,7 @@ type LeasesLost struct {
 
 func (x *LeasesLost) Reset() {
 	*x = LeasesLost{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1377,7 +1749,7 @@ func (x *LeasesLost) String() string {
 func (*LeasesLost) ProtoMessage() {}
 
 func (x *LeasesLost) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1390,7 +1762,7 @@ func (x *LeasesLost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasesLost.ProtoReflect.Descriptor instead.
 func (*LeasesLost) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{14}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *LeasesLost) GetTags() [][]byte {
@@ -1422,7 +1794,7 @@ type ReceiveRequest struct {
 
 func (x *ReceiveRequest) Reset() {
 	*x = ReceiveRequest{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[15]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1434,7 +1806,7 @@ func (x *ReceiveRequest) String() string {
 func (*ReceiveRequest) ProtoMessage() {}
 
 func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[15]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1447,7 +1819,7 @@ func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveRequest.ProtoReflect.Descriptor instead.
 func (*ReceiveRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{15}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReceiveRequest) GetAddress() string {
@@ -1510,7 +1882,7 @@ type ReceiveResponse struct {
 
 func (x *ReceiveResponse) Reset() {
 	*x = ReceiveResponse{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[16]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1522,7 +1894,7 @@ func (x *ReceiveResponse) String() string {
 func (*ReceiveResponse) ProtoMessage() {}
 
 func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[16]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1535,7 +1907,7 @@ func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveResponse.ProtoReflect.Descriptor instead.
 func (*ReceiveResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{16}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReceiveResponse) GetDeliveries() []*Delivery {
@@ -1563,7 +1935,7 @@ type SettleRequest struct {
 
 func (x *SettleRequest) Reset() {
 	*x = SettleRequest{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[17]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1575,7 +1947,7 @@ func (x *SettleRequest) String() string {
 func (*SettleRequest) ProtoMessage() {}
 
 func (x *SettleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[17]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1588,7 +1960,7 @@ func (x *SettleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest.ProtoReflect.Descriptor instead.
 func (*SettleRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{17}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SettleRequest) GetAddress() string {
@@ -1615,7 +1987,7 @@ type SettleResponse struct {
 
 func (x *SettleResponse) Reset() {
 	*x = SettleResponse{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[18]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1627,7 +1999,7 @@ func (x *SettleResponse) String() string {
 func (*SettleResponse) ProtoMessage() {}
 
 func (x *SettleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[18]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1640,7 +2012,7 @@ func (x *SettleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleResponse.ProtoReflect.Descriptor instead.
 func (*SettleResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{18}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SettleResponse) GetRefused() []*SettleRefusal {
@@ -1670,7 +2042,7 @@ type PeekRequest struct {
 
 func (x *PeekRequest) Reset() {
 	*x = PeekRequest{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[19]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1682,7 +2054,7 @@ func (x *PeekRequest) String() string {
 func (*PeekRequest) ProtoMessage() {}
 
 func (x *PeekRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[19]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1695,7 +2067,7 @@ func (x *PeekRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeekRequest.ProtoReflect.Descriptor instead.
 func (*PeekRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{19}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PeekRequest) GetAddress() string {
@@ -1730,7 +2102,7 @@ type PeekResponse struct {
 
 func (x *PeekResponse) Reset() {
 	*x = PeekResponse{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[20]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1742,7 +2114,7 @@ func (x *PeekResponse) String() string {
 func (*PeekResponse) ProtoMessage() {}
 
 func (x *PeekResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[20]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1755,7 +2127,7 @@ func (x *PeekResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeekResponse.ProtoReflect.Descriptor instead.
 func (*PeekResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{20}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PeekResponse) GetMessages() []*PeekedMessage {
@@ -1788,7 +2160,7 @@ type PeekedMessage struct {
 
 func (x *PeekedMessage) Reset() {
 	*x = PeekedMessage{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[21]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1800,7 +2172,7 @@ func (x *PeekedMessage) String() string {
 func (*PeekedMessage) ProtoMessage() {}
 
 func (x *PeekedMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[21]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1813,7 +2185,7 @@ func (x *PeekedMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeekedMessage.ProtoReflect.Descriptor instead.
 func (*PeekedMessage) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{21}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PeekedMessage) GetMessage() *Message {
@@ -1869,7 +2241,35 @@ var File_millrace_go_client_v1_consumer_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_consumer_proto_rawDesc = "" +
 	"\n" +
-	"$millrace_go_client/v1/consumer.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\x1a%millrace_go_client/v1/publisher.proto\"\xb9\x03\n" +
+	"$millrace_go_client/v1/consumer.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\x1a%millrace_go_client/v1/publisher.proto\"\xad\x02\n" +
+	"\rCommitRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\x12+\n" +
+	"\x03age\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03age\x12C\n" +
+	"\vsettlements\x18\x03 \x03(\v2!.millrace_go_client.v1.SettlementR\vsettlements\x12B\n" +
+	"\tpublishes\x18\x04 \x03(\v2$.millrace_go_client.v1.CommitPublishR\tpublishes\x12>\n" +
+	"\acursors\x18\x05 \x01(\v2$.millrace_go_client.v1.CommitCursorsR\acursors\x12\x16\n" +
+	"\x06sender\x18\x06 \x01(\tR\x06sender\"\xb9\x01\n" +
+	"\rCommitPublish\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x128\n" +
+	"\amessage\x18\x02 \x01(\v2\x1e.millrace_go_client.v1.MessageR\amessage\x12!\n" +
+	"\tpartition\x18\x03 \x01(\rH\x00R\tpartition\x88\x01\x01\x12#\n" +
+	"\rrequire_route\x18\x04 \x01(\bR\frequireRouteB\f\n" +
+	"\n" +
+	"_partition\"\xae\x01\n" +
+	"\rCommitCursors\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\tR\x05group\x12\x16\n" +
+	"\x06member\x18\x02 \x01(\tR\x06member\x12\x1a\n" +
+	"\binstance\x18\x03 \x01(\tR\binstance\x12\x14\n" +
+	"\x05epoch\x18\x04 \x01(\rR\x05epoch\x12=\n" +
+	"\acursors\x18\x05 \x03(\v2#.millrace_go_client.v1.CommitCursorR\acursors\"l\n" +
+	"\fCommitCursor\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
+	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x14\n" +
+	"\x05first\x18\x03 \x01(\x04R\x05first\x12\x12\n" +
+	"\x04next\x18\x04 \x01(\x04R\x04next\"H\n" +
+	"\x0eCommitResponse\x12\x1c\n" +
+	"\tduplicate\x18\x01 \x01(\bR\tduplicate\x12\x18\n" +
+	"\aarrived\x18\x02 \x01(\bR\aarrived\"\xb9\x03\n" +
 	"\bDelivery\x128\n" +
 	"\amessage\x18\x01 \x01(\v2\x1e.millrace_go_client.v1.MessageR\amessage\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x16\n" +
@@ -2022,7 +2422,9 @@ const file_millrace_go_client_v1_consumer_proto_rawDesc = "" +
 	"\aConsume\x12#.millrace_go_client.v1.ConsumeFrame\x1a#.millrace_go_client.v1.ConsumeReply(\x010\x01\x12X\n" +
 	"\aReceive\x12%.millrace_go_client.v1.ReceiveRequest\x1a&.millrace_go_client.v1.ReceiveResponse\x12U\n" +
 	"\x06Settle\x12$.millrace_go_client.v1.SettleRequest\x1a%.millrace_go_client.v1.SettleResponse\x12O\n" +
-	"\x04Peek\x12\".millrace_go_client.v1.PeekRequest\x1a#.millrace_go_client.v1.PeekResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
+	"\x04Peek\x12\".millrace_go_client.v1.PeekRequest\x1a#.millrace_go_client.v1.PeekResponse2b\n" +
+	"\tCommitter\x12U\n" +
+	"\x06Commit\x12$.millrace_go_client.v1.CommitRequest\x1a%.millrace_go_client.v1.CommitResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
 	file_millrace_go_client_v1_consumer_proto_rawDescOnce sync.Once
@@ -2037,91 +2439,104 @@ func file_millrace_go_client_v1_consumer_proto_rawDescGZIP() []byte {
 }
 
 var file_millrace_go_client_v1_consumer_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_millrace_go_client_v1_consumer_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_millrace_go_client_v1_consumer_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_millrace_go_client_v1_consumer_proto_goTypes = []any{
 	(FailurePolicy)(0),            // 0: millrace_go_client.v1.FailurePolicy
 	(Settlement_Outcome)(0),       // 1: millrace_go_client.v1.Settlement.Outcome
 	(PeekedMessage_State)(0),      // 2: millrace_go_client.v1.PeekedMessage.State
-	(*Delivery)(nil),              // 3: millrace_go_client.v1.Delivery
-	(*ConsumeFrame)(nil),          // 4: millrace_go_client.v1.ConsumeFrame
-	(*ConsumeOpen)(nil),           // 5: millrace_go_client.v1.ConsumeOpen
-	(*ConsumeCredit)(nil),         // 6: millrace_go_client.v1.ConsumeCredit
-	(*Settlement)(nil),            // 7: millrace_go_client.v1.Settlement
-	(*SettleBatch)(nil),           // 8: millrace_go_client.v1.SettleBatch
-	(*SettleResults)(nil),         // 9: millrace_go_client.v1.SettleResults
-	(*SettleRefusal)(nil),         // 10: millrace_go_client.v1.SettleRefusal
-	(*Pong)(nil),                  // 11: millrace_go_client.v1.Pong
-	(*ConsumeClose)(nil),          // 12: millrace_go_client.v1.ConsumeClose
-	(*ConsumeReply)(nil),          // 13: millrace_go_client.v1.ConsumeReply
-	(*ConsumeOpened)(nil),         // 14: millrace_go_client.v1.ConsumeOpened
-	(*Deliveries)(nil),            // 15: millrace_go_client.v1.Deliveries
-	(*Ping)(nil),                  // 16: millrace_go_client.v1.Ping
-	(*LeasesLost)(nil),            // 17: millrace_go_client.v1.LeasesLost
-	(*ReceiveRequest)(nil),        // 18: millrace_go_client.v1.ReceiveRequest
-	(*ReceiveResponse)(nil),       // 19: millrace_go_client.v1.ReceiveResponse
-	(*SettleRequest)(nil),         // 20: millrace_go_client.v1.SettleRequest
-	(*SettleResponse)(nil),        // 21: millrace_go_client.v1.SettleResponse
-	(*PeekRequest)(nil),           // 22: millrace_go_client.v1.PeekRequest
-	(*PeekResponse)(nil),          // 23: millrace_go_client.v1.PeekResponse
-	(*PeekedMessage)(nil),         // 24: millrace_go_client.v1.PeekedMessage
-	(*Message)(nil),               // 25: millrace_go_client.v1.Message
-	(*timestamppb.Timestamp)(nil), // 26: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 27: google.protobuf.Duration
-	(*Error)(nil),                 // 28: millrace_go_client.v1.Error
-	(*Drain)(nil),                 // 29: millrace_go_client.v1.Drain
+	(*CommitRequest)(nil),         // 3: millrace_go_client.v1.CommitRequest
+	(*CommitPublish)(nil),         // 4: millrace_go_client.v1.CommitPublish
+	(*CommitCursors)(nil),         // 5: millrace_go_client.v1.CommitCursors
+	(*CommitCursor)(nil),          // 6: millrace_go_client.v1.CommitCursor
+	(*CommitResponse)(nil),        // 7: millrace_go_client.v1.CommitResponse
+	(*Delivery)(nil),              // 8: millrace_go_client.v1.Delivery
+	(*ConsumeFrame)(nil),          // 9: millrace_go_client.v1.ConsumeFrame
+	(*ConsumeOpen)(nil),           // 10: millrace_go_client.v1.ConsumeOpen
+	(*ConsumeCredit)(nil),         // 11: millrace_go_client.v1.ConsumeCredit
+	(*Settlement)(nil),            // 12: millrace_go_client.v1.Settlement
+	(*SettleBatch)(nil),           // 13: millrace_go_client.v1.SettleBatch
+	(*SettleResults)(nil),         // 14: millrace_go_client.v1.SettleResults
+	(*SettleRefusal)(nil),         // 15: millrace_go_client.v1.SettleRefusal
+	(*Pong)(nil),                  // 16: millrace_go_client.v1.Pong
+	(*ConsumeClose)(nil),          // 17: millrace_go_client.v1.ConsumeClose
+	(*ConsumeReply)(nil),          // 18: millrace_go_client.v1.ConsumeReply
+	(*ConsumeOpened)(nil),         // 19: millrace_go_client.v1.ConsumeOpened
+	(*Deliveries)(nil),            // 20: millrace_go_client.v1.Deliveries
+	(*Ping)(nil),                  // 21: millrace_go_client.v1.Ping
+	(*LeasesLost)(nil),            // 22: millrace_go_client.v1.LeasesLost
+	(*ReceiveRequest)(nil),        // 23: millrace_go_client.v1.ReceiveRequest
+	(*ReceiveResponse)(nil),       // 24: millrace_go_client.v1.ReceiveResponse
+	(*SettleRequest)(nil),         // 25: millrace_go_client.v1.SettleRequest
+	(*SettleResponse)(nil),        // 26: millrace_go_client.v1.SettleResponse
+	(*PeekRequest)(nil),           // 27: millrace_go_client.v1.PeekRequest
+	(*PeekResponse)(nil),          // 28: millrace_go_client.v1.PeekResponse
+	(*PeekedMessage)(nil),         // 29: millrace_go_client.v1.PeekedMessage
+	(*durationpb.Duration)(nil),   // 30: google.protobuf.Duration
+	(*Message)(nil),               // 31: millrace_go_client.v1.Message
+	(*timestamppb.Timestamp)(nil), // 32: google.protobuf.Timestamp
+	(*Error)(nil),                 // 33: millrace_go_client.v1.Error
+	(*Drain)(nil),                 // 34: millrace_go_client.v1.Drain
 }
 var file_millrace_go_client_v1_consumer_proto_depIdxs = []int32{
-	25, // 0: millrace_go_client.v1.Delivery.message:type_name -> millrace_go_client.v1.Message
-	26, // 1: millrace_go_client.v1.Delivery.enqueued_at:type_name -> google.protobuf.Timestamp
-	27, // 2: millrace_go_client.v1.Delivery.lease:type_name -> google.protobuf.Duration
-	27, // 3: millrace_go_client.v1.Delivery.time_left:type_name -> google.protobuf.Duration
-	26, // 4: millrace_go_client.v1.Delivery.first_delivered_at:type_name -> google.protobuf.Timestamp
-	5,  // 5: millrace_go_client.v1.ConsumeFrame.open:type_name -> millrace_go_client.v1.ConsumeOpen
-	6,  // 6: millrace_go_client.v1.ConsumeFrame.credit:type_name -> millrace_go_client.v1.ConsumeCredit
-	8,  // 7: millrace_go_client.v1.ConsumeFrame.settle:type_name -> millrace_go_client.v1.SettleBatch
-	11, // 8: millrace_go_client.v1.ConsumeFrame.pong:type_name -> millrace_go_client.v1.Pong
-	12, // 9: millrace_go_client.v1.ConsumeFrame.close:type_name -> millrace_go_client.v1.ConsumeClose
-	6,  // 10: millrace_go_client.v1.ConsumeOpen.credit:type_name -> millrace_go_client.v1.ConsumeCredit
-	27, // 11: millrace_go_client.v1.ConsumeOpen.lease:type_name -> google.protobuf.Duration
-	0,  // 12: millrace_go_client.v1.ConsumeOpen.failure_policy:type_name -> millrace_go_client.v1.FailurePolicy
-	27, // 13: millrace_go_client.v1.ConsumeOpen.session_ttl:type_name -> google.protobuf.Duration
-	1,  // 14: millrace_go_client.v1.Settlement.outcome:type_name -> millrace_go_client.v1.Settlement.Outcome
-	27, // 15: millrace_go_client.v1.Settlement.delay:type_name -> google.protobuf.Duration
-	27, // 16: millrace_go_client.v1.Settlement.lease:type_name -> google.protobuf.Duration
-	7,  // 17: millrace_go_client.v1.SettleBatch.settlements:type_name -> millrace_go_client.v1.Settlement
-	10, // 18: millrace_go_client.v1.SettleResults.refused:type_name -> millrace_go_client.v1.SettleRefusal
-	28, // 19: millrace_go_client.v1.SettleRefusal.error:type_name -> millrace_go_client.v1.Error
-	14, // 20: millrace_go_client.v1.ConsumeReply.opened:type_name -> millrace_go_client.v1.ConsumeOpened
-	15, // 21: millrace_go_client.v1.ConsumeReply.deliveries:type_name -> millrace_go_client.v1.Deliveries
-	9,  // 22: millrace_go_client.v1.ConsumeReply.results:type_name -> millrace_go_client.v1.SettleResults
-	16, // 23: millrace_go_client.v1.ConsumeReply.ping:type_name -> millrace_go_client.v1.Ping
-	17, // 24: millrace_go_client.v1.ConsumeReply.lost:type_name -> millrace_go_client.v1.LeasesLost
-	29, // 25: millrace_go_client.v1.ConsumeReply.drain:type_name -> millrace_go_client.v1.Drain
-	27, // 26: millrace_go_client.v1.ConsumeOpened.session_ttl:type_name -> google.protobuf.Duration
-	3,  // 27: millrace_go_client.v1.Deliveries.deliveries:type_name -> millrace_go_client.v1.Delivery
-	27, // 28: millrace_go_client.v1.ReceiveRequest.wait:type_name -> google.protobuf.Duration
-	27, // 29: millrace_go_client.v1.ReceiveRequest.lease:type_name -> google.protobuf.Duration
-	0,  // 30: millrace_go_client.v1.ReceiveRequest.failure_policy:type_name -> millrace_go_client.v1.FailurePolicy
-	3,  // 31: millrace_go_client.v1.ReceiveResponse.deliveries:type_name -> millrace_go_client.v1.Delivery
-	7,  // 32: millrace_go_client.v1.SettleRequest.settlements:type_name -> millrace_go_client.v1.Settlement
-	10, // 33: millrace_go_client.v1.SettleResponse.refused:type_name -> millrace_go_client.v1.SettleRefusal
-	24, // 34: millrace_go_client.v1.PeekResponse.messages:type_name -> millrace_go_client.v1.PeekedMessage
-	25, // 35: millrace_go_client.v1.PeekedMessage.message:type_name -> millrace_go_client.v1.Message
-	2,  // 36: millrace_go_client.v1.PeekedMessage.state:type_name -> millrace_go_client.v1.PeekedMessage.State
-	26, // 37: millrace_go_client.v1.PeekedMessage.enqueued_at:type_name -> google.protobuf.Timestamp
-	4,  // 38: millrace_go_client.v1.Consumer.Consume:input_type -> millrace_go_client.v1.ConsumeFrame
-	18, // 39: millrace_go_client.v1.Consumer.Receive:input_type -> millrace_go_client.v1.ReceiveRequest
-	20, // 40: millrace_go_client.v1.Consumer.Settle:input_type -> millrace_go_client.v1.SettleRequest
-	22, // 41: millrace_go_client.v1.Consumer.Peek:input_type -> millrace_go_client.v1.PeekRequest
-	13, // 42: millrace_go_client.v1.Consumer.Consume:output_type -> millrace_go_client.v1.ConsumeReply
-	19, // 43: millrace_go_client.v1.Consumer.Receive:output_type -> millrace_go_client.v1.ReceiveResponse
-	21, // 44: millrace_go_client.v1.Consumer.Settle:output_type -> millrace_go_client.v1.SettleResponse
-	23, // 45: millrace_go_client.v1.Consumer.Peek:output_type -> millrace_go_client.v1.PeekResponse
-	42, // [42:46] is the sub-list for method output_type
-	38, // [38:42] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	30, // 0: millrace_go_client.v1.CommitRequest.age:type_name -> google.protobuf.Duration
+	12, // 1: millrace_go_client.v1.CommitRequest.settlements:type_name -> millrace_go_client.v1.Settlement
+	4,  // 2: millrace_go_client.v1.CommitRequest.publishes:type_name -> millrace_go_client.v1.CommitPublish
+	5,  // 3: millrace_go_client.v1.CommitRequest.cursors:type_name -> millrace_go_client.v1.CommitCursors
+	31, // 4: millrace_go_client.v1.CommitPublish.message:type_name -> millrace_go_client.v1.Message
+	6,  // 5: millrace_go_client.v1.CommitCursors.cursors:type_name -> millrace_go_client.v1.CommitCursor
+	31, // 6: millrace_go_client.v1.Delivery.message:type_name -> millrace_go_client.v1.Message
+	32, // 7: millrace_go_client.v1.Delivery.enqueued_at:type_name -> google.protobuf.Timestamp
+	30, // 8: millrace_go_client.v1.Delivery.lease:type_name -> google.protobuf.Duration
+	30, // 9: millrace_go_client.v1.Delivery.time_left:type_name -> google.protobuf.Duration
+	32, // 10: millrace_go_client.v1.Delivery.first_delivered_at:type_name -> google.protobuf.Timestamp
+	10, // 11: millrace_go_client.v1.ConsumeFrame.open:type_name -> millrace_go_client.v1.ConsumeOpen
+	11, // 12: millrace_go_client.v1.ConsumeFrame.credit:type_name -> millrace_go_client.v1.ConsumeCredit
+	13, // 13: millrace_go_client.v1.ConsumeFrame.settle:type_name -> millrace_go_client.v1.SettleBatch
+	16, // 14: millrace_go_client.v1.ConsumeFrame.pong:type_name -> millrace_go_client.v1.Pong
+	17, // 15: millrace_go_client.v1.ConsumeFrame.close:type_name -> millrace_go_client.v1.ConsumeClose
+	11, // 16: millrace_go_client.v1.ConsumeOpen.credit:type_name -> millrace_go_client.v1.ConsumeCredit
+	30, // 17: millrace_go_client.v1.ConsumeOpen.lease:type_name -> google.protobuf.Duration
+	0,  // 18: millrace_go_client.v1.ConsumeOpen.failure_policy:type_name -> millrace_go_client.v1.FailurePolicy
+	30, // 19: millrace_go_client.v1.ConsumeOpen.session_ttl:type_name -> google.protobuf.Duration
+	1,  // 20: millrace_go_client.v1.Settlement.outcome:type_name -> millrace_go_client.v1.Settlement.Outcome
+	30, // 21: millrace_go_client.v1.Settlement.delay:type_name -> google.protobuf.Duration
+	30, // 22: millrace_go_client.v1.Settlement.lease:type_name -> google.protobuf.Duration
+	12, // 23: millrace_go_client.v1.SettleBatch.settlements:type_name -> millrace_go_client.v1.Settlement
+	15, // 24: millrace_go_client.v1.SettleResults.refused:type_name -> millrace_go_client.v1.SettleRefusal
+	33, // 25: millrace_go_client.v1.SettleRefusal.error:type_name -> millrace_go_client.v1.Error
+	19, // 26: millrace_go_client.v1.ConsumeReply.opened:type_name -> millrace_go_client.v1.ConsumeOpened
+	20, // 27: millrace_go_client.v1.ConsumeReply.deliveries:type_name -> millrace_go_client.v1.Deliveries
+	14, // 28: millrace_go_client.v1.ConsumeReply.results:type_name -> millrace_go_client.v1.SettleResults
+	21, // 29: millrace_go_client.v1.ConsumeReply.ping:type_name -> millrace_go_client.v1.Ping
+	22, // 30: millrace_go_client.v1.ConsumeReply.lost:type_name -> millrace_go_client.v1.LeasesLost
+	34, // 31: millrace_go_client.v1.ConsumeReply.drain:type_name -> millrace_go_client.v1.Drain
+	30, // 32: millrace_go_client.v1.ConsumeOpened.session_ttl:type_name -> google.protobuf.Duration
+	8,  // 33: millrace_go_client.v1.Deliveries.deliveries:type_name -> millrace_go_client.v1.Delivery
+	30, // 34: millrace_go_client.v1.ReceiveRequest.wait:type_name -> google.protobuf.Duration
+	30, // 35: millrace_go_client.v1.ReceiveRequest.lease:type_name -> google.protobuf.Duration
+	0,  // 36: millrace_go_client.v1.ReceiveRequest.failure_policy:type_name -> millrace_go_client.v1.FailurePolicy
+	8,  // 37: millrace_go_client.v1.ReceiveResponse.deliveries:type_name -> millrace_go_client.v1.Delivery
+	12, // 38: millrace_go_client.v1.SettleRequest.settlements:type_name -> millrace_go_client.v1.Settlement
+	15, // 39: millrace_go_client.v1.SettleResponse.refused:type_name -> millrace_go_client.v1.SettleRefusal
+	29, // 40: millrace_go_client.v1.PeekResponse.messages:type_name -> millrace_go_client.v1.PeekedMessage
+	31, // 41: millrace_go_client.v1.PeekedMessage.message:type_name -> millrace_go_client.v1.Message
+	2,  // 42: millrace_go_client.v1.PeekedMessage.state:type_name -> millrace_go_client.v1.PeekedMessage.State
+	32, // 43: millrace_go_client.v1.PeekedMessage.enqueued_at:type_name -> google.protobuf.Timestamp
+	9,  // 44: millrace_go_client.v1.Consumer.Consume:input_type -> millrace_go_client.v1.ConsumeFrame
+	23, // 45: millrace_go_client.v1.Consumer.Receive:input_type -> millrace_go_client.v1.ReceiveRequest
+	25, // 46: millrace_go_client.v1.Consumer.Settle:input_type -> millrace_go_client.v1.SettleRequest
+	27, // 47: millrace_go_client.v1.Consumer.Peek:input_type -> millrace_go_client.v1.PeekRequest
+	3,  // 48: millrace_go_client.v1.Committer.Commit:input_type -> millrace_go_client.v1.CommitRequest
+	18, // 49: millrace_go_client.v1.Consumer.Consume:output_type -> millrace_go_client.v1.ConsumeReply
+	24, // 50: millrace_go_client.v1.Consumer.Receive:output_type -> millrace_go_client.v1.ReceiveResponse
+	26, // 51: millrace_go_client.v1.Consumer.Settle:output_type -> millrace_go_client.v1.SettleResponse
+	28, // 52: millrace_go_client.v1.Consumer.Peek:output_type -> millrace_go_client.v1.PeekResponse
+	7,  // 53: millrace_go_client.v1.Committer.Commit:output_type -> millrace_go_client.v1.CommitResponse
+	49, // [49:54] is the sub-list for method output_type
+	44, // [44:49] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_consumer_proto_init() }
@@ -2132,14 +2547,15 @@ func file_millrace_go_client_v1_consumer_proto_init() {
 	file_millrace_go_client_v1_error_proto_init()
 	file_millrace_go_client_v1_message_proto_init()
 	file_millrace_go_client_v1_publisher_proto_init()
-	file_millrace_go_client_v1_consumer_proto_msgTypes[1].OneofWrappers = []any{
+	file_millrace_go_client_v1_consumer_proto_msgTypes[1].OneofWrappers = []any{}
+	file_millrace_go_client_v1_consumer_proto_msgTypes[6].OneofWrappers = []any{
 		(*ConsumeFrame_Open)(nil),
 		(*ConsumeFrame_Credit)(nil),
 		(*ConsumeFrame_Settle)(nil),
 		(*ConsumeFrame_Pong)(nil),
 		(*ConsumeFrame_Close)(nil),
 	}
-	file_millrace_go_client_v1_consumer_proto_msgTypes[10].OneofWrappers = []any{
+	file_millrace_go_client_v1_consumer_proto_msgTypes[15].OneofWrappers = []any{
 		(*ConsumeReply_Opened)(nil),
 		(*ConsumeReply_Deliveries)(nil),
 		(*ConsumeReply_Results)(nil),
@@ -2147,16 +2563,16 @@ func file_millrace_go_client_v1_consumer_proto_init() {
 		(*ConsumeReply_Lost)(nil),
 		(*ConsumeReply_Drain)(nil),
 	}
-	file_millrace_go_client_v1_consumer_proto_msgTypes[20].OneofWrappers = []any{}
+	file_millrace_go_client_v1_consumer_proto_msgTypes[25].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_consumer_proto_rawDesc), len(file_millrace_go_client_v1_consumer_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   22,
+			NumMessages:   27,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_millrace_go_client_v1_consumer_proto_goTypes,
 		DependencyIndexes: file_millrace_go_client_v1_consumer_proto_depIdxs,
