@@ -7,6 +7,7 @@ use millrace_types::{ErrorCode, LogIndex, NodeId, Refusal, ShardId};
 
 use super::Broker;
 use crate::catalogue::placement::standing::{Blocker, BlockerReason};
+use crate::node::leader_wait::LeaderWait;
 use crate::peers::fence::LEASE_AWAITED;
 use crate::worker::bereft::RecoveredShard;
 
@@ -49,6 +50,9 @@ impl Broker {
         let order = || self.node.order_catalogue(command.clone());
         self.node.awaiting_leader(order).await?;
         for shard in shards {
+            // The worker replaces the replica later. Until then, clients hear of the old damage.
+            let mut wait = LeaderWait::default();
+            while !self.node.hosts(shard) && wait.pause(&self.node).await {}
             tracing::warn!(%shard, "the shard begins empty: its only replica is lost");
         }
         let mut holders = emptied.iter().flat_map(|it| &it.lost);
