@@ -61,7 +61,8 @@ macro_rules! bad_days {
                 its_dead_letter_queue_is_full,
                 its_quota_is_full,
                 the_disks_are_full,
-                it_stalls_deliveries_and_requests
+                it_stalls_deliveries_and_requests,
+                a_neighbour_holds_all_that_it_may
             );
         }
     };

@@ -11,6 +11,7 @@ pub mod chance;
 pub mod fronts;
 pub mod ledger;
 pub mod minio;
+pub mod neighbour;
 pub mod nodes;
 pub mod numbered;
 pub mod piped;

@@ -1,12 +1,10 @@
 //! Measures the acknowledgements of a publisher alone, and beside another namespace that holds all
 //! the memory that it gets.
 
-mod neighbour;
-
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use millrace_test_kit::ports;
+use millrace_test_kit::{neighbour, ports};
 use tokio::task::JoinSet;
 
 use super::{defaults, queues_yaml};

@@ -22,12 +22,15 @@ use crate::ledger::Outcome;
 use crate::nodes::Nodes;
 use crate::volume::Volume;
 use crate::wait::{until, until_every};
+use crate::{neighbour, ports};
 
 const MEMORY_MEBIBYTES: u64 = 128;
 /// Pause between two messages of the bystander, and before a refused client tries again.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Number of the bystander's messages for which a trouble lasts at least.
 const ROUNDS: u64 = 20;
+/// Connections of the neighbour for each way to hold memory.
+const NEIGHBOURS: u64 = 20;
 const QUOTA_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Copy, Debug)]
@@ -54,6 +57,8 @@ struct Day {
     access: Value,
     /// The bystander needs the disks too, and may be told that they are full.
     fills_disks: bool,
+    /// Options of the first node, unless the front under test sets them.
+    options: Vec<(&'static str, String)>,
 }
 
 /// The number of messages that a Rust client with default options has sent to itself.
@@ -201,6 +206,44 @@ pub async fn it_stalls_deliveries_and_requests<F: Front>() -> Result<()> {
         .await
 }
 
+/// Another team holds unconfirmed publishes, open transactions, unread deliveries, subscriptions,
+/// wills and half-sent requests at the broker that the clients use.
+pub async fn a_neighbour_holds_all_that_it_may<F: Front>() -> Result<()> {
+    let (amqp, mqtt) = (ports::free()?, ports::free()?);
+    let day = Day {
+        access: json!({"quotas": {"namespaces": [{"name": "default", "bytes": "4Mi"}]}}),
+        options: vec![
+            ("--amqp-listen", amqp.to_string()),
+            ("--mqtt-listen", mqtt.to_string()),
+        ],
+        ..Day::default()
+    };
+    day.run::<F>(async |nodes, fixture, bystander| {
+        let front = fixture.addresses[0];
+        fixture.service.set(vec![front]);
+        let or_front = async |port| TcpStream::connect(port).await.map_or(front, |_| port);
+        let (amqp, mqtt) = (or_front(amqp).await, or_front(mqtt).await);
+        let mut crowd = tokio::task::JoinSet::new();
+        for number in 0..NEIGHBOURS {
+            let devices = neighbour::of_mqtt(number).map(|it| it.play(mqtt));
+            let services = neighbour::of_amqp().map(|it| it.play(amqp));
+            crowd.extend(devices.into_iter().chain(services));
+        }
+        until_every(PAUSE, "the neighbour to hold memory", LIMIT, async || {
+            let series = r#"millrace_traffic_memory_bytes{share="publishes"}"#;
+            let held = nodes.figure(0, series).await?;
+            Ok((held > Some((MEMORY_MEBIBYTES << 20) / 16)).then_some(()))
+        })
+        .await?;
+        under_load(fixture, async |load| {
+            bystander.goes_on().await?;
+            load.goes_on().await
+        })
+        .await
+    })
+    .await
+}
+
 async fn lose<F: Front>(loss: Loss, clients: Clients) -> Result<()> {
     Day::default()
         .run::<F>(async |nodes, fixture, bystander| {
@@ -295,6 +338,9 @@ impl Day {
     ) -> Result<()> {
         let limit = format!("{MEMORY_MEBIBYTES}Mi");
         let mut nodes = nodes::<F>(self.strict, &[["--memory-limit", &limit]]).await?;
+        for (name, value) in &self.options {
+            nodes.disk(0).set([name, value]);
+        }
         if self.fills_disks {
             nodes.mount()?;
         }

@@ -11,16 +11,7 @@ use millrace_test_kit::ledger::{Copies, Outcome};
 use crate::amqp::pika;
 
 millrace_test_kit::scenarios!(Amqp);
-
-mod bad_days {
-    millrace_test_kit::bad_days!(
-        super::Amqp:
-        its_broker_is_cut_off,
-        another_broker_is_frozen,
-        its_queue_is_full,
-        its_dead_letter_queue_is_full
-    );
-}
+millrace_test_kit::bad_days!(super::Amqp);
 
 pub(crate) struct Amqp;
 

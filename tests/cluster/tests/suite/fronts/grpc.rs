@@ -21,16 +21,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 millrace_test_kit::scenarios!(Grpc);
-
-mod bad_days {
-    millrace_test_kit::bad_days!(
-        super::Grpc:
-        its_broker_is_cut_off,
-        its_broker_is_frozen,
-        the_disks_are_full,
-        it_stalls_deliveries_and_requests
-    );
-}
+millrace_test_kit::bad_days!(super::Grpc);
 
 /// How long `take` waits for the first message.
 const WAIT: Duration = Duration::from_millis(200);

@@ -26,13 +26,7 @@ use tokio::time::timeout;
 use super::grpc::Grpc;
 
 millrace_test_kit::scenarios!(Kafka);
-
-mod bad_days {
-    millrace_test_kit::bad_days!(
-        super::Kafka:
-        its_broker_is_cut_off
-    );
-}
+millrace_test_kit::bad_days!(super::Kafka);
 
 const TOPIC: &str = "topic/shop/events";
 const TOPOLOGY: &str = "

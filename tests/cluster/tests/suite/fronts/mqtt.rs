@@ -29,15 +29,7 @@ use super::grpc::Grpc;
 const EXCHANGE: &str = "devices";
 
 millrace_test_kit::scenarios!(Mqtt<Paho>);
-
-mod bad_days {
-    millrace_test_kit::bad_days!(
-        super::Mqtt<super::Paho>:
-        its_broker_is_cut_off,
-        its_broker_is_killed,
-        its_quota_is_full
-    );
-}
+millrace_test_kit::bad_days!(super::Mqtt<super::Paho>);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lasting_session_gets_each_message_once_while_nodes_die() -> Result<()> {

@@ -12,14 +12,7 @@ use millrace_test_kit::fronts::{Connection, Front, Habits, Subprocess};
 use millrace_test_kit::ledger::{Copies, Outcome};
 
 millrace_test_kit::scenarios!(Sqs);
-
-mod bad_days {
-    millrace_test_kit::bad_days!(
-        super::Sqs:
-        its_broker_is_cut_off,
-        another_broker_is_killed
-    );
-}
+millrace_test_kit::bad_days!(super::Sqs);
 
 pub(crate) struct Sqs;
 

@@ -10,7 +10,8 @@ use tokio::net::TcpStream;
 const BODY_BYTES: usize = 60_000;
 
 /// What one connection sends: its opening, and then one piece several times.
-pub(super) struct ClientScript {
+#[derive(Debug)]
+pub struct ClientScript {
     opening: Vec<u8>,
     piece: Vec<u8>,
     times: usize,
@@ -18,7 +19,7 @@ pub(super) struct ClientScript {
 
 impl ClientScript {
     /// Keeps the connection open until this is dropped. The broker may close it before.
-    pub(super) async fn play(self, address: SocketAddr) -> Result<()> {
+    pub async fn play(self, address: SocketAddr) -> Result<()> {
         let mut socket = TcpStream::connect(address).await?;
         socket.write_all(&self.opening).await?;
         for _ in 0..self.times {
@@ -31,13 +32,15 @@ impl ClientScript {
 }
 
 /// Unread deliveries, an open transaction, and publishes without confirms and without an end.
-pub(super) fn of_amqp() -> [ClientScript; 3] {
+#[must_use]
+pub fn of_amqp() -> [ClientScript; 3] {
     let opening = [
         b"AMQP\0\0\x09\x01".to_vec(),
         method([10, 11], b"\0\0\0\0\x05PLAIN\0\0\0\x04\0a\0a\0"),
         method([10, 31], &[0; 8]),
         method([10, 40], b"\x01/\0\0"),
         method([20, 10], &[0]),
+        method([50, 10], b"\0\0\x01q\x02\0\0\0\0"),
     ];
     let header = [
         &[0, 60, 0, 0][..],
@@ -61,7 +64,8 @@ pub(super) fn of_amqp() -> [ClientScript; 3] {
 }
 
 /// Deep subscriptions, and a half-sent publish. Both clients have a large will.
-pub(super) fn of_mqtt(number: u64) -> [ClientScript; 2] {
+#[must_use]
+pub fn of_mqtt(number: u64) -> [ClientScript; 2] {
     let mut filters = vec![0, 1];
     for filter in 0..100 {
         filters.extend(text(&format!("{number}-{filter}{}", "/x".repeat(120))));
