@@ -196,6 +196,8 @@ pub enum ListenerOption {
     Tls,
     /// Upper bound for open connections.
     MaxConnections,
+    /// The address ranges that speak the PROXY protocol, separated by commas.
+    ProxyProtocolFrom,
     /// Whether a topic is created at its first use.
     CreateTopics,
     /// Whether the web page shows the content of messages.
@@ -244,6 +246,7 @@ impl ListenerKind {
             ListenerOption::Namespace => "namespace",
             ListenerOption::Tls => "tls",
             ListenerOption::MaxConnections => "max-connections",
+            ListenerOption::ProxyProtocolFrom => "proxy-protocol-from",
             ListenerOption::CreateTopics => "create-topics",
             ListenerOption::Payloads => "payloads",
             ListenerOption::Hosts => "hosts",

@@ -180,7 +180,7 @@ fn origin(text: &str) -> Result<String, &'static str> {
     }
 }
 
-fn limits(kind: &ListenerKind) -> [Arg; 2] {
+fn limits(kind: &ListenerKind) -> [Arg; 3] {
     let clients = kind.clients;
     let default = format!("as open files and --memory-limit allow, at least {CONNECTIONS_DEFAULT}");
     let modes = PossibleValuesParser::new(TlsMode::ALL.map(TlsMode::word)).map(|word| {
@@ -197,6 +197,11 @@ fn limits(kind: &ListenerKind) -> [Arg; 2] {
             .help(format!(
                 "Most connections of clients of {clients} [default: {default}]"
             )),
+        option(kind, ListenerOption::ProxyProtocolFrom, "CIDR,...")
+            .value_parser(value_parser!(ipnet::IpNet))
+            .value_delimiter(',')
+            .action(clap::ArgAction::Append)
+            .help("Proxies that must send the PROXY protocol, such as 10.0.1.0/24 [default: none]"),
     ]
 }
 
@@ -226,6 +231,7 @@ fn settings(matches: &ArgMatches, kind: &'static ListenerKind) -> ListenerSettin
         kind,
         creates_topics: creates_topics.unwrap_or(usual.creates_topics),
         advertised: None,
+        proxies: all_given(matches, kind, ListenerOption::ProxyProtocolFrom),
         page: page_settings(matches, kind),
         mqtt: MqttSettings {
             topic: given(matches, kind, ListenerOption::Topic),
@@ -291,8 +297,12 @@ fn given<T: Clone + Send + Sync + 'static>(
 }
 
 /// The values of an option that is a list.
-fn all_given(matches: &ArgMatches, kind: &ListenerKind, option: ListenerOption) -> Vec<String> {
-    let values = matches.try_get_many::<String>(&kind.flag(option));
+fn all_given<T: Clone + Send + Sync + 'static>(
+    matches: &ArgMatches,
+    kind: &ListenerKind,
+    option: ListenerOption,
+) -> Vec<T> {
+    let values = matches.try_get_many::<T>(&kind.flag(option));
     values.into_iter().flatten().flatten().cloned().collect()
 }
 

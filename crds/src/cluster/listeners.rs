@@ -13,6 +13,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
+use super::service::RANGE_FORM;
 use super::{ClientService, HOST_PATTERN, annotations};
 use crate::listeners::{Addressing, AnonymousAccess, LISTENERS, ListenerKind, TlsMode};
 
@@ -47,6 +48,11 @@ pub struct Listener {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_048_576))]
     pub max_connections: Option<u32>,
+    /// Address ranges of proxies, which must send the PROXY protocol. The brokers restart when it
+    /// changes. At most 32. Default: those of the Service.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32), inner(length(max = 43), regex(pattern = RANGE_FORM)))]
+    pub proxy_protocol_from: Vec<String>,
     /// Whether a topic is created when a client first uses it, if the client may declare it. The
     /// brokers restart when it changes. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]

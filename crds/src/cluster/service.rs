@@ -54,6 +54,11 @@ pub struct ClientService {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(max = 43)))]
     pub load_balancer_source_ranges: Vec<String>,
+    /// Address ranges of proxies, which must send the PROXY protocol at all ports of this Service.
+    /// The brokers restart when it changes. At most 32. Default: none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32), inner(length(max = 43), regex(pattern = RANGE_FORM)))]
+    pub proxy_protocol_from: Vec<String>,
     /// As in Kubernetes' Service; has no effect with type ClusterIP. `Local` keeps the addresses of
     /// clients, which an `ipBlock` in `networkPolicy.clients` needs. Default: Cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -58,6 +58,21 @@ pub(super) fn checked(listeners: &Listeners) -> Result<Listeners, String> {
     Ok(listeners.clone())
 }
 
+/// Checks the ranges of proxies, which the schema sees only roughly. A broker would not start with
+/// a wrong one.
+///
+/// # Errors
+/// A text that names the range.
+pub(super) fn check_proxies(spec: &BrokerClusterSpec) -> Result<(), String> {
+    let listeners = || spec.listeners.0.iter().map(|(_, it)| it);
+    let services = listeners().filter_map(|it| it.service.as_ref());
+    let services = services.chain([&spec.service]);
+    let ranges = services.flat_map(|it| &it.proxy_protocol_from);
+    let mut ranges = ranges.chain(listeners().flat_map(|it| &it.proxy_protocol_from));
+    let wrong = ranges.find(|it| it.parse::<ipnet::IpNet>().is_err());
+    wrong.map_or(Ok(()), |it| Err(format!("{it} is no address range")))
+}
+
 /// `HOST:PORT` of a listener behind one address; `None` for others.
 pub(super) fn single_address(kind: &ListenerKind, listener: &Listener) -> Option<String> {
     let host = listener.advertised_host.as_ref();
@@ -127,8 +142,14 @@ fn pending(desired: &Desired, observed: &Observed) -> Option<Warning> {
 fn missing(desired: &Desired, observed: &Observed) -> Option<Warning> {
     let nodes = &observed.view.as_ref()?.nodes;
     desired.listeners.0.iter().find_map(|(kind, listener)| {
+        let service = listener.service.as_ref().unwrap_or(&desired.service);
+        let mut proxies = listener
+            .proxy_protocol_from
+            .iter()
+            .chain(&service.proxy_protocol_from);
         let fields = [
             Some(("", kind.since)),
+            proxies.next().map(|_| (".proxyProtocolFrom", "0.4.0")),
             listener.tls.map(|_| (".tls", SETTINGS_SINCE)),
             listener
                 .max_connections

@@ -87,6 +87,7 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
     let running = running.filter(|running| running.image == image.name);
     let admission = admission(cluster, (&key, &references), running);
     check_quotas(spec)?;
+    super::listeners::check_proxies(spec).map_err(|it| field("proxyProtocolFrom", it))?;
     let access = access_file(&key, spec, &admission, &references);
     let cluster_id = identity(cluster, &references)?;
     Ok(Desired {

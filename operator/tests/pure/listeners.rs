@@ -163,6 +163,7 @@ fn a_row_of_the_table_is_all_that_pods_services_and_policy_need() {
         tls_port: Some(80),
         tls: Some(TlsMode::Required),
         max_connections: Some(9),
+        proxy_protocol_from: vec!["10.1.0.0/16".to_owned()],
         create_topics: None,
         advertised_host: None,
         advertised_port: None,
@@ -198,6 +199,7 @@ fn a_row_of_the_table_is_all_that_pods_services_and_policy_need() {
         json!({ "name": "MILLRACE_LINE_LISTEN", "value": "0.0.0.0:7979" }),
         json!({ "name": "MILLRACE_LINE_TLS", "value": "required" }),
         json!({ "name": "MILLRACE_LINE_MAX_CONNECTIONS", "value": "9" }),
+        json!({ "name": "MILLRACE_LINE_PROXY_PROTOCOL_FROM", "value": "10.1.0.0/16" }),
     ] {
         let (part, set) = (part.to_string(), text(Kind::StatefulSet));
         assert!(
@@ -205,6 +207,16 @@ fn a_row_of_the_table_is_all_that_pods_services_and_policy_need() {
             "no {part} in {set}"
         );
     }
+}
+
+#[test]
+fn a_wrong_range_of_proxies_reaches_no_broker() {
+    let spec = json!({ "service": { "proxyProtocolFrom": ["10.1.0.0/33"] } });
+    let refused = crate::support::try_validated(&with_spec(spec), claimless()).unwrap_err();
+    assert_eq!(
+        refused.to_string(),
+        "proxyProtocolFrom: 10.1.0.0/33 is no address range"
+    );
 }
 
 #[test]

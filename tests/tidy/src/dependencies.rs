@@ -38,6 +38,7 @@ const SEVERAL_VERSIONS: [&str; 20] = [
     "jiff",
     "jiff-core",
     "md-5",
+    "ordered-float",
     "rand",
     "rand_core",
     "syn",

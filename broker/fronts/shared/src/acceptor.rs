@@ -11,6 +11,7 @@
 mod greeting;
 mod handshake;
 mod places;
+mod proxy;
 
 use std::future::poll_fn;
 use std::io;
@@ -303,6 +304,10 @@ impl Acceptor {
         match failure {
             Failure::Gone => {}
             Failure::Evicted(address, error) => self.close_log.write(address, None, &error),
+            Failure::Proxy(address, error) => {
+                let text = format!("a proxy sent no valid header of the PROXY protocol: {error}");
+                self.close_log.write(address, None, &text);
+            }
             Failure::Late(address) => self.refuse(
                 address,
                 Dropped::Silent,
@@ -417,9 +422,12 @@ impl Stream for Acceptor {
                 place,
                 greeting: GreetingTimer::start(self.greeting, self.stop.clone()),
             };
-            if let Some(tls) = self.tls.iter().find_map(|tls| tls.acceptor()) {
+            let tls = self.tls.iter().find_map(|tls| tls.acceptor());
+            let mut proxies = self.clients.iter().flat_map(|it| &it.settings.proxies);
+            let is_proxied = proxies.any(|range| range.contains(&address.ip().to_canonical()));
+            if tls.is_some() || is_proxied {
                 let place = Arc::clone(&arriving.place);
-                let mut shaking = arriving.shake_hands(tls).boxed();
+                let mut shaking = arriving.shake_hands(is_proxied, tls).boxed();
                 self.handshakes.push(Box::pin(poll_fn(move |context| {
                     let polled = shaking.poll_unpin(context).map(Ok);
                     let polled = place.unless_lost(context, Direction::Read, polled);

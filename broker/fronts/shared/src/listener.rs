@@ -53,6 +53,8 @@ pub struct ListenerSettings {
     pub tls: TlsMode,
     /// Upper bound for open connections.
     pub connections_max: usize,
+    /// Connections from these ranges begin with a header of the PROXY protocol.
+    pub proxies: Vec<ipnet::IpNet>,
     /// True if a topic is created at its first use, in a protocol that has this habit.
     pub creates_topics: bool,
     /// `HOST:PORT` at which clients reach the listener. The node sets it when it binds the port; it
@@ -101,6 +103,7 @@ impl ListenerSettings {
             namespace: millrace_crds::DEFAULT_NAMESPACE.to_owned(),
             tls: kind.tls,
             connections_max: crate::CONNECTIONS_DEFAULT,
+            proxies: Vec::new(),
             creates_topics: true,
             advertised: None,
             page: PageSettings::default(),
@@ -134,10 +137,10 @@ impl Listener {
         &self.settings
     }
 
-    /// True if the port is bound to a loopback address, so that no other machine reaches it.
+    /// True if the port is on loopback and has no proxy, so that no other machine reaches it.
     #[must_use]
     pub fn is_on_loopback(&self) -> bool {
-        self.acceptor.is_on_loopback()
+        self.acceptor.is_on_loopback() && self.settings.proxies.is_empty()
     }
 
     /// The connections as a stream, for a server that runs their tasks itself. The stream has no

@@ -127,6 +127,22 @@ async fn a_listener_that_requires_tls_serves_only_clients_that_use_it() {
 }
 
 #[tokio::test]
+async fn only_listed_proxies_send_the_proxy_protocol() {
+    for (range, header) in [
+        ("127.0.0.0/8", "PROXY TCP4 192.0.2.7 192.0.2.1 5 6\r\n"),
+        ("192.0.2.0/24", ""),
+    ] {
+        let node = Node::with(|config| {
+            with_lines(config);
+            config.listeners[0].settings.proxies = vec![range.parse().unwrap()];
+        })
+        .await;
+        let mut client = Client::of(&node).await;
+        assert_eq!(client.ask(&format!("{header}BLOB 0")).await, "0");
+    }
+}
+
+#[tokio::test]
 async fn a_listener_has_its_own_limit_and_a_drain_lets_its_front_say_goodbye() {
     let mut node = Node::with(|config| {
         with_lines(config);

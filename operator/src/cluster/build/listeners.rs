@@ -3,7 +3,7 @@
 
 use k8s_openapi::api::core::v1::{ContainerPort, EnvVar, ServicePort};
 use millrace_crds::Listener;
-use millrace_crds::listeners::{Addressing, GRPC, ListenerOption};
+use millrace_crds::listeners::{Addressing, GRPC, ListenerKind, ListenerOption};
 
 use super::{pod, services};
 use crate::cluster::desired::Desired;
@@ -17,7 +17,14 @@ pub(super) fn variables(desired: &Desired) -> Vec<EnvVar> {
         let name = GRPC.variable(ListenerOption::Tls);
         variables.push(pod::variable(&name, mode.word().to_owned()));
     }
+    variables.extend(proxies(&GRPC, &desired.service.proxy_protocol_from));
     for (kind, listener) in &desired.listeners.0 {
+        let service = match kind.addressing {
+            Addressing::EachService => listener.service.as_ref(),
+            _ => Some(&desired.service),
+        };
+        let own = proxies(kind, &listener.proxy_protocol_from);
+        variables.extend(own.or_else(|| proxies(kind, &service?.proxy_protocol_from)));
         let connections = listener.max_connections.map(|most| most.to_string());
         let advertised = match kind.addressing {
             Addressing::AnyNode | Addressing::EachService => None,
@@ -103,4 +110,9 @@ pub(super) fn of_nodes(desired: &Desired) -> Vec<ServicePort> {
     listeners
         .map(|(kind, _)| services::port(kind.name, kind.port))
         .collect()
+}
+
+fn proxies(kind: &ListenerKind, ranges: &[String]) -> Option<EnvVar> {
+    let name = kind.variable(ListenerOption::ProxyProtocolFrom);
+    (!ranges.is_empty()).then(|| pod::variable(&name, ranges.join(",")))
 }

@@ -13,7 +13,9 @@ use tokio_util::either::Either;
 
 use super::greeting::GreetingTimer;
 use super::places::ConnectionPlace;
+use super::proxy;
 use crate::connection::Socket;
+use crate::link::is_client_gone;
 
 /// First byte of a TLS handshake (RFC 8446 §5.1). HTTP and AMQP start with a letter, MQTT with 16,
 /// and Kafka with the highest byte of a length below 352 MiB.
@@ -50,6 +52,7 @@ pub(super) enum Failure {
     Gone,
     Evicted(SocketAddr, io::Error),
     Late(SocketAddr),
+    Proxy(SocketAddr, io::Error),
     Tls(SocketAddr, io::Error),
 }
 
@@ -65,8 +68,21 @@ impl Arriving<TcpStream> {
 
     pub(super) async fn shake_hands(
         mut self,
-        tls: TlsAcceptor,
+        is_proxied: bool,
+        tls: Option<TlsAcceptor>,
     ) -> Result<Arriving<Socket>, Failure> {
+        if is_proxied {
+            let reading = proxy::client_address(&mut self.socket, self.address);
+            self.address = match self.greeting.wait_for(reading).await {
+                Some(Ok(client)) => client,
+                Some(Err(error)) if is_client_gone(&error) => return Err(Failure::Gone),
+                Some(Err(error)) => return Err(Failure::Proxy(self.address, error)),
+                None => return Err(Failure::Late(self.address)),
+            };
+        }
+        let Some(tls) = tls else {
+            return Ok(self.plain());
+        };
         let mut first = [0];
         let read = self.greeting.wait_for(self.socket.peek(&mut first)).await;
         if !matches!(read.ok_or(Failure::Late(self.address))?, Ok(1)) {
