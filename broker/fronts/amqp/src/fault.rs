@@ -91,6 +91,14 @@ impl Fault {
         self
     }
 
+    pub(crate) fn text(&self) -> &str {
+        &self.text
+    }
+
+    pub(crate) fn reason(&self) -> Option<ErrorCode> {
+        self.reason
+    }
+
     /// Counts the refusal. Called where the client is told of the fault.
     pub(crate) fn count(&self, link: &Link) {
         if let Some(reason) = self.reason {

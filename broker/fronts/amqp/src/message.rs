@@ -3,7 +3,7 @@
 //! The sender's properties are kept as they came, and AMQP consumers get these back. For other
 //! consumers, the native fields are filled as far as their limits allow.
 
-mod deaths;
+pub(crate) mod deaths;
 mod headers;
 
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::fault::Fault;
 use crate::names;
 use crate::wire::{Content, Envelope, Properties, Table, Value};
 
-pub(crate) use headers::{native_headers, native_table};
+pub(crate) use headers::{native_headers, native_table, table};
 
 /// The protocol's name in `origin`.
 const PROTOCOL: &str = "amqp-0-9-1";
@@ -25,9 +25,9 @@ const PERSISTENT: u8 = 2;
 /// RabbitMQ's upper bound for times to live: ten years.
 pub(crate) const TTL_MS_MAX: u64 = 315_360_000_000;
 
-const KEY: &str = "x-key";
-const DEDUP_ID: &str = "x-dedup-id";
-const TRACEPARENT: &str = "traceparent";
+pub(crate) const KEY: &str = "x-key";
+pub(crate) const DEDUP_ID: &str = "x-dedup-id";
+pub(crate) const TRACEPARENT: &str = "traceparent";
 
 /// A stored message on its way to a consumer.
 #[derive(Debug)]
@@ -171,7 +171,7 @@ fn has_other_reply_subject(sent: &Properties, message: &v1::Message) -> bool {
 /// The properties of a message from another protocol.
 fn translated(message: &v1::Message, namespace: &str) -> Properties {
     let short = |text: &str| (!text.is_empty()).then(|| Bytes::copy_from_slice(text.as_bytes()));
-    let mut headers = headers::table(&message.headers);
+    let mut headers = table(&message.headers);
     if let Some(key) = message.key_bytes() {
         headers.set(KEY, Value::Text(Bytes::copy_from_slice(key)));
     }

@@ -1,6 +1,7 @@
 //! Translates between the names that clients use in a virtual host, and addresses. Pure.
 
 use millrace_types::{Address, NAME_BYTES_MAX};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// The queue that a client consumes to get direct replies, and names as `reply-to`.
 pub(crate) const DIRECT_REPLY: &str = "amq.rabbitmq.reply-to";
@@ -74,6 +75,12 @@ pub(crate) fn reply_key(namespace: &str, reply_to: &str) -> String {
         }) if own == namespace => name,
         _ => reply_to.to_owned(),
     }
+}
+
+/// A name or key as a part of an address of AMQP 1.0.
+pub(crate) fn percent_encoded(text: &str) -> String {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 fn is_name(name: &str) -> bool {

@@ -104,7 +104,7 @@ impl QueueSettings {
 
     /// Compares the flags and arguments with those of the client that has created a queue.
     pub(crate) fn compare(&self, existing: &QueueDeclaration, object: &str) -> Result<(), Fault> {
-        let Some(current) = kept(existing) else {
+        let Some(current) = kept_arguments(existing) else {
             return Ok(());
         };
         for name in FLAGS.into_iter().chain(KEPT) {
@@ -122,11 +122,12 @@ impl QueueSettings {
 
 /// The time in which consumers of a queue have to settle each message.
 pub(crate) fn ack_timeout(queue: &QueueDeclaration) -> Option<Duration> {
-    let millis = kept(queue)?.get(ACK_TIMEOUT)?.integer()?;
+    let millis = kept_arguments(queue)?.get(ACK_TIMEOUT)?.integer()?;
     millis.try_into().ok().map(Duration::from_millis)
 }
 
-fn kept(queue: &QueueDeclaration) -> Option<Table> {
+/// The flags and arguments with which a client has declared the queue.
+pub(crate) fn kept_arguments(queue: &QueueDeclaration) -> Option<Table> {
     let encoded = Some(queue.spec.client_arguments.clone()).filter(|_| queue.by_client)?;
     Table::decode(&mut Fields(encoded)).ok()
 }

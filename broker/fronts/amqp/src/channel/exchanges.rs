@@ -30,81 +30,41 @@ const TRANSIENT: &[u8] = b"transient";
 
 impl Channel {
     pub(super) async fn declare_exchange(&mut self, declare: DeclareExchange) -> Result<(), Fault> {
-        let (client, caller) = (&self.client, self.client.caller());
-        let name = declare.name.replace(['\r', '\n'], "");
-        let address = client.exchange(&name)?;
-        if declare.passive {
-            let found = client.cluster.exchange(&caller, &address).await;
-            found.map_err(|refusal| client.refused(&address, &refusal))?;
-        } else {
-            let described = client.describe(&address);
-            let asked = exchange(client, &declare, &described)?;
-            let existing = if name.starts_with(RESERVED_PREFIX) {
-                match client.cluster.exchange(&caller, &address).await {
-                    Err(refusal) if is_missing(&refusal) => {
-                        return Err(reserved("exchange", &name));
-                    }
-                    found => found,
-                }
-            } else {
-                let declared = client
-                    .cluster
-                    .declare_exchange(&caller, &address, asked.clone());
-                declared.await
-            };
-            let existing = existing.map_err(|refusal| client.refused(&address, &refusal))?;
-            compare(&asked, existing, &described)?;
-        }
+        self.client.declare_exchange(&declare).await?;
         self.reply_unless(declare.no_wait, Reply::DeclareExchangeOk);
         Ok(())
     }
 
     pub(super) async fn delete_exchange(&mut self, delete: DeleteExchange) -> Result<(), Fault> {
-        let (client, caller) = (&self.client, self.client.caller());
-        let address = client.exchange(&delete.name)?;
-        if delete.name.starts_with(RESERVED_PREFIX) {
-            let text = format!(
-                "deletion of system {} not allowed",
-                client.describe(&address)
-            );
-            return Err(Fault::new(Code::AccessRefused, text));
-        }
-        let deletion = match delete.if_unused {
-            true => ExchangeDeletion::IfUnused,
-            false => ExchangeDeletion::Always,
-        };
-        let deleted = client.cluster.delete_exchange(&caller, &address, deletion);
-        deleted
-            .await
-            .map_err(|it| not_removed(client, "", &address, &it))?;
+        self.client.delete_exchange(&delete).await?;
         self.reply_unless(delete.no_wait, Reply::DeleteExchangeOk);
         Ok(())
     }
 
     pub(super) async fn bind_exchange(&mut self, bind: Bind) -> Result<(), Fault> {
         let destination = self.client.exchange(&bind.destination)?;
-        add(&self.client, &bind, destination).await?;
+        self.client.bind(&bind, destination).await?;
         self.reply_unless(bind.no_wait, Reply::BindExchangeOk);
         Ok(())
     }
 
     pub(super) async fn unbind_exchange(&mut self, bind: Bind) -> Result<(), Fault> {
         let destination = self.client.exchange(&bind.destination)?;
-        remove(&self.client, &bind, destination).await?;
+        self.client.unbind(&bind, destination).await?;
         self.reply_unless(bind.no_wait, Reply::UnbindExchangeOk);
         Ok(())
     }
 
     pub(super) async fn bind_queue(&mut self, mut bind: Bind) -> Result<(), Fault> {
         let destination = self.bound_queue(&mut bind)?;
-        add(&self.client, &bind, destination).await?;
+        self.client.bind(&bind, destination).await?;
         self.reply_unless(bind.no_wait, Reply::BindQueueOk);
         Ok(())
     }
 
     pub(super) async fn unbind_queue(&mut self, mut bind: Bind) -> Result<(), Fault> {
         let destination = self.bound_queue(&mut bind)?;
-        remove(&self.client, &bind, destination).await?;
+        self.client.unbind(&bind, destination).await?;
         self.reply(Reply::UnbindQueueOk);
         Ok(())
     }
@@ -119,21 +79,70 @@ impl Channel {
     }
 }
 
-async fn add(client: &Client, bind: &Bind, destination: Address) -> Result<(), Fault> {
-    let binding = binding(client, bind, destination)?;
-    let (caller, source) = (client.caller(), binding.source.clone());
-    let bound = client.cluster.bind_exchange(&caller, binding).await;
-    bound.map_err(|refusal| client.refused(&source, &refusal))
-}
-
-async fn remove(client: &Client, bind: &Bind, destination: Address) -> Result<(), Fault> {
-    let binding = binding(client, bind, destination)?;
-    let (caller, source) = (client.caller(), binding.source.clone());
-    match client.cluster.unbind_exchange(&caller, binding).await {
-        Err(refusal) if !is_missing(&refusal) => {
-            Err(not_removed(client, "binding of ", &source, &refusal))
+impl Client {
+    pub(crate) async fn declare_exchange(&self, declare: &DeclareExchange) -> Result<(), Fault> {
+        let caller = self.caller();
+        let name = declare.name.replace(['\r', '\n'], "");
+        let address = self.exchange(&name)?;
+        if declare.passive {
+            let found = self.cluster.exchange(&caller, &address).await;
+            found.map_err(|refusal| self.refused(&address, &refusal))?;
+        } else {
+            let described = self.describe(&address);
+            let asked = exchange(self, declare, &described)?;
+            let existing = if name.starts_with(RESERVED_PREFIX) {
+                match self.cluster.exchange(&caller, &address).await {
+                    Err(refusal) if is_missing(&refusal) => {
+                        return Err(reserved("exchange", &name));
+                    }
+                    found => found,
+                }
+            } else {
+                let declared = self
+                    .cluster
+                    .declare_exchange(&caller, &address, asked.clone());
+                declared.await
+            };
+            let existing = existing.map_err(|refusal| self.refused(&address, &refusal))?;
+            compare(&asked, existing, &described)?;
         }
-        _ => Ok(()),
+        Ok(())
+    }
+
+    pub(crate) async fn delete_exchange(&self, delete: &DeleteExchange) -> Result<(), Fault> {
+        let caller = self.caller();
+        let address = self.exchange(&delete.name)?;
+        if delete.name.starts_with(RESERVED_PREFIX) {
+            let text = format!("deletion of system {} not allowed", self.describe(&address));
+            return Err(Fault::new(Code::AccessRefused, text));
+        }
+        let deletion = match delete.if_unused {
+            true => ExchangeDeletion::IfUnused,
+            false => ExchangeDeletion::Always,
+        };
+        let deleted = self.cluster.delete_exchange(&caller, &address, deletion);
+        deleted
+            .await
+            .map_err(|it| not_removed(self, "", &address, &it))?;
+        Ok(())
+    }
+
+    pub(crate) async fn bind(&self, bind: &Bind, destination: Address) -> Result<(), Fault> {
+        let binding = binding(self, bind, destination)?;
+        let (caller, source) = (self.caller(), binding.source.clone());
+        let bound = self.cluster.bind_exchange(&caller, binding).await;
+        bound.map_err(|refusal| self.refused(&source, &refusal))
+    }
+
+    pub(crate) async fn unbind(&self, bind: &Bind, destination: Address) -> Result<(), Fault> {
+        let binding = binding(self, bind, destination)?;
+        let (caller, source) = (self.caller(), binding.source.clone());
+        match self.cluster.unbind_exchange(&caller, binding).await {
+            Err(refusal) if !is_missing(&refusal) => {
+                Err(not_removed(self, "binding of ", &source, &refusal))
+            }
+            _ => Ok(()),
+        }
     }
 }
 

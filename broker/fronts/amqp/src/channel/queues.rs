@@ -1,7 +1,7 @@
-//! The methods that declare, purge and delete queues.
+//! The methods that declare, purge and delete queues. Those of `Client` also serve AMQP 1.0.
 //!
-//! These take the channel mutably even where they change nothing, because its futures cannot be
-//! shared between threads.
+//! The others take the channel mutably even where they change nothing, because its futures cannot
+//! be shared between threads.
 
 use std::time::Duration;
 
@@ -21,28 +21,12 @@ const REPEATS_MAX: u32 = 5;
 const REPEAT_AFTER: Duration = Duration::from_millis(100);
 
 impl Channel {
-    pub(super) async fn declare_queue(&mut self, declare: DeclareQueue) -> Result<(), Fault> {
-        let mut name = declare.name.replace(['\r', '\n'], "");
-        let counts = if name == DIRECT_REPLY || names::reply_inbox(&name).is_some() {
-            let (ready, consumers) = (0, 1);
-            QueueCounts { ready, consumers }
-        } else if declare.passive {
-            let queue = self.find_queue(&name).await?.address;
-            let (client, caller) = (&self.client, self.client.caller());
-            let counts = client.cluster.queue_counts(&caller, &queue).await;
-            counts.map_err(|refusal| client.refused(&queue, &refusal))?
-        } else {
-            if name.starts_with(RESERVED_PREFIX) {
-                return Err(reserved("queue", &name));
-            }
-            if name.is_empty() && declare.exclusive {
-                let made = self.client.cluster.memory_queue_name();
-                name = made.map_err(|refusal| general_fault(&refusal))?;
-            } else if name.is_empty() {
-                name = random_name("amq.gen-")?;
-            }
-            create(&self.client, &self.client.queue(&name)?, &declare).await?
-        };
+    pub(super) async fn declare_queue(&mut self, mut declare: DeclareQueue) -> Result<(), Fault> {
+        let is_unnamed = declare.name.trim_matches(['\r', '\n']).is_empty();
+        if declare.passive && is_unnamed {
+            declare.name = self.queue_name("")?;
+        }
+        let (name, counts) = self.client.declare_queue(&declare).await?;
         let reply = Reply::DeclareQueueOk {
             name: &name,
             messages: counts.ready,
@@ -53,49 +37,21 @@ impl Channel {
         Ok(())
     }
 
-    /// Returns the number of messages that were removed.
     pub(super) async fn purge(&mut self, name: &str) -> Result<u64, Fault> {
-        let queue = self.find_queue(name).await?.address;
-        let (client, caller) = (&self.client, self.client.caller().at_most_once());
-        match client.cluster.purge_as_consumer(&caller, &queue).await {
-            Ok(purged) => Ok(purged.removed),
-            Err(refusal) => Err(client.refused(&queue, &refusal)),
-        }
+        let name = self.queue_name(name)?;
+        self.client.purge(&name).await
     }
 
-    pub(super) async fn delete_queue(&mut self, delete: DeleteQueue) -> Result<(), Fault> {
-        let queue = self.client.queue(&self.queue_name(&delete.name)?)?;
-        if queue.name().ends_with(DEAD_SUFFIX) {
-            let found = self.find_queue(queue.name()).await;
-            if found.is_ok_and(|found| found.address != queue) {
-                let object = self.client.describe(&queue);
-                let text = format!("Cannot delete protected {object}: it goes with its queue");
-                return Err(Fault::new(Code::ResourceLocked, text).because(ErrorCode::NotAllowed));
-            }
-        }
-        let (client, caller) = (&self.client, self.client.caller());
-        let counts = match client.cluster.queue_counts(&caller, &queue).await {
-            Ok(counts) => counts,
-            Err(refusal) if is_missing(&refusal) => {
-                self.reply_unless(delete.no_wait, Reply::DeleteQueueOk(0));
-                return Ok(());
-            }
-            Err(refusal) => return Err(client.refused(&queue, &refusal)),
-        };
-        if delete.if_unused && counts.consumers > 0 {
-            let text = format!("{} in use", client.describe(&queue));
-            return Err(Fault::precondition(text).because(ErrorCode::InUse));
-        }
-        let deletion = match delete.if_empty {
-            true => Deletion::IfEmpty,
-            false => Deletion::WithMessages,
-        };
-        let addresses = [queue.to_string()];
-        let deleted = client.cluster.delete(&caller, &addresses, deletion).await;
-        deleted.map_err(|refusal| not_removed(client, "", &queue, &refusal))?;
-        client.locks.release(&queue);
-        self.reply_unless(delete.no_wait, Reply::DeleteQueueOk(counts.ready));
+    pub(super) async fn delete_queue(&mut self, mut delete: DeleteQueue) -> Result<(), Fault> {
+        delete.name = self.queue_name(&delete.name)?;
+        let removed = self.client.delete_queue(&delete).await?;
+        self.reply_unless(delete.no_wait, Reply::DeleteQueueOk(removed));
         Ok(())
+    }
+
+    pub(super) async fn find_queue(&mut self, name: &str) -> Result<QueueDeclaration, Fault> {
+        let name = self.queue_name(name)?;
+        self.client.find_queue(&name).await
     }
 
     /// An empty name stands for the queue that the channel has declared last.
@@ -106,26 +62,98 @@ impl Channel {
             (name, _) => Ok(name.replace(['\r', '\n'], "")),
         }
     }
+}
+
+impl Client {
+    /// Returns the queue's name, which the broker chooses if the client gives none.
+    pub(crate) async fn declare_queue(
+        &self,
+        declare: &DeclareQueue,
+    ) -> Result<(String, QueueCounts), Fault> {
+        let mut name = declare.name.replace(['\r', '\n'], "");
+        let counts = if name == DIRECT_REPLY || names::reply_inbox(&name).is_some() {
+            let (ready, consumers) = (0, 1);
+            QueueCounts { ready, consumers }
+        } else if declare.passive {
+            let queue = self.find_queue(&name).await?.address;
+            let caller = self.caller();
+            let counts = self.cluster.queue_counts(&caller, &queue).await;
+            counts.map_err(|refusal| self.refused(&queue, &refusal))?
+        } else {
+            if name.starts_with(RESERVED_PREFIX) {
+                return Err(reserved("queue", &name));
+            }
+            if name.is_empty() && declare.exclusive {
+                let made = self.cluster.memory_queue_name();
+                name = made.map_err(|refusal| general_fault(&refusal))?;
+            } else if name.is_empty() {
+                name = random_name("amq.gen-")?;
+            }
+            create(self, &self.queue(&name)?, declare).await?
+        };
+        Ok((name, counts))
+    }
+
+    /// Returns the number of messages that were removed.
+    pub(crate) async fn purge(&self, name: &str) -> Result<u64, Fault> {
+        let queue = self.find_queue(name).await?.address;
+        let caller = self.caller().at_most_once();
+        match self.cluster.purge_as_consumer(&caller, &queue).await {
+            Ok(purged) => Ok(purged.removed),
+            Err(refusal) => Err(self.refused(&queue, &refusal)),
+        }
+    }
+
+    /// Returns the number of messages that were ready.
+    pub(crate) async fn delete_queue(&self, delete: &DeleteQueue) -> Result<u64, Fault> {
+        let queue = self.queue(&delete.name)?;
+        if queue.name().ends_with(DEAD_SUFFIX) {
+            let found = self.find_queue(queue.name()).await;
+            if found.is_ok_and(|found| found.address != queue) {
+                let object = self.describe(&queue);
+                let text = format!("Cannot delete protected {object}: it goes with its queue");
+                return Err(Fault::new(Code::ResourceLocked, text).because(ErrorCode::NotAllowed));
+            }
+        }
+        let caller = self.caller();
+        let counts = match self.cluster.queue_counts(&caller, &queue).await {
+            Ok(counts) => counts,
+            Err(refusal) if is_missing(&refusal) => return Ok(0),
+            Err(refusal) => return Err(self.refused(&queue, &refusal)),
+        };
+        if delete.if_unused && counts.consumers > 0 {
+            let text = format!("{} in use", self.describe(&queue));
+            return Err(Fault::precondition(text).because(ErrorCode::InUse));
+        }
+        let deletion = match delete.if_empty {
+            true => Deletion::IfEmpty,
+            false => Deletion::WithMessages,
+        };
+        let addresses = [queue.to_string()];
+        let deleted = self.cluster.delete(&caller, &addresses, deletion).await;
+        deleted.map_err(|refusal| not_removed(self, "", &queue, &refusal))?;
+        self.locks.release(&queue);
+        Ok(counts.ready)
+    }
 
     /// Finds a queue to read, which may be the dead-letter queue of another one.
-    pub(super) async fn find_queue(&mut self, name: &str) -> Result<QueueDeclaration, Fault> {
-        let (client, name) = (&self.client, self.queue_name(name)?);
-        let queue = client.queue(&name)?;
-        let parent = name.strip_suffix(DEAD_SUFFIX).map(|it| client.queue(it));
+    pub(crate) async fn find_queue(&self, name: &str) -> Result<QueueDeclaration, Fault> {
+        let queue = self.queue(name)?;
+        let parent = name.strip_suffix(DEAD_SUFFIX).map(|it| self.queue(it));
         let dead = parent.and_then(|parent| parent.ok()?.dead_letter());
         let addresses: Vec<Address> = std::iter::once(queue.clone()).chain(dead).collect();
-        let caller = client.caller();
-        let found = client.cluster.declaration(&caller, &addresses, &|_| true);
+        let caller = self.caller();
+        let found = self.cluster.declaration(&caller, &addresses, &|_| true);
         let mut refusal = match found.await {
             Ok(found) => return Ok(found),
             Err(refusal) => refusal,
         };
         if is_missing(&refusal) {
             // A client without any right to the name must not learn whether the queue exists.
-            let checked = client.cluster.queue_counts(&caller, &queue).await;
+            let checked = self.cluster.queue_counts(&caller, &queue).await;
             refusal = checked.err().unwrap_or(refusal);
         }
-        Err(client.refused(&queue, &refusal))
+        Err(self.refused(&queue, &refusal))
     }
 }
 

@@ -49,7 +49,7 @@ pub(super) fn add(message: &v1::Message, properties: &mut Properties) {
 
 /// The deaths by queue and reason, the latest first. Only letters that have passed an exchange
 /// carry these counts.
-fn counts(message: &v1::Message) -> Vec<v1::DeathCount> {
+pub(crate) fn counts(message: &v1::Message) -> Vec<v1::DeathCount> {
     let mut counts = message.death_counts.clone();
     let counted = counts.len();
     for death in message.death.iter().chain(&message.earlier_deaths) {
@@ -71,19 +71,22 @@ fn counts(message: &v1::Message) -> Vec<v1::DeathCount> {
     counts
 }
 
-fn table(death: &v1::DeathCount) -> Table {
-    let reason = match death.reason() {
+pub(crate) fn reason(death: &v1::DeathCount) -> &'static str {
+    match death.reason() {
         Reason::MaxDeliveries => "delivery_limit",
         Reason::Expired => "expired",
         Reason::Displaced => "maxlen",
         Reason::Rejected | Reason::Unspecified => "rejected",
-    };
+    }
+}
+
+fn table(death: &v1::DeathCount) -> Table {
     let seconds = death.died_at.map_or(0, |time| time.seconds);
     let count = death.count.try_into().unwrap_or(i64::MAX);
     let keys = vec![death.subject.as_str().into()];
     let mut table = Table::from([
         ("count", Value::I64(count)),
-        ("reason", reason.into()),
+        ("reason", reason(death).into()),
         ("queue", names::of_text(&death.queue).as_str().into()),
         ("time", Value::Time(seconds.try_into().unwrap_or(0))),
         (

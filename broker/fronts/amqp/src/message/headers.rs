@@ -73,7 +73,7 @@ fn header(name: &[u8], value: &Value, levels: usize, entries_left: &mut usize) -
     Some(Header { name, value })
 }
 
-pub(super) fn table(headers: &[Header]) -> Table {
+pub(crate) fn table(headers: &[Header]) -> Table {
     let entry = |header: &Header| (Bytes::from(header.name.clone()), value(header));
     Table(headers.iter().map(entry).collect())
 }

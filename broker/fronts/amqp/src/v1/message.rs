@@ -1,0 +1,209 @@
+//! Converts messages between AMQP 1.0 and the broker's own form.
+//!
+//! `origin` holds the message without its payload, so consumers of AMQP 1.0 get the bare message
+//! back byte for byte. For other consumers, the native fields are filled as far as their limits
+//! allow.
+
+pub(super) mod headers;
+mod outbound;
+mod reply_to;
+mod stored;
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use serde_amqp::serde::de::DeserializeOwned;
+
+use super::encoded::{BINARY, Encoded, LIST, MAP, NULL, STRING, malformed};
+use crate::fault::Fault;
+
+pub(super) use outbound::{Attempt, outbound};
+pub(super) use stored::Route;
+
+/// The header by which a subscription with `noLocal` knows the messages of its own client.
+pub(super) const SENDER_HEADER: &str = "x-jms-sender";
+/// The protocol's name in `origin`.
+const PROTOCOL: &str = "amqp-1.0";
+/// The annotations that the broker writes for each delivery.
+const OWN_ANNOTATIONS: [&str; 3] = ["x-exchange", "x-routing-key", "x-opt-deaths"];
+/// Values in a section other than the body. An array can announce any number in a few bytes.
+const SECTION_VALUES_MAX: usize = 32_768;
+
+// The descriptors of the sections, in the order that a message has them.
+const HEADER: u8 = 0x70;
+const ANNOTATIONS: u8 = 0x72;
+pub(super) const PROPERTIES: u8 = 0x73;
+pub(super) const APPLICATION_PROPERTIES: u8 = 0x74;
+const DATA: u8 = 0x75;
+const SEQUENCE: u8 = 0x76;
+pub(super) const VALUE: u8 = 0x77;
+const FOOTER: u8 = 0x78;
+/// The symbolic descriptor and the type of each section, from `HEADER` on.
+const SECTIONS: [(&str, Option<u8>); 9] = [
+    ("amqp:header:list", Some(LIST)),
+    ("amqp:delivery-annotations:map", Some(MAP)),
+    ("amqp:message-annotations:map", Some(MAP)),
+    ("amqp:properties:list", Some(LIST)),
+    ("amqp:application-properties:map", Some(MAP)),
+    ("amqp:data:binary", Some(BINARY)),
+    ("amqp:amqp-sequence:list", Some(LIST)),
+    ("amqp:amqp-value:*", None),
+    ("amqp:footer:map", Some(MAP)),
+];
+
+/// An encoded message whose sections are checked. The values inside its body are not.
+#[derive(Clone, Debug)]
+pub(super) struct Inbound {
+    bytes: Bytes,
+    /// Where the sections of each kind are; empty if there is none.
+    sections: [Range<usize>; SECTIONS.len()],
+}
+
+/// The fields of the section `properties`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Properties<'a> {
+    pub(super) id: Encoded<'a>,
+    user: Encoded<'a>,
+    to: Encoded<'a>,
+    pub(super) subject: Encoded<'a>,
+    reply_to: Encoded<'a>,
+    correlation_id: Encoded<'a>,
+    content_type: Encoded<'a>,
+    content_encoding: Encoded<'a>,
+    expires_at: Encoded<'a>,
+    created_at: Encoded<'a>,
+    group: Encoded<'a>,
+    group_sequence: Encoded<'a>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Body<'a> {
+    /// One section with a binary or a string, whose content is the payload.
+    Plain {
+        descriptor: &'a [u8],
+        value: Encoded<'a>,
+    },
+    /// One section with null. The payload is empty.
+    Null(&'a [u8]),
+    /// Any other sections, or none. They are the payload.
+    Sections(&'a [u8]),
+}
+
+impl Inbound {
+    pub(super) fn parse(bytes: Bytes) -> Result<Self, Fault> {
+        let mut sections: [Range<usize>; SECTIONS.len()] = Default::default();
+        let (mut rest, mut last) = (&bytes[..], 0);
+        while !rest.is_empty() {
+            let start = bytes.len() - rest.len();
+            let code = check_section(Encoded::split(&mut rest)?)?;
+            let index = usize::from(code - HEADER);
+            if code != last || !matches!(code, DATA | SEQUENCE) {
+                if code <= last || (last >= DATA && code != FOOTER) {
+                    let (name, _) = SECTIONS[index];
+                    return Err(malformed(format!("the section {name} is out of order")));
+                }
+                sections[index].start = start;
+            }
+            sections[index].end = bytes.len() - rest.len();
+            last = code;
+        }
+        Ok(Self { bytes, sections })
+    }
+
+    pub(super) fn to(&self) -> Option<&str> {
+        self.properties().to.text()
+    }
+
+    /// True if a JMS client says that `to` is a topic.
+    pub(super) fn is_for_topic(&self) -> bool {
+        self.names_topic("x-opt-jms-dest")
+    }
+
+    /// True if a JMS client says that `to` is a queue, and not a temporary one.
+    pub(super) fn is_for_queue(&self) -> bool {
+        self.section(ANNOTATIONS).get("x-opt-jms-dest").integer() == Some(0_u8)
+    }
+
+    /// Decodes a body that is an `amqp-value`.
+    pub(super) fn value<T: DeserializeOwned>(&self) -> Result<T, Fault> {
+        self.section(VALUE).decode()
+    }
+
+    /// The value of a section; null if the message has none.
+    pub(super) fn section(&self, code: u8) -> Encoded<'_> {
+        let mut bytes = self.raw(code);
+        if bytes.is_empty() {
+            return Encoded::NULL;
+        }
+        Encoded::split(&mut bytes).map_or(Encoded::NULL, |it| it.fields::<2>()[1])
+    }
+
+    pub(super) fn properties(&self) -> Properties<'_> {
+        let mut fields = self.section(PROPERTIES).items();
+        let mut next = || fields.next().unwrap_or(Encoded::NULL);
+        Properties {
+            id: next(),
+            user: next(),
+            to: next(),
+            subject: next(),
+            reply_to: next(),
+            correlation_id: next(),
+            content_type: next(),
+            content_encoding: next(),
+            expires_at: next(),
+            created_at: next(),
+            group: next(),
+            group_sequence: next(),
+        }
+    }
+
+    /// JMS numbers its destinations: queue, topic, temporary queue, temporary topic.
+    fn names_topic(&self, annotation: &str) -> bool {
+        let kind = self.section(ANNOTATIONS).get(annotation);
+        matches!(kind.integer::<u8>(), Some(1 | 3))
+    }
+
+    fn raw(&self, code: u8) -> &[u8] {
+        &self.bytes[self.sections[usize::from(code - HEADER)].clone()]
+    }
+
+    /// The sections of the body, encoded.
+    fn raw_body(&self) -> &[u8] {
+        let mut kinds = (DATA..=VALUE).map(|code| self.raw(code));
+        kinds.find(|it| !it.is_empty()).unwrap_or_default()
+    }
+
+    fn body(&self) -> Body<'_> {
+        let sections = self.raw_body();
+        let mut rest = sections;
+        let first = Encoded::split(&mut rest).ok().and_then(Encoded::described);
+        match first.filter(|_| rest.is_empty()) {
+            Some([_, value]) if matches!(value.kind(), BINARY | STRING) => {
+                let length = sections.len() - value.data.len() - value.prefix_length();
+                let descriptor = &sections[..length];
+                Body::Plain { descriptor, value }
+            }
+            Some([_, value]) if value.code == NULL => Body::Null(sections),
+            _ => Body::Sections(sections),
+        }
+    }
+}
+
+/// Returns the numeric descriptor of the section.
+fn check_section(section: Encoded<'_>) -> Result<u8, Fault> {
+    let unknown = || malformed("a part of the message is not a known section");
+    let [descriptor, value] = section.described().ok_or_else(unknown)?;
+    let (number, symbol) = (descriptor.integer::<u8>(), descriptor.text());
+    let mut known = (HEADER..).zip(SECTIONS);
+    let found = known.find(|(code, (name, _))| number == Some(*code) || symbol == Some(*name));
+    let (code, (name, kind)) = found.ok_or_else(unknown)?;
+    if value.code != NULL && kind.is_some_and(|kind| kind != value.kind()) {
+        return Err(malformed(format!("the section {name} has another type")));
+    }
+    if !(DATA..=VALUE).contains(&code) || value.kind() == STRING {
+        value.check(SECTION_VALUES_MAX)?;
+    }
+    Ok(code)
+}

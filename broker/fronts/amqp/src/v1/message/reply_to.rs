@@ -1,0 +1,51 @@
+//! Converts between the `reply-to` of AMQP 1.0 and native reply addresses.
+
+use millrace_cluster::ReplySubject;
+use millrace_types::percent_decoded;
+
+use super::Inbound;
+use crate::names::{self, percent_encoded};
+
+pub(super) fn native(message: &Inbound, namespace: &str) -> Option<String> {
+    let address = message.properties().reply_to.text()?;
+    let at_subject = |exchange: &str, subject: String| {
+        let exchange = names::exchange(namespace, exchange)?;
+        Some(ReplySubject { exchange, subject }.to_string())
+    };
+    if let Some(queue) = address.strip_prefix("/queues/") {
+        names::native_reply_to(namespace, &percent_decoded(queue)?)
+    } else if let Some(path) = address.strip_prefix("/exchanges/") {
+        let (exchange, key) = path.split_once('/').unwrap_or((path, ""));
+        at_subject(&percent_decoded(exchange)?, percent_decoded(key)?)
+    } else if message.names_topic("x-opt-jms-reply-to") {
+        at_subject("amq.topic", address.to_owned())
+    } else {
+        names::native_reply_to(namespace, address)
+    }
+}
+
+/// Rights by subject are checked for a message's own `reply_to`, not for that in `origin`.
+pub(super) fn is_forged(origin: &Inbound, reply_to: &str, namespace: &str) -> bool {
+    let checked = ReplySubject::parse(reply_to);
+    // The message may have come from a topic of another namespace.
+    let namespace = checked
+        .as_ref()
+        .map_or(namespace, |it| it.exchange.namespace());
+    let sent = native(origin, namespace).and_then(|it| ReplySubject::parse(&it));
+    sent.is_some() && sent != checked
+}
+
+/// The address by which a client of a namespace reaches a native `reply_to`.
+pub(super) fn address(reply_to: &str, namespace: &str) -> String {
+    match ReplySubject::parse(reply_to) {
+        Some(reply) if reply.exchange.namespace() == namespace => {
+            let exchange = percent_encoded(reply.exchange.name());
+            format!("/exchanges/{exchange}/{}", percent_encoded(&reply.subject))
+        }
+        _ if reply_to.is_empty() => String::new(),
+        _ => {
+            let queue = names::reply_key(namespace, reply_to);
+            format!("/queues/{}", percent_encoded(&queue))
+        }
+    }
+}
