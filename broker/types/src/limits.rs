@@ -67,6 +67,8 @@ pub const DIRECTORY_LEVEL: u32 = 3;
 pub const GROWTH_LEVEL: u32 = 4;
 /// Feature level from which on a shard whose only replica is lost can begin empty.
 pub const EMPTY_SHARD_LEVEL: u32 = 5;
+/// Feature level from which on there are transactions, and a partition can end with a gap.
+pub const TRANSACTIONS_LEVEL: u32 = 5;
 /// Data shards of a new cluster unless configured. They divide evenly among 3, 6 and 9 brokers.
 pub const SHARDS_DEFAULT: u32 = 18;
 /// Upper bound of a cluster's data shards. Each shard costs a checkpoint and space in each journal

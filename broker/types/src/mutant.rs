@@ -123,6 +123,28 @@ pub enum Mutant {
     NeededPackPruned,
     /// A backup leaves out the bodies of messages that were settled after its moment.
     SettledAfterCutOmitted,
+    /// A state that was loaded from a checkpoint treats undecided messages as committed.
+    OpenRangesForgotten,
+    /// A shard takes a write of a transaction that it has finished.
+    WriteAfterAbort,
+    /// A delayed request to end a transaction ends its producer's next one.
+    LateEndAccepted,
+    /// A binding copies undecided messages.
+    PumpPassesStableEnd,
+    /// An undecided message supersedes the older ones of its key.
+    CompactionPassesStableEnd,
+    /// A participant aborts an overdue transaction without asking its coordinator.
+    ParticipantAbortsAlone,
+    /// A group does not say that a transaction is about to move a cursor.
+    PendingCursorRead,
+    /// A commit publishes although one of its leases has ended.
+    CommitDespiteStaleTag,
+    /// A state that was loaded from a checkpoint has no ids of commits.
+    CommitIdsForgotten,
+    /// A lease expires although a transaction has pinned it.
+    PinnedLeaseExpires,
+    /// A restore releases the leases that a transaction has pinned.
+    RestoreReleasesPin,
 }
 
 impl Mutant {
