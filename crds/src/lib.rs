@@ -24,6 +24,7 @@ pub mod scram;
 mod span;
 pub mod spec;
 mod status;
+mod token_certificate;
 mod topic;
 pub mod topology;
 mod values;
@@ -66,6 +67,7 @@ pub use queue::{
 pub use queue::{OptionalVerdict, QueueAlerts, QueueMetrics, QueueObservability};
 pub use schema::{crds, to_yaml};
 pub use span::{ParseSpanError, Span};
+pub use token_certificate::TokenCertificate;
 pub use topic::{
     Compaction, ExchangeType, Partitioner, Retention, SubjectRule, Topic, TopicBinding,
     TopicContent, TopicLimits, TopicSpec, TopicStatus, TopicStorage,

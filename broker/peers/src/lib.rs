@@ -48,7 +48,7 @@ pub use peers::Peers;
 pub use service::{PLAIN_REFUSED, Service, limited};
 pub use status::{Failure, IncomingStatus, LaneStatus, Link, OpenStream, PeerStatus};
 pub use tls::{
-    CertificateRefused, Connector, NodeCertificate, NodeName, NodeTls, ProvenNode, Untrusted,
-    expires_at, handshake_error,
+    CertificateRefused, Connector, NodeCertificate, NodeName, NodeTls, ProvenNode, TokenTls,
+    Untrusted, expires_at, handshake_error,
 };
 pub use transport::server;

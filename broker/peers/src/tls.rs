@@ -1,9 +1,9 @@
 //! TLS between nodes. Both sides prove themselves by certificates of a trusted authority.
 //!
-//! A node encrypts every connection for which both sides have a certificate, and takes connections
-//! without TLS from nodes that have none. So a cluster can get its certificates one by one. A
-//! connection that could be encrypted by now is replaced. Somebody who can change packets can
-//! prevent encryption, unless [`NodeTls::require`] is set.
+//! A node uses this mutual TLS wherever both sides have a certificate, so a cluster can get its
+//! certificates one by one. Other connections use [`TokenTls`] if possible, and are replaced once
+//! both sides have a certificate. An attacker who can change packets can force plaintext, unless
+//! [`NodeTls::require_token_tls`] was called or, for messages, [`NodeTls::require`] is set.
 
 mod authorities;
 mod certificate;
@@ -19,7 +19,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use millrace_types::NodeId;
 use tokio::sync::watch;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 pub use authorities::{Untrusted, expires_at};
 pub use certificate::{CertificateRefused, NodeCertificate};
@@ -28,6 +29,12 @@ pub(crate) use connector::is_unproven;
 pub use node_name::{NodeName, ProvenNode};
 pub use verifier::handshake_error;
 
+/// TLS in which the other node proves that it knows the cluster's token.
+pub trait TokenTls: std::fmt::Debug + Send + Sync {
+    /// The configuration for a new connection; `None` if the token has no certificate.
+    fn connector(&self) -> Option<(TlsConnector, ServerName<'static>)>;
+}
+
 /// The certificate that a node uses for its connections with other nodes. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct NodeTls(Arc<TlsState>);
@@ -35,6 +42,8 @@ pub struct NodeTls(Arc<TlsState>);
 #[derive(Debug, Default)]
 struct TlsState {
     is_required: AtomicBool,
+    token_tls: Option<Arc<dyn TokenTls>>,
+    is_token_tls_required: AtomicBool,
     certificate: RwLock<Option<Arc<NodeCertificate>>>,
     /// Nodes that have used a certificate since this node has started.
     encrypting: Mutex<BTreeSet<NodeId>>,
@@ -43,6 +52,20 @@ struct TlsState {
 }
 
 impl NodeTls {
+    /// Uses `token_tls` while this node or the other one has no certificate.
+    #[must_use]
+    pub fn new(token_tls: Arc<dyn TokenTls>) -> Self {
+        Self(Arc::new(TlsState {
+            token_tls: Some(token_tls),
+            ..TlsState::default()
+        }))
+    }
+
+    /// Ends the fallback from [`TokenTls`] to plaintext, which nodes before version 0.4.0 need.
+    pub fn require_token_tls(&self) {
+        self.0.is_token_tls_required.store(true, Ordering::Relaxed);
+    }
+
     /// Uses this certificate for all new connections, and replaces connections without TLS.
     pub fn install(&self, certificate: NodeCertificate) {
         // The value is only replaced as a whole, so a panic cannot damage it.

@@ -46,6 +46,9 @@ impl OwnCertificate {
     /// If the configured files cannot be used.
     pub(crate) fn open(config: &Config, tls: &NodeTls) -> Result<Self, TlsError> {
         tls.require(config.node_tls.is_required);
+        if config.node_tls.is_token_tls_required {
+            tls.require_token_tls();
+        }
         Ok(match &config.node_tls.files {
             Some(files) => Self::Files(CertificateWatch::open(files.clone(), tls)?),
             None => Self::Store(Arc::new(CertificateStore::open(&config.data_dir, tls))),

@@ -126,6 +126,8 @@ pub struct TlsFiles {
 pub struct NodeTlsConfig {
     /// Refuses messages and calls of nodes that do not use TLS.
     pub is_required: bool,
+    /// Sends the control token only over TLS, also before the feature level is known.
+    pub is_token_tls_required: bool,
     /// Certificate of the node; `None` for the one that the operator signs.
     pub files: Option<NodeTlsFiles>,
 }

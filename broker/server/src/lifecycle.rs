@@ -127,7 +127,7 @@ impl Server {
         let certificates = OwnCertificate::open(&config, guard.node_tls())?;
         let (access, watch) = access(&config)?;
         let topology = TopologyFile::of(&config)?;
-        let listeners = Listeners::bind(&config, (guard.node_tls(), &access))?;
+        let listeners = Listeners::bind(&config, &guard, &access)?;
         let (addresses, ports) = (listeners.addresses.clone(), (&listeners.addresses).into());
         let (mesh, state) = (Mesh::new(Arc::clone(&guard)), StateCell::new());
         let metrics = Metrics::new(state.clone(), mesh.clone(), access.clone(), &config);
@@ -555,6 +555,7 @@ fn serve_peers(outside: Outside<'_>, seat: &Seat, listener: TcpListener) {
     let stop = outside.peers.stop().clone();
     let acceptor = Acceptor::new(listener, &stop)
         .with_places(millrace_peers::CONNECTIONS_MAX)
+        .with_token_tls(Arc::<Guard>::clone(outside.guard))
         .with_tls(Arc::new(AmongNodes(outside.guard.node_tls().clone())));
     let connections = connections::of_nodes(acceptor);
     let ended = async move { stop.ended().await };

@@ -192,6 +192,9 @@ impl Mesh {
         loop {
             let view = views.borrow_and_update().clone();
             let roster = view.roster();
+            if roster.feature_level() >= millrace_crds::TokenCertificate::LEVEL {
+                self.tls().require_token_tls();
+            }
             // A catalogue that is still empty says nothing about other nodes.
             if roster.is_founded() {
                 let nodes = roster.nodes();

@@ -3,11 +3,13 @@
 //! when a caller sends another token than the known one, when this node sends the token to a peer,
 //! and otherwise at most once a second. Tokens are never logged.
 
+mod tls;
+
 use std::fs;
 use std::hint::black_box;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use millrace_peers::{Credential, NodeTls};
@@ -28,7 +30,7 @@ pub(crate) const SCHEME: &str = "Bearer ";
 pub(crate) struct Guard {
     /// The token that callers need; `None` if the ports are on loopback, where all calls are
     /// allowed.
-    token: Option<TokenFile>,
+    token: Option<Arc<TokenFile>>,
     /// The certificate for connections with other nodes.
     tls: NodeTls,
 }
@@ -43,6 +45,7 @@ pub(crate) struct TokenFile {
 #[derive(Debug)]
 struct LoadedToken {
     token: Vec<u8>,
+    tls: Option<tls::Configs>,
     identity: FileIdentity,
     looked: Instant,
 }
@@ -69,7 +72,11 @@ pub enum TokenError {
 
 impl Guard {
     pub(crate) fn new(token: Option<TokenFile>) -> Self {
-        let tls = NodeTls::default();
+        let token = token.map(Arc::new);
+        let tls = match &token {
+            Some(file) => NodeTls::new(Arc::<TokenFile>::clone(file)),
+            None => NodeTls::default(),
+        };
         Self { token, tls }
     }
 
@@ -105,7 +112,7 @@ impl Guard {
 /// The nodes of a cluster authenticate each other by the same token.
 impl Credential for Guard {
     fn token(&self) -> Option<Vec<u8>> {
-        self.token.as_ref().map(TokenFile::token)
+        self.token.as_ref().map(|it| it.current().token.clone())
     }
 
     fn accepts(&self, token: Option<&[u8]>) -> bool {
@@ -131,13 +138,12 @@ impl TokenFile {
         })
     }
 
-    /// Returns the current token.
-    fn token(&self) -> Vec<u8> {
+    fn current(&self) -> MutexGuard<'_, LoadedToken> {
         // Always check the file here: connections are rare, and if one is refused because of an old
         // token, the next attempt comes only after a while.
         let mut seen = self.lock();
         self.look_again(&mut seen);
-        seen.token.clone()
+        seen
     }
 
     fn matches(&self, given: &[u8]) -> bool {
@@ -192,8 +198,16 @@ fn read(path: &Path) -> Result<LoadedToken, TokenError> {
     if token.is_empty() {
         return Err(empty());
     }
+    let tls = tls::Configs::of(&token);
+    if tls.is_none() {
+        warn!(
+            bytes_min = millrace_crds::TokenCertificate::TOKEN_BYTES_MIN,
+            "the control token is too short for TLS of its own, and may be sent in plaintext"
+        );
+    }
     Ok(LoadedToken {
         token,
+        tls,
         identity,
         looked: Instant::now(),
     })

@@ -91,6 +91,10 @@ pub(super) struct Options {
         default_value = "optional"
     )]
     node_tls: NodeTlsMode,
+    /// Never send a control token of 32 bytes or more in plaintext, which nodes before version
+    /// 0.4.0 may need. Members of a cluster at feature level 5 follow this rule anyway
+    #[arg(long, env = "MILLRACE_REQUIRE_TOKEN_TLS")]
+    require_token_tls: bool,
     /// PEM file with the certificate by which this node proves itself to others, and its
     /// intermediate certificates. Without it, the node uses the one that the operator signs. Read
     /// again when it changes
@@ -142,6 +146,7 @@ impl Options {
         });
         NodeTlsConfig {
             is_required: self.node_tls == NodeTlsMode::Required,
+            is_token_tls_required: self.require_token_tls,
             files,
         }
     }

@@ -33,7 +33,7 @@ use tokio_util::either::Either;
 use tracing::{debug, info, warn};
 
 use self::greeting::GreetingLimits;
-use self::handshake::{Arriving, Failure};
+use self::handshake::{Arriving, Certificates, Failure};
 use self::places::ConnectionPlaces;
 use crate::close_log::CloseLog;
 use crate::connection::{Connection, LINGER_MAX, Socket, peer_certificates};
@@ -70,6 +70,7 @@ pub struct Acceptor {
     places: ConnectionPlaces,
     /// Certificates for TLS. The first one that exists is used.
     tls: Vec<Arc<dyn Encryption>>,
+    token_tls: Option<Arc<dyn Encryption>>,
     /// `None` if the connections are not those of clients.
     clients: Option<Clients>,
     close_log: Arc<CloseLog>,
@@ -129,6 +130,7 @@ impl Acceptor {
             stop: stop.clone(),
             places: ConnectionPlaces::new(CONNECTIONS_DEFAULT),
             tls: Vec::new(),
+            token_tls: None,
             clients: None,
             greeting: GreetingLimits::default(),
             linger_max: LINGER_MAX,
@@ -153,6 +155,13 @@ impl Acceptor {
     #[must_use]
     pub fn with_tls(mut self, tls: Arc<dyn Encryption>) -> Self {
         self.tls.push(tls);
+        self
+    }
+
+    /// Serves the certificate of the control token to callers that ask for it by its name.
+    #[must_use]
+    pub fn with_token_tls(mut self, tls: Arc<dyn Encryption>) -> Self {
+        self.token_tls = Some(tls);
         self
     }
 
@@ -422,10 +431,13 @@ impl Stream for Acceptor {
                 place,
                 greeting: GreetingTimer::start(self.greeting, self.stop.clone()),
             };
-            let tls = self.tls.iter().find_map(|tls| tls.acceptor());
+            let tls = Certificates {
+                usual: self.tls.iter().find_map(|tls| tls.acceptor()),
+                of_token: self.token_tls.as_ref().and_then(|tls| tls.acceptor()),
+            };
             let mut proxies = self.clients.iter().flat_map(|it| &it.settings.proxies);
             let is_proxied = proxies.any(|range| range.contains(&address.ip().to_canonical()));
-            if tls.is_some() || is_proxied {
+            if tls.exist() || is_proxied {
                 let place = Arc::clone(&arriving.place);
                 let mut shaking = arriving.shake_hands(is_proxied, tls).boxed();
                 self.handshakes.push(Box::pin(poll_fn(move |context| {

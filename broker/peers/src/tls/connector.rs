@@ -1,12 +1,13 @@
 //! Opens connections to one node, encrypted if both sides have a certificate.
 //!
 //! The node tries TLS first. A node without a certificate, or of version 0.1.0, answers that in
-//! plain HTTP/2, and gets a second connection without TLS. So no node has to know beforehand what
-//! the other one can.
+//! plain HTTP/2, and gets a second connection: with the certificate of the token or, as the last
+//! resort, without TLS. So no node has to know beforehand what the other one can.
 
 use std::error::Error as _;
 use std::future::pending;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::FutureExt as _;
@@ -60,6 +61,8 @@ enum NotEncrypted {
     Own,
     #[error("the other node has no certificate yet, and --node-tls is required")]
     Other,
+    #[error("the other node has another control token")]
+    OtherToken,
 }
 
 impl Connector {
@@ -83,7 +86,7 @@ impl Connector {
         endpoint.connect_with_connector_lazy(self.service(endpoint))
     }
 
-    /// Whether the last connection is encrypted.
+    /// Whether the last connection has mutual TLS.
     #[must_use]
     pub fn is_encrypted(&self) -> bool {
         self.outcome() == Outcome::Encrypted
@@ -139,7 +142,7 @@ impl Connector {
                 return Err(NotEncrypted::Own.into());
             }
             self.set(Outcome::Plain);
-            return Ok(Either::Left(dial(tcp, uri).await?));
+            return self.open_by_token(tcp, uri).await;
         };
         let config = Arc::new(certificate.to_node(self.to)?);
         let name = ServerName::try_from(NAME)?;
@@ -165,6 +168,28 @@ impl Connector {
             self.tls.encrypting().remove(&node);
         }
         self.set(Outcome::Declined);
+        self.open_by_token(tcp, uri).await
+    }
+
+    async fn open_by_token(&self, tcp: &HttpConnector, uri: Uri) -> Result<Socket, BoxError> {
+        let state = &self.tls.0;
+        if let Some((tls, name)) = state.token_tls.as_ref().and_then(|it| it.connector()) {
+            let socket = dial(tcp, uri.clone()).await?;
+            let error = match tls.connect(name, socket).await {
+                Ok(stream) => return Ok(Either::Right(Box::new(stream))),
+                Err(error) => error,
+            };
+            let source = error
+                .get_ref()
+                .and_then(|it| it.downcast_ref::<rustls::Error>());
+            if source == Some(&rustls::CertificateError::BadSignature.into()) {
+                return Err(NotEncrypted::OtherToken.into());
+            }
+            if state.is_token_tls_required.load(Ordering::Relaxed) {
+                let what = "the other node has not proven that it knows the control token";
+                return Err(format!("{what}: {error}").into());
+            }
+        }
         Ok(Either::Left(dial(tcp, uri).await?))
     }
 

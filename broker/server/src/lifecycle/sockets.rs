@@ -8,7 +8,6 @@ use millrace_access::Access;
 use millrace_cluster::Stop;
 use millrace_crds::listeners::{API_SERVER_VARIABLE, GRPC, in_pod};
 use millrace_front::{Acceptor, Encryption, listen};
-use millrace_peers::NodeTls;
 use tokio::net::TcpListener;
 
 use super::Addresses;
@@ -16,6 +15,7 @@ use crate::config::{Config, ListenerConfig};
 use crate::fronts::{self, BoundPort};
 use crate::start_error::StartError;
 use crate::tls::Tls;
+use crate::token::Guard;
 
 /// The listeners of all ports.
 pub(super) struct Listeners {
@@ -37,12 +37,16 @@ pub(super) struct Sockets {
 
 /// The certificates of the control port. The operator trusts the authority of the nodes. A person
 /// may have a certificate for clients only.
-pub(super) struct ControlTls([Arc<dyn Encryption>; 2]);
+pub(super) struct ControlTls {
+    certificates: [Arc<dyn Encryption>; 2],
+    of_token: Arc<dyn Encryption>,
+}
 
 impl ControlTls {
     pub(super) fn acceptor(&self, socket: TcpListener, stop: &Stop) -> Acceptor {
-        let certificates = self.0.iter().cloned();
-        certificates.fold(Acceptor::new(socket, stop), Acceptor::with_tls)
+        let certificates = self.certificates.iter().cloned();
+        let acceptor = Acceptor::new(socket, stop).with_token_tls(Arc::clone(&self.of_token));
+        certificates.fold(acceptor, Acceptor::with_tls)
     }
 }
 
@@ -50,9 +54,11 @@ impl Listeners {
     /// Binds all ports or none, so that a port in use is found before the data directory is opened.
     pub(super) fn bind(
         config: &Config,
-        (node, access): (&NodeTls, &Access),
+        guard: &Arc<Guard>,
+        access: &Access,
     ) -> Result<Self, StartError> {
         fronts::check(config)?;
+        let node = guard.node_tls();
         let port = |listener: &ListenerConfig, purpose| {
             let (socket, address) = bind(listener.listen, purpose)?;
             let mut settings = listener.settings.clone();
@@ -84,7 +90,10 @@ impl Listeners {
         let of_node = Arc::new(Tls::of_node(node, GRPC.alpn));
         Ok(Self {
             sockets: Sockets {
-                control_tls: ControlTls([of_node, Arc::<Tls>::clone(&clients.tls)]),
+                control_tls: ControlTls {
+                    certificates: [of_node, Arc::<Tls>::clone(&clients.tls)],
+                    of_token: Arc::<Guard>::clone(guard),
+                },
                 clients,
                 control,
             },

@@ -69,6 +69,7 @@ mod stream;
 mod subject_rights;
 mod support;
 mod tag_rights;
+mod token_tls;
 mod topics;
 mod topology_file;
 mod traffic;

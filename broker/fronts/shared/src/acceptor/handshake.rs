@@ -6,9 +6,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use millrace_cluster::ClientCertificate;
+use millrace_crds::TokenCertificate;
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
-use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::server::TlsStream;
+use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, rustls};
 use tokio_util::either::Either;
 
 use super::greeting::GreetingTimer;
@@ -20,6 +23,8 @@ use crate::link::is_client_gone;
 /// First byte of a TLS handshake (RFC 8446 §5.1). HTTP and AMQP start with a letter, MQTT with 16,
 /// and Kafka with the highest byte of a length below 352 MiB.
 const HANDSHAKE: u8 = 22;
+/// An empty SETTINGS frame, with which an HTTP/2 server without TLS begins.
+const PLAIN_HTTP2: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
 
 /// The certificate of a listener, and the rules for those of the other side.
 pub trait Encryption: fmt::Debug + Send + Sync {
@@ -34,6 +39,34 @@ pub trait Encryption: fmt::Debug + Send + Sync {
     /// The text of a warning, if a failed handshake needs one.
     fn warning(&self, _error: &io::Error) -> Option<String> {
         None
+    }
+}
+
+/// The certificates that a new connection can get.
+pub(super) struct Certificates {
+    pub(super) usual: Option<TlsAcceptor>,
+    /// For callers that ask for [`TokenCertificate::NAME`].
+    pub(super) of_token: Option<TlsAcceptor>,
+}
+
+impl Certificates {
+    pub(super) const fn exist(&self) -> bool {
+        self.usual.is_some() || self.of_token.is_some()
+    }
+
+    async fn accept(self, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        if let (Some(usual), None) = (&self.usual, &self.of_token) {
+            return usual.accept(socket).await;
+        }
+        let mut start =
+            LazyConfigAcceptor::new(rustls::server::Acceptor::default(), socket).await?;
+        let is_named = start.client_hello().server_name() == Some(TokenCertificate::NAME);
+        let Some(chosen) = self.of_token.filter(|_| is_named).or(self.usual) else {
+            // Other nodes conclude from this answer that the node has no certificate yet.
+            start.io.write_all(&PLAIN_HTTP2).await?;
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        };
+        start.into_stream(Arc::clone(chosen.config())).await
     }
 }
 
@@ -69,7 +102,7 @@ impl Arriving<TcpStream> {
     pub(super) async fn shake_hands(
         mut self,
         is_proxied: bool,
-        tls: Option<TlsAcceptor>,
+        tls: Certificates,
     ) -> Result<Arriving<Socket>, Failure> {
         if is_proxied {
             let reading = proxy::client_address(&mut self.socket, self.address);
@@ -80,9 +113,9 @@ impl Arriving<TcpStream> {
                 None => return Err(Failure::Late(self.address)),
             };
         }
-        let Some(tls) = tls else {
+        if !tls.exist() {
             return Ok(self.plain());
-        };
+        }
         let mut first = [0];
         let read = self.greeting.wait_for(self.socket.peek(&mut first)).await;
         if !matches!(read.ok_or(Failure::Late(self.address))?, Ok(1)) {
