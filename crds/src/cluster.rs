@@ -138,6 +138,10 @@ pub struct BrokerClusterSpec {
     #[serde(default = "one")]
     #[schemars(range(min = 1, max = 9))]
     pub replicas: i32,
+    /// Stops all brokers at once, and keeps their disks. Remove the field to start them again.
+    /// Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hibernate: Option<bool>,
     /// Image of the brokers, with tag or digest. Default: the operator's own when the cluster is
     /// created. Removing the field returns to `status.defaultImage`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -373,6 +377,7 @@ impl Default for BrokerClusterSpec {
     fn default() -> Self {
         Self {
             replicas: one(),
+            hibernate: None,
             image: None,
             image_pull_policy: ImagePullPolicy::default(),
             image_pull_secrets: Vec::new(),

@@ -161,6 +161,10 @@ fn usable<'a>(
         let message = format!("BrokerCluster {name} is being deleted");
         return Err(Hindrance::new(reasons::CLUSTER_LEAVING, message));
     }
+    if cluster.spec.hibernate == Some(true) {
+        let message = format!("no backup is taken while BrokerCluster {name} hibernates");
+        return Err(Hindrance::new(reasons::HIBERNATED, message));
+    }
     check_place(&policy.to, &cluster.spec.pod.volume_mounts)
         .map_err(|problem| Hindrance::new(reasons::INVALID, format!("spec.to.url: {problem}")))?;
     // Older brokers would ignore these fields.

@@ -139,10 +139,10 @@ pub(crate) trait Brokers: Send + Sync {
         Err(Unanswered("the broker can have no access keys".to_owned()))
     }
 
-    /// Whether calls to the control port of a broker are encrypted: the broker has a certificate of
-    /// one of the token's authorities. Fakes have none.
-    async fn is_encrypted(&self, _: IpAddr, _: &Token) -> bool {
-        false
+    /// The token with the certificate by which to trust the control port of a broker; `None` for
+    /// plaintext, which fakes use.
+    async fn trust(&self, _: IpAddr, _: &Token) -> Option<Token> {
+        None
     }
 
     /// Sets whether a broker refuses other brokers that do not encrypt their connections.

@@ -242,6 +242,9 @@ impl ClusterKey {
 /// Name in the certificate of every broker. The operator reaches brokers by their IP addresses,
 /// which their certificates do not have.
 pub const CERTIFIED_NAME: &str = "localhost";
+/// Key of the settings' ConfigMap that forbids brokers and operator to send the control token in
+/// plaintext.
+pub const TOKEN_TLS_VARIABLE: &str = "MILLRACE_REQUIRE_TOKEN_TLS";
 
 /// URL of a port of a pod, for connections with TLS.
 #[must_use]

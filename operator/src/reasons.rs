@@ -162,12 +162,18 @@ reasons! {
         "`spec.replicas` asks for fewer brokers, but the last broker cannot be removed now.",
         "The message says why.";
     REPLACING = "Replacing", [PROGRESSING, STABLE],
-        "A broker whose disk is lost gets an empty one, and receives its replicas of shards from \
-         the other brokers.",
+        "A broker whose disk is lost or of an earlier StorageClass gets an empty one, and \
+         receives its replicas of shards from the other brokers.",
         "";
     REPLACE_BLOCKED = "ReplaceBlocked", [PROGRESSING, STABLE],
         "`spec.replaceNodes` names a broker whose disk cannot be replaced now.",
         "The message says why.";
+    MOVING_VOLUMES = "MovingVolumes", [PROGRESSING, STABLE],
+        "The disks move to another StorageClass, with one additional broker.",
+        "If its pod does not start, correct the class, or add a machine.";
+    HIBERNATED = "Hibernated", [READY, PROGRESSING, STABLE, SYNCED, DRAINED],
+        "`spec.hibernate` stops the brokers. The cluster is `Stable` once all pods are gone.",
+        "Remove the field to start them again.";
     PAUSED = "Paused", [PROGRESSING, STABLE],
         "A change is due, but `spec.reconcile` is `Paused` or `DryRun`.",
         "Set `spec.reconcile` to `Active` to carry it out.";

@@ -121,7 +121,8 @@ where
 
 /// Reasons that concern the whole cluster: the cluster reports them, and its resources publish no
 /// event.
-const OF_THE_CLUSTER: [&str; 4] = [
+const OF_THE_CLUSTER: [&str; 5] = [
+    reasons::HIBERNATED,
     reasons::BROKER_UNAVAILABLE,
     reasons::WRONG_CLUSTER,
     reasons::CONTROL_TOKEN_MISSING,

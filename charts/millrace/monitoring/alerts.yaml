@@ -204,7 +204,9 @@ groups:
     severity: critical
     for: 10m
     expr: |-
-      max by (tenant, broker_cluster) (millrace_operator_cluster_condition{condition="Ready", status!="True"})
+      max by (tenant, broker_cluster) (
+        millrace_operator_cluster_condition{condition="Ready", status!="True", reason!="Hibernated"}
+      )
     labels: {namespace: "{{ $labels.tenant }}"}
     summary: The BrokerCluster {{ $labels.tenant }}/{{ $labels.broker_cluster }} is not ready.
   - name: ClusterStuck
@@ -213,7 +215,8 @@ groups:
     expr: |-
       max by (tenant, broker_cluster, condition) (
         millrace_operator_cluster_condition{
-          condition=~"Stable|StorageOK|Synced", status!="True", reason!~"Paused|RestartPending|AwaitingWindow"
+          condition=~"Stable|StorageOK|Synced", status!="True",
+          reason!~"Paused|RestartPending|AwaitingWindow|Hibernated"
         }
       )
     labels: {namespace: "{{ $labels.tenant }}"}
@@ -226,7 +229,7 @@ groups:
     limit: 0
     expr: |-
       sum by (tenant, kind) (
-        millrace_operator_resources{kind!="BrokerCluster", condition="Ready", status!="True"}
+        millrace_operator_resources{kind!="BrokerCluster", condition="Ready", status!="True", reason!="Hibernated"}
       ) > $limit
     labels: {namespace: "{{ $labels.tenant }}"}
     summary: "Resources of the kind {{ $labels.kind }} in {{ $labels.tenant }} that are not ready: {{ $value }}."

@@ -232,7 +232,9 @@ groups:
       runbook_url: "docs/runbooks.md#nooperator"
   - alert: MillraceClusterNotReady
     expr: |-
-      max by (tenant, broker_cluster) (millrace_operator_cluster_condition{condition="Ready", status!="True"})
+      max by (tenant, broker_cluster) (
+        millrace_operator_cluster_condition{condition="Ready", status!="True", reason!="Hibernated"}
+      )
     for: 10m
     labels:
       namespace: '{{ $labels.tenant }}'
@@ -244,7 +246,8 @@ groups:
     expr: |-
       max by (tenant, broker_cluster, condition) (
         millrace_operator_cluster_condition{
-          condition=~"Stable|StorageOK|Synced", status!="True", reason!~"Paused|RestartPending|AwaitingWindow"
+          condition=~"Stable|StorageOK|Synced", status!="True",
+          reason!~"Paused|RestartPending|AwaitingWindow|Hibernated"
         }
       )
     for: 1h
@@ -257,7 +260,7 @@ groups:
   - alert: MillraceResourcesNotReady
     expr: |-
       sum by (tenant, kind) (
-        millrace_operator_resources{kind!="BrokerCluster", condition="Ready", status!="True"}
+        millrace_operator_resources{kind!="BrokerCluster", condition="Ready", status!="True", reason!="Hibernated"}
       ) > 0
     for: 15m
     labels:

@@ -63,6 +63,10 @@ pub struct BrokerClusterStatus {
     /// The last `config.replication` that the brokers have accepted. Absent until it is raised.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<i32>,
+    /// The StorageClass that the disks are moving to. Absent when no move is in progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub moving_to_storage_class: Option<String>,
     /// Id of the cluster, created once and stored on every disk of the cluster.
     #[serde(default, rename = "clusterID", skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
@@ -238,7 +242,8 @@ pub struct TopologyStatus {
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OperationStatus {
-    /// Kind of the step: `RestartPod`, `EmptyNode`, `RemovePod`, `ReplaceNode` or `Recover`.
+    /// Kind of the step: `RestartPod`, `EmptyNode`, `RemovePod`, `MoveVolume`, `ReplaceNode` or
+    /// `Recover`.
     #[schemars(length(max = 64))]
     #[serde(rename = "type")]
     pub type_: String,
@@ -273,6 +278,7 @@ impl Default for BrokerClusterStatus {
             feature_level: None,
             shards: None,
             replication: None,
+            moving_to_storage_class: None,
             cluster_id: None,
             auth_mode: None,
             endpoint: None,

@@ -14,13 +14,15 @@ use serde::{Deserialize, Serialize};
 
 use super::{SUBDOMAIN_PATTERN, annotations, labels};
 use crate::Size;
-use crate::rules::{bytes_from, unchangeable};
+use crate::rules::bytes_from;
 
 /// The disks of the brokers: each broker has its own.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = unchangeable("storageClassName"),
+    validation = Rule::new("has(self.storageClassName) || !has(oldSelf.storageClassName)")
+        .message("cannot be removed: name the class that the disks should have")
+        .field_path(".storageClassName"),
     validation = Rule::new(
         "!has(self.reserve) || \
          quantity(string(self.reserve)).compareTo(quantity(string(self.size))) < 0"
@@ -42,8 +44,9 @@ pub struct Storage {
     #[serde(default = "size")]
     #[x_kube(validation = bytes_from("1Gi"))]
     pub size: Size,
-    /// StorageClass of the disks. Default: the default of the Kubernetes cluster. Cannot be
-    /// changed, added or removed later.
+    /// StorageClass of the disks. Default: the default of the Kubernetes cluster. A change moves
+    /// the data to new disks, with one additional broker, and deletes the old ones. Cannot be
+    /// removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = SUBDOMAIN_PATTERN))]
     pub storage_class_name: Option<String>,

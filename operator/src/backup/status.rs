@@ -227,7 +227,11 @@ pub(super) async fn announce(
     let changed = note(is.reason.as_str(), is.message.clone());
     match is.reason.as_str() {
         reasons::BACKED_UP | reasons::BACKUP_FAILED | reasons::BACKING_UP => {}
-        reasons::BACKUP_WAITING | reasons::SUSPENDED | reasons::HELD | reasons::RESTORING => {
+        reasons::BACKUP_WAITING
+        | reasons::SUSPENDED
+        | reasons::HELD
+        | reasons::RESTORING
+        | reasons::HIBERNATED => {
             ctx.events.normal(backup, changed).await;
         }
         _ => ctx.events.warn(backup, changed).await,

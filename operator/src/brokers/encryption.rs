@@ -1,10 +1,9 @@
-//! Finds out which brokers encrypt calls to their control ports.
+//! Decides by which certificate the operator trusts the control port of a broker.
 //!
-//! A broker has no certificate before it belongs to a cluster, and one of version 0.1.0 never has
-//! one. The operator has to reach them nevertheless, and also a broker whose certificate has
-//! expired or is of a lost authority, because that broker needs another one. So the operator tries
-//! TLS, and goes on without it. The token is safe from listeners, but not from somebody who can
-//! change packets.
+//! Brokers from version 0.4.0 on have the certificate of the token, and a cluster of such brokers
+//! is called in no other way. An older broker has no certificate while it is new, and needs another
+//! one when its own has expired. So where there may be one, the operator tries TLS, and goes on
+//! without it.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -22,48 +21,53 @@ use crate::names;
 /// A broker is tried again after this time. Until then, calls are as they were.
 const TRIED_EVERY: Duration = Duration::from_secs(60);
 
-/// The brokers by address: whether they use TLS, and when that was found out.
+/// When a broker was tried, and the name in the certificate that worked.
+type Probe = (Instant, Option<&'static str>);
+
+/// The last probe of each broker.
 #[derive(Debug, Default)]
-pub(super) struct EncryptedPorts(Mutex<HashMap<IpAddr, (Instant, bool)>>);
+pub(super) struct EncryptedPorts(Mutex<HashMap<IpAddr, Probe>>);
 
 impl EncryptedPorts {
-    fn lock(&self) -> MutexGuard<'_, HashMap<IpAddr, (Instant, bool)>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<IpAddr, Probe>> {
         // No code panics while it holds this lock.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the control port of a broker uses TLS, with a certificate that the operator trusts.
-    /// That is assumed of a broker that does not answer.
-    pub(super) async fn has(&self, at: SocketAddr, token: &Token) -> bool {
-        if token.authorities().is_empty() {
-            return false;
+    /// The token with the certificate by which to trust a broker; `None` for plaintext.
+    pub(super) async fn trust(&self, at: SocketAddr, token: &Token) -> Option<Token> {
+        let own = token.trusting_itself();
+        if token.requires_tls && own.is_some() {
+            return own;
         }
+        let by_ca = (!token.authorities().is_empty()).then(|| token.clone());
+        let candidates = by_ca.into_iter().chain(own);
         let now = Instant::now();
         let known = {
             let mut known = self.lock();
             known.retain(|_, (tried, _)| now.saturating_duration_since(*tried) < TRIED_EVERY);
             known.get(&at.ip()).copied()
         };
-        if let Some((_, is_encrypted)) = known {
-            return is_encrypted;
+        if let Some((_, name)) = known {
+            let name = name?;
+            return candidates.min_by_key(|it| it.server_name != name);
         }
-        let Ok(endpoint) = endpoint(at, token) else {
-            return false;
-        };
-        // A broker that does not answer says nothing about TLS. It may answer a moment later, and
-        // must not get the token in the clear then.
-        if !matches!(
-            timeout(CONNECT_TIMEOUT, TcpStream::connect(at)).await,
-            Ok(Ok(_))
-        ) {
-            return true;
+        let mut found = None;
+        for candidate in candidates {
+            match shakes_hands(at, &candidate).await {
+                // A broker that does not answer says nothing about TLS. It may answer a moment
+                // later, and must not get the token in the clear then.
+                None => return Some(candidate),
+                Some(false) => {}
+                Some(true) => {
+                    found = Some(candidate);
+                    break;
+                }
+            }
         }
-        let Ok(connected) = timeout(CONNECT_TIMEOUT, endpoint.connect()).await else {
-            return true;
-        };
-        let is_encrypted = connected.is_ok();
-        self.lock().insert(at.ip(), (now, is_encrypted));
-        is_encrypted
+        let name = found.as_ref().map(|it| it.server_name);
+        self.lock().insert(at.ip(), (now, name));
+        found
     }
 
     /// Tries TLS again at the next call, because the broker has another certificate, or the address
@@ -73,11 +77,24 @@ impl EncryptedPorts {
     }
 }
 
+/// Whether a TLS handshake succeeds; `None` if the broker does not answer.
+async fn shakes_hands(at: SocketAddr, token: &Token) -> Option<bool> {
+    let Ok(endpoint) = endpoint(at, token) else {
+        return Some(false);
+    };
+    timeout(CONNECT_TIMEOUT, TcpStream::connect(at))
+        .await
+        .ok()?
+        .ok()?;
+    let connected = timeout(CONNECT_TIMEOUT, endpoint.connect()).await.ok()?;
+    Some(connected.is_ok())
+}
+
 /// The control port of a broker, over TLS.
 pub(super) fn endpoint(at: SocketAddr, token: &Token) -> Result<Endpoint, tonic::transport::Error> {
     let tls = ClientTlsConfig::new()
         .ca_certificate(Certificate::from_pem(token.authorities()))
-        .domain_name(names::CERTIFIED_NAME);
+        .domain_name(token.server_name);
     let url = names::encrypted_pod_url(at.ip(), at.port());
     Endpoint::from_shared(url)?.tls_config(tls)
 }

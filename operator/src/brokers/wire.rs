@@ -75,9 +75,9 @@ impl Wire {
         token: &Token,
         limit: Duration,
     ) -> Result<Channel, Unanswered> {
-        let endpoint = match self.is_encrypted(at, token).await {
-            true => encryption::endpoint(SocketAddr::new(at, self.control_port), token),
-            false => Endpoint::from_shared(names::pod_url(at, self.control_port)),
+        let endpoint = match self.trust(at, token).await {
+            Some(token) => encryption::endpoint(SocketAddr::new(at, self.control_port), &token),
+            None => Endpoint::from_shared(names::pod_url(at, self.control_port)),
         };
         let endpoint = endpoint.map_err(|error| unanswered(&error))?;
         let endpoint = endpoint.connect_timeout(CONNECT_TIMEOUT).timeout(limit);
@@ -382,9 +382,9 @@ impl Brokers for Wire {
         set.map(drop).map_err(|status| refused(&status))
     }
 
-    async fn is_encrypted(&self, at: IpAddr, token: &Token) -> bool {
+    async fn trust(&self, at: IpAddr, token: &Token) -> Option<Token> {
         let port = SocketAddr::new(at, self.control_port);
-        self.encrypted.has(port, token).await
+        self.encrypted.trust(port, token).await
     }
 
     async fn require_encryption(

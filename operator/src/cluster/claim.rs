@@ -36,6 +36,8 @@ pub struct Claim {
     pub annotations: BTreeMap<String, String>,
     /// Result of [`labels::missing_prune_guards`].
     pub missing_guards: BTreeMap<String, String>,
+    /// The StorageClass.
+    pub class: Option<String>,
     /// The VolumeAttributesClass that the claim asks for.
     pub attributes_class: Option<String>,
 }
@@ -75,6 +77,10 @@ impl Claim {
             labels: meta.labels.clone().unwrap_or_default(),
             annotations: annotations.cloned().unwrap_or_default(),
             missing_guards: labels::missing_prune_guards(meta),
+            class: claim
+                .spec
+                .as_ref()
+                .and_then(|it| it.storage_class_name.clone()),
             attributes_class: claim
                 .spec
                 .as_ref()

@@ -111,6 +111,14 @@ pub struct Desired {
     pub image: Image,
     /// Number of broker pods.
     pub replicas: u32,
+    /// `spec.replicas`, which [`Self::with_replicas`] does not change.
+    pub replicas_asked: u32,
+    /// Whether all pods are stopped.
+    pub hibernates: bool,
+    /// `spec.update.maxFeatureLevel`.
+    pub feature_level_max: Option<u32>,
+    /// Whether the control token travels over TLS only. The plan decides that.
+    pub requires_token_tls: bool,
     /// Number of replicas of each shard; fewer if there are fewer brokers.
     pub replication: u32,
     /// Number of data shards with which the cluster is or was founded.

@@ -18,7 +18,7 @@ use super::dereference::claims;
 use super::desired::Desired;
 use super::facts::{Observed, Pod, Said, TokenState};
 use super::object::{Holder, Kind, holder};
-use super::plan::question;
+use super::plan::{question, requires_token_tls};
 use super::pod_events::explain;
 use super::pod_facts::pod_facts;
 use crate::brokers::{Brokers, Unanswered, addresses, first, identities};
@@ -69,7 +69,8 @@ pub(crate) async fn observe(
         ..Observed::default()
     };
     if let Some(token) = secret.as_ref().and_then(token_in) {
-        let token = token.trusting(authorities(client, &desired.key).await?);
+        let mut token = token.trusting(authorities(client, &desired.key).await?);
+        token.requires_tls = requires_token_tls(desired, &observed);
         hear(brokers, &token, desired, &mut observed).await;
         certificates::observe(client, brokers, &token, desired, &mut observed).await?;
     }
@@ -179,7 +180,12 @@ pub async fn token(client: &Client, key: &ClusterKey) -> kube::Result<Option<Tok
     let Some(token) = secret.as_ref().and_then(token_in) else {
         return Ok(None);
     };
-    Ok(Some(token.trusting(authorities(client, key).await?)))
+    let config_maps: Api<ConfigMap> = Api::namespaced(client.clone(), &key.namespace);
+    let settings = config_maps.get_opt(&key.config_map()).await?;
+    let settings = settings.and_then(|it| it.data).unwrap_or_default();
+    let mut token = token.trusting(authorities(client, key).await?);
+    token.requires_tls = settings.contains_key(names::TOKEN_TLS_VARIABLE);
+    Ok(Some(token))
 }
 
 fn token_state(secret: Option<&Secret>, desired: &Desired) -> TokenState {

@@ -5,8 +5,7 @@
 //! records it in status first; a pod is restarted only when the StatefulSet that will replace it is
 //! as wanted and its controller has seen the change.
 
-use millrace_crds::access::Mode;
-use millrace_crds::{AuthorityStatus, BrokerClusterStatus, FoundingStatus};
+use millrace_crds::{BrokerClusterStatus, FoundingStatus};
 use serde_json::Value;
 
 use super::build;
@@ -28,6 +27,7 @@ mod hold;
 mod network;
 mod only_copies;
 mod pending;
+mod record;
 mod recover;
 mod refresh;
 mod repair;
@@ -36,15 +36,19 @@ mod restore;
 mod roll;
 mod shards;
 mod shrink;
+mod storage_class;
 mod volumes;
 mod whereabouts;
 mod words;
 
 pub use certificates::AuthorityStep;
 pub(in crate::cluster) use certificates::{endings, obstacle as authority_obstacle, waits_for};
-pub(in crate::cluster) use encryption::{is_in_force, recorded as encryption_required};
+pub(in crate::cluster) use encryption::{
+    is_in_force, recorded as encryption_required, requires_token_tls,
+};
 pub(in crate::cluster) use founding::{adoption, is_founded};
 pub use hold::HELD;
+pub use record::Record;
 pub(in crate::cluster) use recover::objection;
 pub use recover::{RECOVER, replied, state as recovery_state};
 pub(in crate::cluster) use refresh::access_hash;
@@ -52,6 +56,8 @@ pub use replace::REPLACE_NODE;
 pub(in crate::cluster) use shards::obstacle as shards_obstacle;
 pub(in crate::cluster) use shrink::leaving as leaving_broker;
 pub use shrink::{EMPTY_NODE, REMOVE_POD};
+pub use storage_class::MOVE_VOLUME;
+pub(in crate::cluster) use storage_class::size_while_moving;
 
 /// The next steps for a cluster, and what the remaining work waits for.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -233,92 +239,6 @@ pub struct Source {
     pub node_id: String,
 }
 
-/// A record in status that announces the next step.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Record {
-    /// Properties that the cluster keeps from now on, even if a later operator has other defaults.
-    Pin {
-        /// Id of the cluster.
-        id: ClusterId,
-        /// Image of the brokers.
-        image: String,
-        /// How clients are checked.
-        auth_mode: Mode,
-    },
-    /// The founding record, before any founder gets it.
-    Founding(FoundingStatus),
-    /// The brokers have accepted this replication.
-    Replication(u32),
-    /// The founding is complete.
-    Founded,
-    /// The restart of a pod begins.
-    Restart {
-        /// Name of the pod.
-        pod: String,
-        /// Id of the node in the pod, if the broker belongs to the cluster.
-        node_id: Option<String>,
-        /// Cause of the restart.
-        message: String,
-    },
-    /// A broker begins to hand its replicas over, before its removal.
-    Emptying {
-        /// Name of its pod.
-        pod: String,
-        /// Id of the node in the pod.
-        node_id: String,
-        /// Cause of the removal.
-        message: String,
-    },
-    /// The broker has no replicas left, and the removal of its pod begins.
-    Removing {
-        /// Name of its pod.
-        pod: String,
-        /// Id of the node in the pod.
-        node_id: String,
-        /// Cause of the removal.
-        message: String,
-    },
-    /// A broker whose disk is lost is about to get an empty one.
-    Replacing {
-        /// Name of its pod.
-        pod: String,
-        /// Id of the lost node.
-        node_id: String,
-        /// Cause of the replacement.
-        message: String,
-    },
-    /// A person has given up the shards that only one node had.
-    LossConfirmed {
-        /// Value of `spec.recover.confirm`.
-        confirm: String,
-        /// What is lost.
-        message: String,
-    },
-    /// Shards are about to continue without a majority.
-    Recovering {
-        /// As in [`Step::Recover`].
-        source: Option<Source>,
-        /// Value of `spec.recover.confirm`.
-        confirm: String,
-    },
-    /// The brokers carry out the order.
-    RecoveryAccepted {
-        /// What is lost.
-        message: String,
-    },
-    /// The recovery is complete, or was refused. Its operation stays until [`Record::Finished`].
-    RecoveryOver {
-        /// One of the values in [`recovery_state`].
-        state: &'static str,
-        /// Why it was refused; `None` keeps the message.
-        message: Option<String>,
-    },
-    /// The authority that signs, and the step of a change to it.
-    Authority(AuthorityStatus),
-    /// The recorded operation is complete or was abandoned.
-    Finished,
-}
-
 /// Why a plan cannot continue yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting {
@@ -371,9 +291,10 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
     let present = desired.with_replicas(brokers);
     let mut plan = sized(&present, observed);
     if plan.waiting.is_none() && plan.steps.iter().all(is_budget) {
-        let shrink = shrink::shrink(desired, observed, brokers);
-        plan.steps.extend(shrink.steps);
-        plan.waiting = shrink.waiting;
+        let next = storage_class::next(&present, observed)
+            .unwrap_or_else(|| shrink::shrink(desired, observed, brokers));
+        plan.steps.extend(next.steps);
+        plan.waiting = next.waiting;
     }
     repair::beside(&present, observed, &mut plan);
     plan.steps
@@ -401,13 +322,15 @@ fn is_budget(step: &Step) -> bool {
 }
 
 fn sized(desired: &Desired, observed: &Observed) -> Plan {
-    let disks = desired.with_disks(first(desired, observed));
+    let mut disks = desired.with_disks(first(desired, observed));
+    disks.requires_token_tls = requires_token_tls(desired, observed);
     let objects = build::objects_while(&disks, evictions::evictions(desired, observed));
     let obstacle = obstacle(desired, observed, &objects);
     if let Some(waiting) = obstacle.or_else(|| restore::obstacle(desired, observed)) {
         return Plan::waiting(waiting);
     }
     let mut steps: Vec<Step> = pin(desired, observed.status.as_ref()).into_iter().collect();
+    steps.extend(storage_class::begin(desired, observed));
     let claims = adoptions(desired, observed).chain(growth::growths(desired, observed));
     let claims: Vec<Step> = claims.collect();
     let on_claims = claims.len();
@@ -433,7 +356,27 @@ fn sized(desired: &Desired, observed: &Observed) -> Plan {
         // place.
         return Plan::of(steps);
     }
-    let next = match founding::stage(desired, observed) {
+    let first =
+        hibernation(desired, observed).or_else(|| storage_class::unbound(desired, observed));
+    let next = first.unwrap_or_else(|| found_or_maintain(desired, observed));
+    steps.extend(next.steps);
+    Plan { steps, ..next }
+}
+
+/// An operation that is in progress stays in status, and continues when the cluster wakes.
+fn hibernation(desired: &Desired, observed: &Observed) -> Option<Plan> {
+    let message = match observed.pods.first() {
+        Some(pod) => format!("spec.hibernate is set, and pod {} is stopping", pod.name),
+        None => "the brokers are stopped until spec.hibernate is removed".to_owned(),
+    };
+    let reason = reasons::HIBERNATED;
+    desired
+        .hibernates
+        .then(|| Plan::waiting(Waiting { reason, message }))
+}
+
+fn found_or_maintain(desired: &Desired, observed: &Observed) -> Plan {
+    match founding::stage(desired, observed) {
         founding::FoundingStage::Founded => repair::or_roll(desired, observed),
         founding::FoundingStage::Due(steps) => Plan::of(steps),
         founding::FoundingStage::Restoring(plan) => plan,
@@ -443,9 +386,7 @@ fn sized(desired: &Desired, observed: &Observed) -> Plan {
             plan.waiting = Some(waiting);
             plan
         }
-    };
-    steps.extend(next.steps);
-    Plan { steps, ..next }
+    }
 }
 
 /// Why the operator must not change anything now; `None` if it may.

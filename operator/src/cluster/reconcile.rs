@@ -351,7 +351,8 @@ fn next(outcome: &Outcome, after: &BrokerClusterStatus, opening: Option<Duration
         // reconciliation.
         return RESYNC;
     };
-    let held = |waiting: &Waiting| HELD.contains(&waiting.reason);
+    let held =
+        |waiting: &Waiting| HELD.contains(&waiting.reason) || waiting.reason == reasons::HIBERNATED;
     if !changed && waiting.as_ref().is_some_and(held) {
         return opening.unwrap_or(RESYNC).min(RESYNC);
     }
@@ -534,6 +535,7 @@ async fn announce(
         reasons::FOUNDING,
         reasons::RESTORING,
         reasons::HELD,
+        reasons::HIBERNATED,
         reasons::RESTARTING,
         reasons::POD_STOPPING,
     ];

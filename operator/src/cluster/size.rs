@@ -8,10 +8,10 @@ use millrace_crds::FoundingStatus;
 use super::desired::{Desired, NODES_MAX};
 use super::facts::{Claim, Observed, Said};
 use super::object::Kind;
-use super::plan::leaving_broker;
+use super::plan::{leaving_broker, size_while_moving};
 
 /// The number of broker pods that should exist: `spec.replicas`, or more while further brokers hold
-/// data.
+/// data or the disks move to another StorageClass. Hibernation does not change it.
 #[must_use]
 pub fn size(desired: &Desired, observed: &Observed) -> u32 {
     if let Some(before) = leaving_broker(desired, observed) {
@@ -20,7 +20,8 @@ pub fn size(desired: &Desired, observed: &Observed) -> u32 {
     let held = (desired.replicas..NODES_MAX)
         .rev()
         .find(|ordinal| is_held(desired, observed, *ordinal));
-    held.map_or(desired.replicas, |last| last + 1)
+    let held = held.map_or(desired.replicas, |last| last + 1);
+    held.max(size_while_moving(desired, observed).unwrap_or_default())
 }
 
 /// Replicas of the existing StatefulSet; 0 if there is none.

@@ -10,8 +10,8 @@ use super::desired::Desired;
 use super::facts::{Observed, Pod};
 use super::outdated::Wanted;
 use super::plan::{
-    EMPTY_NODE, Plan, RECOVER, REMOVE_POD, REPLACE_NODE, RESTART_POD, Record, Step, Waiting,
-    adoption, is_in_force, recovery_state,
+    EMPTY_NODE, MOVE_VOLUME, Plan, RECOVER, REMOVE_POD, REPLACE_NODE, RESTART_POD, Record, Step,
+    Waiting, adoption, is_in_force, recovery_state,
 };
 use crate::condition::{conditions, cut};
 use crate::labels;
@@ -188,6 +188,11 @@ pub fn recorded(
         }
         Record::Authority(authority) => status.authority = Some(authority.clone()),
         Record::Replication(copies) => status.replication = i32::try_from(*copies).ok(),
+        Record::MovingTo(class) => status.moving_to_storage_class.clone_from(class),
+        Record::MovingVolume { pod, node_id } => {
+            let (node_id, message) = (Some(node_id.clone()), "its disk has another StorageClass");
+            status.operation = Some(operation(MOVE_VOLUME, pod, node_id, message, now));
+        }
         Record::Finished => status.operation = None,
         Record::Restart {
             pod,

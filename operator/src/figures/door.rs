@@ -9,7 +9,6 @@ use millrace_proto::v1::summary::Stats;
 
 use super::lags::GroupLags;
 use crate::cluster::build::Token;
-use crate::names;
 
 /// Time limit for a connection. A broker that does not accept within it counts as unreachable.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,7 +34,7 @@ impl Door {
         let options = ClientOptions {
             // Only used if the URL begins with https.
             tls_authorities: Some(self.token.authorities().into()),
-            tls_server_name: Some(names::CERTIFIED_NAME.to_owned()),
+            tls_server_name: Some(self.token.server_name.to_owned()),
             connect_timeout: CONNECT_TIMEOUT,
             call_timeout: CALL_TIMEOUT,
             ..ClientOptions::new(&self.url)

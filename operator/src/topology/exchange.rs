@@ -14,7 +14,7 @@ use super::delta::Page;
 use super::report::{BrokerTopology, Refused};
 use crate::cluster::build::Token;
 use crate::cluster::desired::ClusterId;
-use crate::{names, reasons};
+use crate::reasons;
 
 /// Time limit for a connection. A broker that does not accept within it counts as unreachable.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -94,7 +94,7 @@ impl<'a> Exchange<'a> {
         let options = ClientOptions {
             // Only used if the URL begins with https.
             tls_authorities: Some(token.authorities().into()),
-            tls_server_name: Some(names::CERTIFIED_NAME.to_owned()),
+            tls_server_name: Some(token.server_name.to_owned()),
             connect_timeout: CONNECT_TIMEOUT,
             call_timeout: CALL_TIMEOUT,
             ..ClientOptions::new(url)

@@ -133,6 +133,12 @@ async fn report(
     };
     let pods = pods(&ctx.client, key).await?;
     let addresses = addresses(&pods);
+    if cluster.spec.hibernate == Some(true) && pods.iter().all(|pod| pod.leaving) {
+        return Ok(Report::unavailable(
+            reasons::HIBERNATED,
+            "the cluster hibernates",
+        ));
+    }
     if addresses.is_empty() {
         return Ok(unavailable("no broker pod runs".to_owned()));
     }
@@ -143,7 +149,9 @@ async fn report(
     let mut last = exchange::ExchangeError::Conflict;
     // One broker that answers is enough, because it forwards changes to the leader.
     for address in addresses {
-        let is_encrypted = ctx.brokers.is_encrypted(address, &token).await;
+        let trusting = ctx.brokers.trust(address, &token).await;
+        let is_encrypted = trusting.is_some();
+        let token = trusting.unwrap_or_else(|| token.clone());
         let url = match is_encrypted {
             true => names::encrypted_pod_url(address, ctx.control_port),
             false => names::pod_url(address, ctx.control_port),
@@ -160,7 +168,6 @@ async fn report(
                     true => url,
                     false => names::pod_url(address, names::CLIENT_PORT),
                 };
-                let token = token.clone();
                 if ctx.samples.open(key, Door { url, token }) {
                     ctx.bells.opened(key);
                 }

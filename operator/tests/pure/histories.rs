@@ -5,7 +5,7 @@
 
 use serde_json::json;
 
-use crate::model::{BAD_IMAGE, World};
+use crate::model::{BAD_CLASS, BAD_IMAGE, World};
 use crate::repairs::closed_window;
 
 /// SplitMix64, so that a seed means the same history with every version of every library.
@@ -24,6 +24,9 @@ impl Random {
     }
 }
 
+/// Seeds from this one on also hibernate, and change the StorageClass.
+const WITH_STORAGE: u64 = 1000;
+
 fn history(seed: u64) {
     let mut random = Random(seed);
     let mut world = World::new(random.replicas(), random.below(3) as usize);
@@ -36,7 +39,7 @@ fn history(seed: u64) {
     }
     for event in 0..2 + random.below(8) {
         let ordinal = random.below(world.status().replicas.unsigned_abs().max(1));
-        match random.below(14) {
+        match random.below(if seed < WITH_STORAGE { 14 } else { 22 }) {
             0 | 1 => world.set("image", json!(format!("millrace:{event}"))),
             2 => world.set("image", json!(BAD_IMAGE)),
             3 | 4 => world.set("replicas", json!(random.replicas())),
@@ -45,7 +48,16 @@ fn history(seed: u64) {
             7 | 8 => world.lose_volume(ordinal),
             9 | 10 => world.lose_machine(ordinal),
             11 => world.replace(ordinal),
-            _ => world.delete_nodes(),
+            12 | 13 => world.delete_nodes(),
+            14..=16 => world.set("hibernate", json!(!world.desired.hibernates)),
+            17 => world.set_class(BAD_CLASS),
+            _ => {
+                world.set_class(["fast", "slow"][random.below(2) as usize]);
+                // A move takes many steps, and the next event should hit any of them.
+                for _ in 0..random.below(30) {
+                    world.tick(random.below(6) as usize);
+                }
+            }
         }
         for _ in 0..random.below(7) {
             world.tick(random.below(6) as usize);
@@ -66,7 +78,10 @@ fn every_history_ends_stable_if_a_person_follows_the_conditions() {
             (start.parse().unwrap()..end.parse().unwrap()).collect()
         }
         // The single seeds have found dead ends.
-        Err(_) => (0..40).chain([111, 364, 474]).collect(),
+        Err(_) => (0..20)
+            .chain(WITH_STORAGE..WITH_STORAGE + 20)
+            .chain([111, 364, 474])
+            .collect(),
     };
     let fails = |seed: &u64| std::panic::catch_unwind(|| history(*seed)).is_err();
     let failed: Vec<u64> = seeds.into_iter().filter(fails).collect();

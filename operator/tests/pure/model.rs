@@ -27,6 +27,8 @@ use brokers::{Brokers, SHARDS};
 
 /// An image that cannot be pulled.
 pub(crate) const BAD_IMAGE: &str = "millrace:missing";
+/// A StorageClass whose claims get no volume.
+pub(crate) const BAD_CLASS: &str = "missing";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Machine {
@@ -52,6 +54,8 @@ pub(crate) struct World {
     next_id: u32,
     /// Nodes whose only copies a person has given up.
     given_up: BTreeSet<String>,
+    /// Uids of the claims that have been beyond `spec.replicas`.
+    retained: BTreeSet<String>,
     log: Vec<String>,
 }
 
@@ -75,6 +79,7 @@ impl World {
             pods: (0..).zip(observed.pods.clone()).collect(),
             next_id: 10,
             given_up: BTreeSet::new(),
+            retained: BTreeSet::new(),
             log: vec![format!(
                 "{replicas} brokers, own replication {own_replication}"
             )],
@@ -92,6 +97,12 @@ impl World {
         let desired = validated(&with_spec(self.spec.clone()), claimless());
         let before = std::mem::replace(&mut self.desired, desired);
         self.desired.replace_nodes = before.replace_nodes;
+    }
+
+    pub(crate) fn set_class(&mut self, class: &str) {
+        let mut storage = self.spec["storage"].clone();
+        storage["storageClassName"] = json!(class);
+        self.set("storage", storage);
     }
 
     /// Adds the node that status shows for a pod to `spec.replaceNodes`.
@@ -173,6 +184,9 @@ impl World {
     pub(crate) fn tick(&mut self, steps_max: usize) {
         self.observed.now += SignedDuration::from_secs(5);
         self.run_pods();
+        let beyond = self.disks.range(self.desired.replicas..);
+        self.retained
+            .extend(beyond.map(|(_, it)| it.claim.uid.clone()));
         self.run_brokers();
         self.observe();
         let (observed, plan) = (self.observed.clone(), plan(&self.desired, &self.observed));
@@ -200,7 +214,15 @@ impl World {
     }
 
     fn run_pods(&mut self) {
-        let set = &self.observed.objects[&(Kind::StatefulSet, "orders".to_owned())]["spec"];
+        let Some(set) = self
+            .observed
+            .objects
+            .get(&(Kind::StatefulSet, "orders".to_owned()))
+        else {
+            return;
+        };
+        let set = &set["spec"];
+        let class = set["volumeClaimTemplates"][0]["spec"]["storageClassName"].as_str();
         let hash = set["template"]["metadata"]["annotations"][labels::TEMPLATE_HASH].as_str();
         let image = set["template"]["spec"]["containers"][0]["image"].as_str();
         self.disks
@@ -220,11 +242,15 @@ impl World {
                         uid: format!("claim-{}", self.next_id),
                         node_id: None,
                         volume: volume(self.desired.disk.bytes >> 30),
+                        class: class.map(str::to_owned),
                         ..claim_of(ordinal, FRESH_ID)
                     },
                     node_id: node(self.next_id),
                     machine: Machine::Runs,
                 });
+                if disk.claim.class.as_deref() == Some(BAD_CLASS) {
+                    (disk.claim.volume.given, disk.machine) = (0, Machine::Deleted);
+                }
                 let reason = match disk.machine {
                     Machine::Runs => {
                         (image == Some(BAD_IMAGE)).then_some(reasons::IMAGE_UNAVAILABLE)
@@ -346,6 +372,11 @@ impl World {
                     assert!(self.given_up.contains(&old), "shard {shard} begins empty");
                 }
             }
+            Step::Remake { object, .. } => {
+                self.observed
+                    .objects
+                    .remove(&(object.kind, object.name.clone()));
+            }
             Step::Bootstrap { .. } => panic!("a cluster that had data begins empty"),
             other => panic!("unexpected: {other:?}"),
         }
@@ -355,6 +386,10 @@ impl World {
     fn delete_claim(&mut self, claim: &str) {
         self.disk(claim).claim.leaving = true;
         let id = self.disk(claim).node_id.clone();
+        assert!(
+            self.desired.replace_nodes.contains(&id) || self.brokers.shards_of(&id).is_empty(),
+            "{claim} had replicas, and no person has named its node"
+        );
         for shard in self.brokers.shards_of(&id) {
             let voters = &self.brokers.voters[&shard];
             let has_copy = |disk: &Disk| !disk.claim.leaving && voters.contains(&disk.node_id);

@@ -255,6 +255,8 @@ pub(crate) fn words(plan: &Plan) -> Vec<String> {
         Step::Record(Record::Removing { pod, .. }) => format!("record removing {pod}"),
         Step::Record(Record::Replacing { pod, .. }) => format!("record replacing {pod}"),
         Step::Record(Record::Finished) => "record finished".to_owned(),
+        Step::Record(Record::MovingTo(class)) => format!("record class {class:?}"),
+        Step::Record(Record::MovingVolume { pod, .. }) => format!("record moving {pod}"),
         Step::CreateToken => "token".to_owned(),
         Step::Apply(object) => format!("{} {}", object.kind.name(), object.name),
         Step::Release { claim, .. } => format!("release {claim}"),

@@ -506,6 +506,8 @@ tests:
     values: _x5 1x10
   - series: millrace_operator_cluster_condition{tenant="infra", broker_cluster="other", condition="Ready", status="True", reason="Degraded"}
     values: 1x15
+  - series: millrace_operator_cluster_condition{tenant="infra", broker_cluster="idle", condition="Ready", status="False", reason="Hibernated"}
+    values: 1x15
   alert_rule_test:
   - {eval_time: 9m, alertname: MillraceClusterNotReady, exp_alerts: []}
   - eval_time: 10m

@@ -276,7 +276,7 @@ async fn a_silent_broker_gets_no_plain_call_and_is_given_up() {
     socket.bind(SocketAddr::from((LOCALHOST, 0))).unwrap();
     let wire = Wire::new(socket.local_addr().unwrap().port());
     let token = trusting_token();
-    assert!(wire.is_encrypted(LOCALHOST, &token).await);
+    assert!(wire.trust(LOCALHOST, &token).await.is_some());
 
     // The kernel accepts connections, as it does for a frozen process.
     let _listener = socket.listen(16).unwrap();
@@ -290,4 +290,15 @@ async fn a_broker_without_a_certificate_is_called_without_tls() {
     let wire = Fake::default().serve().await;
     let said = wire.identify(LOCALHOST, &trusting_token()).await;
     assert!(said.is_ok(), "{said:?}");
+}
+
+#[tokio::test]
+async fn a_port_without_tls_gets_the_token_only_if_it_may_be_an_old_broker() {
+    let wire = Fake::default().serve().await;
+    let mut token = Token::from_random([1; Token::BYTES]);
+    let has_seen_it = Err(Unanswered("no".to_owned()));
+    assert_eq!(wire.identify(LOCALHOST, &token).await, has_seen_it);
+
+    token.requires_tls = true;
+    assert_ne!(wire.identify(LOCALHOST, &token).await, has_seen_it);
 }

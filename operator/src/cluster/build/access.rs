@@ -5,6 +5,7 @@ use std::fmt;
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
+use millrace_crds::TokenCertificate;
 
 use super::meta;
 use crate::cluster::desired::Desired;
@@ -17,6 +18,10 @@ pub struct Token {
     text: String,
     /// Certificates in PEM; empty if the brokers have none.
     authorities: String,
+    /// The name that a broker's certificate must have.
+    pub(crate) server_name: &'static str,
+    /// True if every broker has the token's own certificate.
+    pub(crate) requires_tls: bool,
 }
 
 impl Token {
@@ -38,7 +43,12 @@ impl Token {
 
     const fn new(text: String) -> Self {
         let authorities = String::new();
-        Self { text, authorities }
+        Self {
+            text,
+            authorities,
+            server_name: names::CERTIFIED_NAME,
+            requires_tls: false,
+        }
     }
 
     /// The same token, for brokers with certificates of these authorities, in PEM.
@@ -48,6 +58,16 @@ impl Token {
             authorities,
             ..self
         }
+    }
+
+    /// The same token, for brokers that prove that they know it; `None` if it is too short.
+    pub(crate) fn trusting_itself(&self) -> Option<Self> {
+        let derived = TokenCertificate::of(self.text.as_bytes())?;
+        Some(Self {
+            authorities: derived.certificate.pem(),
+            server_name: TokenCertificate::NAME,
+            ..self.clone()
+        })
     }
 
     /// The certificates of the authorities in PEM; empty if the brokers have none.

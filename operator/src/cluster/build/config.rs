@@ -6,11 +6,16 @@ use k8s_openapi::api::core::v1::ConfigMap;
 
 use super::{meta, restore};
 use crate::cluster::desired::Desired;
+use crate::names;
 
 pub(super) fn config_map(desired: &Desired) -> ConfigMap {
-    let restore = restore::settings(desired);
+    // These are not part of the hash: running brokers do not need them.
+    let mut for_new_pods = restore::settings(desired);
+    if desired.requires_token_tls {
+        for_new_pods.insert(names::TOKEN_TLS_VARIABLE.to_owned(), "true".to_owned());
+    }
     let all = desired.settings.iter().chain(&desired.live_settings);
-    let all = all.chain(&restore);
+    let all = all.chain(&for_new_pods);
     ConfigMap {
         metadata: meta(desired, desired.key.config_map()),
         data: Some(

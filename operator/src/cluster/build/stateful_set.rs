@@ -27,7 +27,10 @@ pub(super) fn stateful_set(desired: &Desired) -> StatefulSet {
     StatefulSet {
         metadata: meta(desired, desired.key.stateful_set()),
         spec: Some(StatefulSetSpec {
-            replicas: i32::try_from(desired.replicas).ok(),
+            replicas: match desired.hibernates {
+                true => Some(0),
+                false => i32::try_from(desired.replicas).ok(),
+            },
             service_name: Some(desired.key.nodes_service()),
             pod_management_policy: Some("Parallel".to_owned()),
             update_strategy: Some(StatefulSetUpdateStrategy {

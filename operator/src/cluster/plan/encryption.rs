@@ -5,6 +5,7 @@
 //! restarts or does not answer changes nothing.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use millrace_crds::TokenCertificate;
 
 use super::Step;
 use crate::cluster::certificates::{BrokerCertificate, PeerEncryption};
@@ -18,6 +19,29 @@ pub(super) fn required_since(desired: &Desired, observed: &Observed) -> Option<T
         Some(since) => (!is_one_shut_out(observed)).then(|| since.clone()),
         None => is_complete(desired, observed).then_some(Time(observed.now)),
     }
+}
+
+/// True if no broker can be older than version 0.4.0, so that the control token never has to travel
+/// in plaintext. What an unauthenticated broker says cannot make this false.
+pub(in crate::cluster) fn requires_token_tls(desired: &Desired, observed: &Observed) -> bool {
+    let level = observed.status.as_ref().and_then(|it| it.feature_level);
+    let is_reached = level.map(i64::from) >= Some(TokenCertificate::LEVEL.into());
+    // With a lower limit, the cluster may return to an older image.
+    let may_reach = desired
+        .feature_level_max
+        .is_none_or(|it| it >= TokenCertificate::LEVEL);
+    let mut images = observed
+        .pods
+        .iter()
+        .map(|pod| &pod.image)
+        .chain([&desired.image.name]);
+    is_reached || (may_reach && images.all(|it| has_own_version(it)))
+}
+
+/// Other tags say nothing, because users may number their copies of an image as they like.
+fn has_own_version(image: &str) -> bool {
+    let name = image.split('@').next().unwrap_or_default();
+    name.ends_with(concat!(":", env!("CARGO_PKG_VERSION")))
 }
 
 /// One step for each broker that has to be told.

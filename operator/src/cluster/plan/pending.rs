@@ -2,7 +2,7 @@
 
 use millrace_crds::UpdateStrategy;
 
-use super::{Plan, Step};
+use super::{Plan, Step, storage_class};
 use crate::cluster::desired::Desired;
 use crate::cluster::facts::{Observed, Pod};
 use crate::cluster::outdated::Wanted;
@@ -23,6 +23,7 @@ pub(super) fn pending(desired: &Desired, observed: &Observed, plan: &Plan) -> Ve
         UpdateStrategy::Automatic => format!("restart pod {}", pod.name),
         UpdateStrategy::OnDelete => format!("leave pod {} as it is until it is deleted", pod.name),
     }));
+    lines.extend(storage_class::pending(desired, observed));
     let leaving = (desired.replicas..size(desired, observed)).rev();
     lines.extend(leaving.map(|ordinal| {
         let pod = desired.key.pod(ordinal);

@@ -14,7 +14,7 @@ use crate::cluster::losses::{has_no_data, is_lost};
 use crate::reasons;
 
 /// Reasons of work that goes on beside a blocked replacement.
-const OF_MAINTENANCE: [&str; 9] = [
+const OF_MAINTENANCE: [&str; 10] = [
     reasons::APPLYING,
     reasons::RESTARTING,
     reasons::RESTART_BLOCKED,
@@ -24,6 +24,7 @@ const OF_MAINTENANCE: [&str; 9] = [
     reasons::SCALING_DOWN,
     reasons::SCALE_DOWN_BLOCKED,
     reasons::REPLACING,
+    reasons::MOVING_VOLUMES,
 ];
 
 /// The next step of a repair or, if there is none, of the rolling restart.

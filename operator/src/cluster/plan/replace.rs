@@ -98,7 +98,7 @@ fn leaving(observed: &Observed) -> Option<&Claim> {
     claim_of(observed, under_way(observed)?.1).filter(|claim| claim.leaving)
 }
 
-fn claim_of<'a>(observed: &'a Observed, node_id: &str) -> Option<&'a Claim> {
+pub(super) fn claim_of<'a>(observed: &'a Observed, node_id: &str) -> Option<&'a Claim> {
     let mut claims = observed.claims.iter();
     claims.find(|claim| claim.node_id.as_deref() == Some(node_id))
 }
@@ -241,7 +241,7 @@ impl Entry<'_> {
 }
 
 /// Deletes the claim before the pod, because the next pod would use the claim otherwise.
-fn empty(desired: &Desired, observed: &Observed, claim: &Claim) -> Plan {
+pub(super) fn empty(desired: &Desired, observed: &Observed, claim: &Claim) -> Plan {
     let name = desired.key.pod(claim.ordinal);
     let mut steps = Vec::new();
     if !claim.leaving {
@@ -324,7 +324,7 @@ fn removal(observed: &Observed, lost: &str) -> Option<Step> {
 }
 
 /// Id of the node in a pod, once the broker belongs to the cluster.
-fn member(observed: &Observed, pod: &str) -> Option<String> {
+pub(super) fn member(observed: &Observed, pod: &str) -> Option<String> {
     match observed.brokers.get(pod)? {
         Said::Member { node_id, .. } => Some(node_id.clone()),
         Said::Empty { .. } | Said::Nothing(_) => None,

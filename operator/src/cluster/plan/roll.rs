@@ -9,8 +9,8 @@
 
 use super::repair::finish;
 use super::{
-    NODES_ASKED_MIN, Plan, RECOVER, REPLACE_NODE, RESTART_POD, Record, Step, Waiting, hold,
-    is_seen_by_its_controller, shrink,
+    MOVE_VOLUME, NODES_ASKED_MIN, Plan, RECOVER, REPLACE_NODE, RESTART_POD, Record, Step, Waiting,
+    hold, is_seen_by_its_controller, shrink,
 };
 use crate::cluster::desired::Desired;
 use crate::cluster::facts::{Act, Blocker, Observed, Pod, Question, Said};
@@ -71,7 +71,8 @@ fn turn<'a>(desired: &Desired, observed: &'a Observed) -> RollAction<'a> {
     let operation = observed.status.as_ref().and_then(|s| s.operation.as_ref());
     if let Some(operation) = operation {
         let name = operation.pod.as_deref().unwrap_or_default();
-        if shrink::is_ours(operation) || [RECOVER, REPLACE_NODE].contains(&operation.type_.as_str())
+        if shrink::is_ours(operation)
+            || [MOVE_VOLUME, RECOVER, REPLACE_NODE].contains(&operation.type_.as_str())
         {
             return RollAction::Nobody;
         }

@@ -8,7 +8,7 @@
 use millrace_crds::{Keeping, OperationStatus};
 
 use super::roll::listed;
-use super::{Plan, Record, Step, Waiting, hold};
+use super::{MOVE_VOLUME, Plan, Record, Step, Waiting, hold};
 use crate::cluster::desired::{ClusterId, Desired, NODES_MAX};
 use crate::cluster::facts::{
     Act, Answer, Claim, Node, Observed, Pod, Question, ReplicationWish, Said, View,
@@ -41,7 +41,8 @@ pub(super) fn is_ours(operation: &OperationStatus) -> bool {
 /// The question that the brokers have to answer before [`shrink`] can decide: whether the others
 /// can do without a node that seems to have no replicas left.
 pub(super) fn question(observed: &Observed) -> Option<Question> {
-    let operation = operation(observed).filter(|it| it.type_ == EMPTY_NODE)?;
+    let operation =
+        operation(observed).filter(|it| [EMPTY_NODE, MOVE_VOLUME].contains(&&*it.type_))?;
     let node_id = operation.node_id.as_deref()?;
     let node = observed.view.as_ref()?.nodes.get(node_id)?;
     let may_be_empty = node.is_cordoned && holds(node) == 0;
@@ -220,7 +221,7 @@ fn begin(desired: &Desired, observed: &Observed, ordinal: u32) -> Plan {
 }
 
 /// Why no replica should move now; `None` if no shard is changing.
-fn restless(view: &View) -> Option<String> {
+pub(super) fn restless(view: &View) -> Option<String> {
     let leaderless = view.leaderless();
     if !leaderless.is_empty() {
         return Some(format!(
@@ -250,7 +251,7 @@ pub(super) const fn holds(node: &Node) -> u32 {
     node.votes.saturating_add(node.learns)
 }
 
-fn operation(observed: &Observed) -> Option<&OperationStatus> {
+pub(super) fn operation(observed: &Observed) -> Option<&OperationStatus> {
     observed.status.as_ref()?.operation.as_ref()
 }
 

@@ -9,7 +9,8 @@ use super::{Inputs, Outcome, certificates, restore, storage};
 use crate::cluster::facts::PodTrouble;
 use crate::cluster::listeners;
 use crate::cluster::plan::{
-    EMPTY_NODE, HELD, RECOVER, REMOVE_POD, REPLACE_NODE, RESTART_POD, Waiting, objection,
+    EMPTY_NODE, HELD, MOVE_VOLUME, RECOVER, REMOVE_POD, REPLACE_NODE, RESTART_POD, Waiting,
+    objection,
 };
 use crate::cluster::size::size;
 use crate::condition::{Truth, Verdict, cut, find};
@@ -17,7 +18,7 @@ use crate::reasons::{self, condition};
 use crate::topology::report::{BrokerContact, Report};
 
 /// Reasons for which a plan may wait without an effect on the condition `Ready`.
-const HARMLESS: [&str; 12] = [
+const HARMLESS: [&str; 13] = [
     reasons::APPLYING,
     reasons::FOUNDING,
     reasons::RESTARTING,
@@ -26,6 +27,7 @@ const HARMLESS: [&str; 12] = [
     reasons::SCALING_DOWN,
     reasons::SCALE_DOWN_BLOCKED,
     reasons::REPLACING,
+    reasons::MOVING_VOLUMES,
     reasons::REPLACE_BLOCKED,
     reasons::PAUSED,
     reasons::RESTART_PENDING,
@@ -209,6 +211,9 @@ fn stable(
     let verdict = |truth, reason: &str, message: &str| {
         Verdict::new(condition::STABLE, truth, reason, message)
     };
+    if progressing.reason == reasons::HIBERNATED && progressing.truth == Truth::False {
+        return verdict(Truth::True, reasons::HIBERNATED, &progressing.message);
+    }
     if operation.is_some() || progressing.reason != reasons::SETTLED {
         return verdict(Truth::False, &progressing.reason, &progressing.message);
     }
@@ -251,7 +256,9 @@ fn progressing(inputs: Inputs<'_>, operation: Option<&OperationStatus>) -> Verdi
             },
             _,
         ) => {
-            let ended = is_at_an_end(reason) && !changed;
+            let is_asleep = *reason == reasons::HIBERNATED
+                && inputs.observed.is_some_and(|it| it.pods.is_empty());
+            let ended = (is_asleep || is_at_an_end(reason)) && !changed;
             let truth = if ended { Truth::False } else { Truth::True };
             verdict(truth, reason, message)
         }
@@ -260,6 +267,7 @@ fn progressing(inputs: Inputs<'_>, operation: Option<&OperationStatus>) -> Verdi
             let reason = match operation.type_.as_str() {
                 EMPTY_NODE | REMOVE_POD => reasons::SCALING_DOWN,
                 REPLACE_NODE => reasons::REPLACING,
+                MOVE_VOLUME => reasons::MOVING_VOLUMES,
                 RECOVER => reasons::RECOVERING,
                 _ => reasons::RESTARTING,
             };

@@ -3,7 +3,7 @@
 use millrace_operator::reasons;
 use serde_json::{Value, json};
 
-use super::{Machine, World};
+use super::{BAD_CLASS, Machine, World};
 
 impl World {
     /// Follows the conditions until they name no further action.
@@ -51,6 +51,12 @@ impl World {
             self.lose_volume(ordinal.parse().unwrap());
         } else if text.contains(reasons::IMAGE_UNAVAILABLE) {
             self.set("image", json!("millrace:corrected"));
+        } else if text.contains("until spec.hibernate is removed") {
+            self.set("hibernate", Value::Null);
+        } else if text.contains(reasons::POD_UNSCHEDULABLE)
+            && self.desired.disk.class.as_deref() == Some(BAD_CLASS)
+        {
+            self.set_class("corrected");
         } else if text.contains("maintenance window") {
             self.set("update", json!({}));
         } else if text.contains("it serves, and only a lost node") {
@@ -81,9 +87,13 @@ impl World {
         }
         assert_eq!(self.says("Ready").0, "True");
         assert_eq!(self.status().operation, None);
+        assert_eq!(self.status().moving_to_storage_class, None);
         assert_eq!(self.pods.len(), self.desired.replicas as usize);
         for (ordinal, pod) in &self.pods {
             assert!(pod.ready && pod.image == self.desired.image.name, "{pod:?}");
+            // A claim that was retained at a scale-down keeps its class.
+            let claim = &self.disks[ordinal].claim;
+            assert!(claim.class == self.desired.disk.class || self.retained.contains(&claim.uid));
             let node = &self.brokers.nodes[&self.disks[ordinal].node_id];
             assert!(
                 !node.is_drained && !node.is_cordoned,

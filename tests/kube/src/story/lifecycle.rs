@@ -4,6 +4,7 @@
 mod certificate;
 mod change;
 mod control;
+mod disks;
 mod node;
 mod scale;
 
@@ -79,9 +80,34 @@ pub(super) const CASES: &[Case] = &[
         run: control::api_away,
     },
     Case {
+        name: "a cluster hibernates under load, and wakes with every message",
+        need: Need::None,
+        run: disks::hibernated,
+    },
+    Case {
+        name: "the disks move to another StorageClass under load, after a wrong one",
+        need: Need::None,
+        run: disks::moved,
+    },
+    Case {
         name: "a node that is lost for good is replaced by one field under load",
         need: Need::None,
         run: node::replaced,
+    },
+    Case {
+        name: "a lost only copy begins empty after a confirmation",
+        need: Need::None,
+        run: disks::only_copy_lost,
+    },
+    Case {
+        name: "two lost volumes of three are recovered by the command in status",
+        need: Need::None,
+        run: disks::majority_lost,
+    },
+    Case {
+        name: "an adopted cluster that loses all volumes does not begin empty",
+        need: Need::None,
+        run: disks::all_lost,
     },
 ];
 

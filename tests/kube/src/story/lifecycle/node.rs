@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
-use super::{node_of, patch, pods, under_load};
+use super::{node_of, patch, pods, under_load, wait_held};
 use crate::case::Verdict;
 use crate::driver::Act;
 use crate::story::replicas::{GOES_ON_LIMIT, is_ready, status, wait_stable};
@@ -62,6 +62,12 @@ pub(super) fn replaced(world: &mut World) -> Result<Verdict> {
     };
     let done = under_load(world, "replace", |world, load| {
         let old = status(world, SHOP)?["nodes"][ordinal]["nodeID"].clone();
+        // A change that waits must not hold up the repair.
+        patch(
+            world,
+            &json!({ "update": { "strategy": "OnDelete", "restartAt": "2027-01-01T00:00:00Z" } }),
+        )?;
+        wait_held(world, "RestartPending")?;
         world.driver.act(Act::StopNode, &node)?;
         world.shell.kubectl(&["delete", "node", &node])?;
         load.goes_on(world, GOES_ON_LIMIT)?;
@@ -77,6 +83,7 @@ pub(super) fn replaced(world: &mut World) -> Result<Verdict> {
             );
             Ok(new["nodeID"].is_string() && new["nodeID"] != old)
         });
+        patch(world, &json!({ "update": null }))?;
         whole.and_then(|()| load.goes_on(world, GOES_ON_LIMIT))
     });
     // Do this even after a failure, because the cluster needs its nodes.
