@@ -1978,7 +1978,7 @@ pub struct Exchange {
     /// Only for clients: the exchange is deleted when its last binding is removed.
     #[prost(bool, tag = "4")]
     pub auto_delete: bool,
-    /// The header `x-delay`, in milliseconds, sets `deliver_at` of a message that is published here.
+    /// A message that is published here is routed after the milliseconds in its header `x-delay`.
     #[prost(bool, tag = "5")]
     pub delayed: bool,
     /// What the front of another protocol keeps with the exchange; at most 4 KiB.

@@ -1487,7 +1487,7 @@ type Exchange struct {
 	Internal bool `protobuf:"varint,3,opt,name=internal,proto3" json:"internal,omitempty"`
 	// Only for clients: the exchange is deleted when its last binding is removed.
 	AutoDelete bool `protobuf:"varint,4,opt,name=auto_delete,json=autoDelete,proto3" json:"auto_delete,omitempty"`
-	// The header `x-delay`, in milliseconds, sets `deliver_at` of a message that is published here.
+	// A message that is published here is routed after the milliseconds in its header `x-delay`.
 	Delayed bool `protobuf:"varint,5,opt,name=delayed,proto3" json:"delayed,omitempty"`
 	// What the front of another protocol keeps with the exchange; at most 4 KiB.
 	ClientData []byte `protobuf:"bytes,6,opt,name=client_data,json=clientData,proto3" json:"client_data,omitempty"`
