@@ -94,6 +94,7 @@ impl Ahead {
             | Command::Compact { .. }
             | Command::Outbox { .. }
             | Command::Lead
+            | Command::Transaction { .. }
             | Command::BeginAnew { .. }
             | Command::Renumber { .. }
             | Command::ExpireRestored

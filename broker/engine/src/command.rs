@@ -22,7 +22,7 @@ use alloc::vec::Vec;
 use millrace_types::{
     Address, BACKUP_LEVEL, COMPACTION_LEVEL, Count, EXCHANGES_LEVEL, GROUPS_LEVEL, LIVE_LEVEL,
     LogId, Offset, PATTERNS_LEVEL, RESTORE_LEVEL, RULES_LEVEL, SESSION_LEASE_LEVEL, STREAMS_LEVEL,
-    SessionId, Stamp, Wall,
+    SessionId, Stamp, TRANSACTIONS_LEVEL, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +39,7 @@ use crate::restored::{Expired, HoldStage, RENUMBER_LEVEL};
 use crate::routing::Scan;
 use crate::semantics::Semantics;
 use crate::spec::{DeadLetters, PartitionSpec, QueueSpec};
+use crate::transaction::TransactionChange;
 
 pub use compact::{CompactionAction, CompactionStep, PassEnd, Superseded};
 pub use consumers::{Settle, Settlement, Sharing, Usage};
@@ -452,6 +453,12 @@ pub enum Command {
     },
     /// Removes the expired messages that a restore has kept. Answers with their number.
     ExpireRestored,
+    /// Takes one step of a transaction, as its coordinator or as a participant.
+    Transaction {
+        /// The step; every broker of the cluster has to know this command.
+        #[serde(skip)]
+        transaction: Option<Box<TransactionChange>>,
+    },
 }
 
 numbered! { enum Command {
@@ -487,6 +494,7 @@ numbered! { enum Command {
     Cut { 260: cut since BACKUP_LEVEL },
     Hold { 270: stage since BACKUP_LEVEL },
     Renumber { 340: at since RENUMBER_LEVEL, 341: expired since RENUMBER_LEVEL },
+    Transaction { 500: transaction since TRANSACTIONS_LEVEL },
 } }
 with_fields!(Command);
 
@@ -505,8 +513,11 @@ impl Command {
         match self {
             Self::Publish {
                 dedup: Some(dedup), ..
-            } if dedup.id.is_ordered() => needs.max(Some(OrderedBatch::NEEDS)),
-            Self::PublishMany { .. } => needs.max(Some(PublishPart::NEEDS)),
+            } if dedup.id.is_ordered() => needs.max(dedup.id.needs()),
+            Self::PublishMany { parts } => {
+                let of_ids = parts.iter().filter_map(|it| it.dedup?.id.needs()).max();
+                needs.max(Some(PublishPart::NEEDS)).max(of_ids)
+            }
             Self::Outbox {
                 outbox_change: Some(change),
             } => needs.max(change.needs()),

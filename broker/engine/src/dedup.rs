@@ -213,7 +213,7 @@ impl Seen {
         let old = table.take(key, attempt.time);
         let what = match (&attempt.dedup.id, old) {
             // The batches of ordered producers have a table of their own, and never come here.
-            (DedupId::Message(_) | DedupId::Ordered(_), _) => {
+            (DedupId::Message(_) | DedupId::Ordered(_) | DedupId::Transactional(..), _) => {
                 table.batches += 1;
                 What::Message { first, count }
             }
@@ -419,7 +419,7 @@ fn too_late(attempt: &Attempt<'_>) -> Refusal {
              before; {address} remembers batches for {window_ms} ms and accepts retries for half \
              of that"
         ),
-        DedupId::Message(_) | DedupId::Ordered(_) => format!(
+        DedupId::Message(_) | DedupId::Ordered(_) | DedupId::Transactional(..) => format!(
             "this is a retry after {age_ms} ms; {address} remembers messages for \
              {window_ms} ms and accepts retries for half of that"
         ),

@@ -13,8 +13,12 @@ mod membership;
 mod name;
 mod table;
 
-use millrace_types::Elapsed;
+use alloc::collections::BTreeMap;
+
+use millrace_types::{Address, Elapsed, mutant};
 use serde::{Deserialize, Serialize};
+
+use crate::transaction::Ticket;
 
 pub use assignment::{
     AssignedMember, AssignedTopic, Assignment, AssignmentChange, Assignor, TopicInterest,
@@ -60,6 +64,9 @@ pub struct Group {
     /// What the group counts towards the limits. Computed, not stored.
     #[serde(skip)]
     bytes: usize,
+    /// The cursors that open transactions set when they commit. Stored with the transactions.
+    #[serde(skip)]
+    pending: BTreeMap<Ticket, GroupCursors>,
 }
 
 impl Group {
@@ -93,6 +100,19 @@ impl Group {
         &self.cursors
     }
 
+    /// The topics and partitions whose cursors an open transaction may still move.
+    pub fn pending(&self) -> impl Iterator<Item = (&Address, u32)> {
+        let topics = self.pending.values().flatten();
+        topics.flat_map(|(topic, cursors)| cursors.keys().map(move |number| (topic, *number)))
+    }
+
+    /// True if an open transaction may still move this cursor, so that no member may start from it.
+    #[must_use]
+    pub fn is_pending(&self, topic: &Address, partition: u32) -> bool {
+        let mut of_topic = self.pending.values().filter_map(|it| it.get(topic));
+        of_topic.any(|it| it.contains_key(&partition)) && !mutant!(PendingCursorRead)
+    }
+
     /// True if the group has had no member and no commit for so long that it is removed.
     #[must_use]
     pub fn is_expired(&self, now: Elapsed) -> bool {
@@ -100,6 +120,8 @@ impl Group {
             true => BLANK_GROUP_MS,
             false => IDLE_GROUP_MS,
         };
-        self.member_count() == 0 && now.millis_since(self.used) >= kept_ms
+        self.member_count() == 0
+            && self.pending.is_empty()
+            && now.millis_since(self.used) >= kept_ms
     }
 }

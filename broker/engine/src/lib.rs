@@ -42,6 +42,7 @@ mod shard;
 pub mod shared_subscription;
 mod spans;
 pub mod spec;
+pub mod transaction;
 
 pub use ahead::Ahead;
 pub use catalogue::{Catalogue, CatalogueApplied, CatalogueCommand, CatalogueEntry};

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::client_sessions::{ClientNews, ClientOutcome};
 use crate::command::{Blame, LeaseId};
+use crate::transaction::{Ticket, TransactionOutcome};
 
 /// Everything that applying one entry results in.
 #[derive(Debug, Default, PartialEq)]
@@ -58,6 +59,8 @@ pub enum Outcome {
     Refused(Refusal),
     /// The result of a `Command::Clients`.
     Clients(ClientOutcome),
+    /// The coordinator's reply to a `Command::Transaction`.
+    Transaction(TransactionOutcome),
     /// The outcome of each part of a `PublishMany`, in their order. It never leaves the leader's
     /// node.
     #[serde(skip)]
@@ -81,8 +84,8 @@ pub enum BodyChange {
         /// The offsets to discard. Bodies of the same batch may lie outside this range and stay.
         offsets: Range<Offset>,
     },
-    /// Discards bodies between others that stay for long, because compaction has removed their
-    /// messages.
+    /// Discards bodies between others that stay for long, because compaction or an abort has
+    /// removed their messages.
     Thin {
         /// Log id of the partition.
         log: LogId,
@@ -207,6 +210,10 @@ pub enum Effect {
         /// The target whose lane has messages; `None` for the messages that are not routed yet.
         lane: Option<LogId>,
     },
+    /// Have the participants of a decided transaction finish it.
+    FinishDue(Ticket),
+    /// Ask the coordinators about transactions that stay open in this shard.
+    ParticipationsOpen,
 }
 
 /// A dead letter in the outbox of its queue.

@@ -7,15 +7,18 @@ mod milestones;
 mod passes;
 mod produced;
 mod skips;
+mod undecided;
 
 use alloc::format;
 use core::ops::Range;
 
 use millrace_types::{
-    Address, COMPACTION_LEVEL, LIVE_LEVEL, LogId, Offset, RESTORE_LEVEL, Refusal, Stamp, Wall,
+    Address, COMPACTION_LEVEL, LIVE_LEVEL, LogId, Offset, RESTORE_LEVEL, Refusal, Stamp,
+    TRANSACTIONS_LEVEL, Wall,
 };
 use serde::{Deserialize, Serialize};
 
+use crate::chunks::Chunks;
 use crate::codec::DecodeError;
 use crate::codec::fields::numbered;
 use crate::command::BatchHeader;
@@ -30,6 +33,7 @@ use crate::spans::{PageSize, Spans};
 use crate::spec::PartitionSpec;
 use compacted::Compacted;
 use skips::Skips;
+use undecided::OpenRange;
 
 pub(crate) use first::PartitionV1;
 pub use milestones::Milestones;
@@ -68,6 +72,9 @@ pub struct Partition {
     /// The time of a restore. Retention by age waits while it has messages that were too old then.
     #[serde(skip)]
     kept_since: Option<Wall>,
+    /// The messages of open transactions, by their first offsets.
+    #[serde(skip)]
+    undecided: Chunks<Offset, OpenRange>,
 }
 
 numbered! { struct Partition {
@@ -77,6 +84,7 @@ numbered! { struct Partition {
     130: compacted since COMPACTION_LEVEL,
     240: arrivals since LIVE_LEVEL,
     341: kept_since since RENUMBER_LEVEL,
+    500: undecided since TRANSACTIONS_LEVEL,
 } }
 
 /// The declared state of a partition, as in `Command::ConfigurePartition`.
@@ -104,6 +112,7 @@ impl Partition {
             compacted: Compacted::default(),
             arrivals: Arrivals::default(),
             kept_since: None,
+            undecided: Chunks::new(),
         }
     }
 
@@ -162,8 +171,8 @@ impl Partition {
         }
         let more = u64::from(millrace_types::mutant!(TrimOffByOne) && first < self.end);
         let first = first.plus(more);
-        if first > self.end {
-            let (topic, partition, end) = (&self.topic, self.partition, self.end);
+        if first > self.stable_end() {
+            let (topic, partition, end) = (&self.topic, self.partition, self.stable_end());
             return Outcome::Refused(refusal::invalid(format!(
                 "partition {partition} of {topic} ends at {end} and cannot be trimmed to {first}"
             )));
@@ -184,7 +193,10 @@ impl Partition {
     /// state contradicts itself.
     pub(crate) fn restore(&mut self) -> Result<(), DecodeError> {
         self.seen.restore()?;
-        let is_sound = self.first <= self.end && self.skips.are_sound(self.end);
+        if millrace_types::mutant!(OpenRangesForgotten) {
+            self.undecided = Chunks::new();
+        }
+        let is_sound = self.are_undecided_sound() && self.skips.are_sound(self.end);
         if !is_sound || self.spans.iter().any(|(first, _)| first < self.first) {
             return Err(DecodeError::Inconsistent(
                 "offsets of a partition are out of order",
@@ -292,7 +304,7 @@ impl Partition {
         self.kept_since.map_or(0, |since| self.expired_by(since))
     }
 
-    /// One past the offset of the last message.
+    /// One past the last offset that was written. Readers stop at `stable_end`.
     #[must_use]
     pub const fn end(&self) -> Offset {
         self.end
@@ -354,6 +366,7 @@ impl Partition {
         spans
             .find(|(_, span)| span.wall_last >= wall)
             .map_or(self.end, |(first, _)| first)
+            .min(self.stable_end())
     }
 
     /// The offset from which on a range has about one page of messages, whatever gaps compaction
@@ -380,7 +393,9 @@ impl Partition {
         }
         let times = |max: Option<u64>| max.map(|max| max.saturating_mul(factor));
         let by_count = times(self.spec.messages_max).map(|max| {
-            let excess = self.count(self.first..self.end).saturating_sub(max);
+            let excess = self
+                .count(self.first..self.stable_end())
+                .saturating_sub(max);
             match self.compacted.removed {
                 0 => self.skips.advance(self.first, excess),
                 _ => self.spans.advance(excess).unwrap_or(self.end),
@@ -390,7 +405,8 @@ impl Partition {
         let by_age = times(age_ms_max).map(|age| self.first_within(age, wall));
         let by_bytes = times(self.spec.bytes_max).map(|max| self.first_of_last(max));
         let points = [by_count, by_age, by_bytes].into_iter().flatten();
-        let point = points.max().filter(|point| *point > self.first)?;
+        let point = points.max().min(Some(self.stable_end()));
+        let point = point.filter(|point| *point > self.first)?;
         match self.compacted.removed {
             0 => Some(point),
             // A reader in the gap before the first message that stays has missed nothing.
@@ -408,7 +424,8 @@ impl Partition {
 
     /// Offset from which on the messages have at most `bytes_max` bytes together.
     fn first_of_last(&self, bytes_max: u64) -> Offset {
-        let mut excess = self.spans.bytes().saturating_sub(bytes_max);
+        let stable = self.spans.bytes().saturating_sub(self.unstable_bytes());
+        let mut excess = stable.saturating_sub(bytes_max);
         for (first, span) in self.spans.iter() {
             if excess < span.bytes && span.has_gaps() {
                 return first;

@@ -18,6 +18,7 @@ mod publishing;
 mod restored;
 mod schedule;
 mod snapshot;
+mod transactions;
 mod upgrade;
 mod views;
 
@@ -46,6 +47,7 @@ use crate::restored::HoldStage;
 use crate::routing::TopicIndex;
 use crate::semantics::Semantics;
 use crate::spec::QueueSpec;
+use crate::transaction::{Participations, TransactionTable};
 
 use clock::OverdueQueues;
 pub use cuts::CUTS_MAX;
@@ -79,6 +81,8 @@ pub struct Shard {
     /// The dead letters that have arrived in removed dead-letter queues, until `ForgetDead`.
     departed: BTreeMap<LogId, Arrivals>,
     groups: GroupTable,
+    transactions: TransactionTable,
+    participations: Participations,
     clients: ClientTable,
     outbox: Outbox,
     delays: Delays,
@@ -138,6 +142,8 @@ impl Shard {
             detaching: None,
             departed: BTreeMap::new(),
             groups: GroupTable::new(),
+            transactions: TransactionTable::default(),
+            participations: Participations::default(),
             clients: ClientTable::default(),
             outbox: Outbox::default(),
             delays: Delays::default(),
@@ -173,6 +179,9 @@ impl Shard {
         }
         if (self.delays.next_deadline(self.stamp)).is_some_and(|at| at <= self.stamp.elapsed) {
             self.release_delayed(&mut changes);
+        }
+        if self.transactions.is_due(self.stamp.elapsed) {
+            self.transactions.expire(self.stamp, &mut changes);
         }
         let outcome = self.dispatch(&entry.command, &mut changes);
         self.detach_some(&mut changes);
@@ -245,6 +254,7 @@ impl Shard {
                 self.change_outbox(outbox_change.as_deref(), changes)
             }
             Command::LastValues { values } => self.change_values(values.as_deref(), changes),
+            Command::Transaction { transaction } => self.transact(transaction.as_deref(), changes),
             Command::Cut { cut } => self.note_cut(*cut),
             Command::Hold { stage } => self.change_hold(*stage, changes),
             Command::Lead => {
@@ -538,6 +548,7 @@ impl Shard {
         let (mut effects, mut last, mut left) = (Vec::new(), None, max);
         if after.is_none() {
             self.outbox.outstanding(&mut effects);
+            self.outstanding_transactions(&mut effects);
         }
         while left > 0 {
             left -= 1;
@@ -551,7 +562,7 @@ impl Shard {
                 left = left.saturating_sub(queue.bound_len());
                 last = Some(*log);
             } else if let Some((log, partition)) = partitions.next() {
-                let (log, end) = (*log, partition.end());
+                let (log, end) = (*log, partition.stable_end());
                 effects.push(Effect::Appended { log, end });
                 last = Some(log);
             }
@@ -571,6 +582,7 @@ impl Shard {
         next.chain(self.next_appointment())
             .chain(self.delays.next_deadline(self.stamp))
             .chain(self.clients.next_deadline(self.stamp.elapsed))
+            .chain(self.transactions.next_deadline(self.stamp.elapsed))
             .min()
     }
 }

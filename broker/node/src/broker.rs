@@ -32,6 +32,7 @@ pub(crate) mod seek;
 pub(crate) mod shown;
 pub(crate) mod tag_queues;
 mod topology;
+mod transactions;
 mod trim;
 mod unlisted;
 mod unused;

@@ -65,7 +65,7 @@ pub use broker::api::{
     Peeked, PeekedState, Position, PublishOptions, Read, ReadAnswer, Receive, Record, Resume,
     Routed, SettleTag, Taken,
 };
-pub use broker::api::{ConsumerOptions, QueueCounts};
+pub use broker::api::{ConsumerOptions, Isolation, QueueCounts};
 pub use broker::browse::{Browse, Browser, LogContent};
 pub use broker::facts::{
     Admission, BindingFacts, ConsumerFacts, DeclaredBy, Description, DiskFacts, JournalFacts, List,
@@ -139,6 +139,7 @@ pub use node::options::{
     ANSWER_WAIT_MAX, Advertised, LEADER_WAIT, MESSAGES_MAX, NodeOptions, PUBLISH_WAIT_MAX,
     StartError, WAIT_MAX,
 };
+pub use peers::calls::transacting::TransactionSearch;
 pub use peers::calls::usage::{ClientUsage, NodeUsage};
 pub use peers::network::{Alone, Network, Unreachable};
 pub use pumps::delayed::delayed_record;

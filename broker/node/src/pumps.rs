@@ -12,12 +12,14 @@ mod message;
 mod numbered;
 mod outbox;
 mod remove;
+mod transactions;
 mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use millrace_engine::transaction::Ticket;
 use millrace_types::{Applied, ErrorCode, LogId, Refusal, ShardId};
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -83,6 +85,10 @@ pub(super) enum Job {
         shard: ShardId,
         queue: LogId,
     },
+    /// Have the participants of this decided transaction finish it.
+    Finish(Ticket),
+    /// Ask the coordinators about the transactions that stay open in this shard.
+    Overdue(ShardId),
     /// Pass on the wills and messages in the outbox of this shard.
     Outbox {
         shard: ShardId,
@@ -141,6 +147,7 @@ pub(super) struct Pumps {
     tables: [Mutex<PumpTable>; TABLES],
     waiting: Mutex<WaitingPumps>,
     scans: transfer::Scans,
+    pub(crate) finishes: transactions::FinishWaiters,
     full_at_start: transfer::FullAtStart,
     /// Notified after each step of an outbox's pump.
     outbox_moved: Notify,
@@ -190,7 +197,9 @@ impl Job {
     /// The shard whose leader runs the pump.
     const fn shard(self) -> ShardId {
         match self {
+            Self::Finish(ticket) => ticket.coordinator,
             Self::Transfer { shard, .. }
+            | Self::Overdue(shard)
             | Self::Shared { shard, .. }
             | Self::Dead { shard, .. }
             | Self::Remove { shard, .. }
@@ -222,6 +231,7 @@ impl Pumps {
             tables: std::array::from_fn(|_| Mutex::default()),
             waiting: Mutex::default(),
             scans: transfer::Scans::default(),
+            finishes: transactions::FinishWaiters::default(),
             full_at_start: transfer::FullAtStart::default(),
             outbox_moved: Notify::new(),
         }
@@ -454,6 +464,8 @@ async fn run(node: Arc<Node>, job: Job) {
         let _permit = match job {
             // There is one for each shard, and wills must not wait for pumps whose target is away.
             Job::Outbox { lane: None, .. } => None,
+            // Pumps keep their permits while they wait for disk space.
+            Job::Finish(_) | Job::Overdue(_) => None,
             // The semaphore is never closed.
             _ => node.pumps.permits.acquire().await.ok(),
         };
@@ -478,6 +490,8 @@ async fn step(node: &Arc<Node>, job: Job) -> PumpEnd {
     match job {
         Job::Transfer { shard, queue } => transfer::run(node, shard, queue).await,
         Job::Shared { shard, partition } => transfer::run_shared(node, shard, partition).await,
+        Job::Finish(ticket) => transactions::finish(node, ticket).await,
+        Job::Overdue(shard) => transactions::check_overdue(node, shard).await,
         Job::Dead { shard, queue } => dead::run(node, shard, queue).await,
         Job::Forget { shard, queue } => forget::run(node, shard, queue).await,
         Job::Remove { shard, queue } => remove::run(node, shard, queue).await,

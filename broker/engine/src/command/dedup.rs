@@ -4,6 +4,7 @@ use millrace_types::{DedupKey, STREAMS_LEVEL};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::fields::Needs;
+use crate::transaction::{self, Ticket};
 
 /// Recognises the retries of a publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +32,8 @@ pub enum DedupId {
     },
     /// The publisher is an ordered producer. Needs `STREAMS_LEVEL`.
     Ordered(OrderedBatch),
+    /// The publisher is an ordered producer in a transaction. Needs `TRANSACTIONS_LEVEL`.
+    Transactional(OrderedBatch, Ticket),
 }
 
 /// The place of a batch among the messages of an ordered producer.
@@ -59,7 +62,15 @@ impl OrderedBatch {
 
 impl DedupId {
     pub(crate) const fn is_ordered(&self) -> bool {
-        matches!(self, Self::Ordered(_))
+        matches!(self, Self::Ordered(_) | Self::Transactional(..))
+    }
+
+    pub(super) const fn needs(&self) -> Option<Needs> {
+        match self {
+            Self::Message(_) | Self::Batch { .. } => None,
+            Self::Ordered(_) => Some(OrderedBatch::NEEDS),
+            Self::Transactional(..) => Some(transaction::NEEDS),
+        }
     }
 
     /// The key under which a queue or partition stores the id; all batches of a producer share one.
@@ -68,7 +79,7 @@ impl DedupId {
         match self {
             Self::Message(key) => *key,
             Self::Batch { producer, .. } => *producer,
-            Self::Ordered(batch) => batch.producer,
+            Self::Ordered(batch) | Self::Transactional(batch, _) => batch.producer,
         }
     }
 }

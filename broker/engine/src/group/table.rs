@@ -1,5 +1,7 @@
 //! The groups of one shard: applies their changes, and keeps them within the limits.
 
+mod pending;
+
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString as _};
@@ -215,11 +217,7 @@ impl GroupTable {
         removed: &[CursorKey],
         at: Stamp,
     ) -> Result<(), Refusal> {
-        let mut all = new.values().flat_map(BTreeMap::values);
-        check_count(name, all.clone().count() + removed.len())?;
-        if all.any(|cursor| cursor.text.len() > CURSOR_TEXT_BYTES_MAX) {
-            return Err(GroupFault::LongText.refusal(name));
-        }
+        check_cursors(name, new, removed.len())?;
         let bytes = match self.groups.get(name) {
             Some(group) => cursors::bytes_after(&group.cursors, new, group.bytes),
             None => cursors::bytes_after(&GroupCursors::new(), new, GROUP_BYTES),
@@ -243,6 +241,9 @@ impl GroupTable {
     }
 
     fn delete(&mut self, name: &GroupName) -> Result<(), Refusal> {
+        if self.get(name).is_some_and(|it| !it.pending.is_empty()) {
+            return Err(GroupFault::HasMembers.because(name, "has offsets in an open transaction"));
+        }
         let group = self.groups.remove(name);
         let group = group.ok_or_else(|| Self::missing(name))?;
         self.bytes -= group.bytes;
@@ -310,6 +311,15 @@ fn check_members(name: &GroupName, next: &Membership) -> Result<(), Refusal> {
         return Ok(());
     };
     Err(GroupFault::beyond(name, limit, what))
+}
+
+fn check_cursors(name: &GroupName, new: &GroupCursors, removed: usize) -> Result<(), Refusal> {
+    let mut all = new.values().flat_map(BTreeMap::values);
+    check_count(name, all.clone().count() + removed)?;
+    if all.any(|cursor| cursor.text.len() > CURSOR_TEXT_BYTES_MAX) {
+        return Err(GroupFault::LongText.refusal(name));
+    }
+    Ok(())
 }
 
 fn check_count(name: &GroupName, cursors: usize) -> Result<(), Refusal> {

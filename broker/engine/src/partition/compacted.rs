@@ -103,9 +103,9 @@ impl Partition {
             CompactionAction::Remove { scanned, messages } => {
                 self.check_removal(messages)?;
                 self.remove(messages, changes);
-                self.join_spans(scanned);
+                self.join_spans(&(scanned.start..scanned.end.min(self.stable_end())));
             }
-            CompactionAction::Finish(pass) if pass.clean > self.end => {
+            CompactionAction::Finish(pass) if pass.clean > self.stable_end() => {
                 return Err(self.wrong_step("reaches beyond the end"));
             }
             CompactionAction::Finish(pass) => {
@@ -117,10 +117,11 @@ impl Partition {
         Ok(())
     }
 
-    /// The newest message always stays, because readers recognise the end of a partition by it.
+    /// The newest stable message always stays, so that the spans tell where the last one is.
     fn check_removal(&self, messages: &[Superseded]) -> Result<(), Refusal> {
         let ascend = messages.is_sorted_by(|one, other| one.offset < other.offset);
-        let is_followed = |last: &Superseded| last.offset.plus(1) < self.end;
+        let end = self.compactable_end();
+        let is_followed = |last: &Superseded| last.offset.plus(1) < end;
         if ascend && messages.len() <= SUPERSEDED_MAX && messages.last().is_none_or(is_followed) {
             return Ok(());
         }
@@ -171,8 +172,9 @@ impl Partition {
         self.compacted.is_uncounted |= !is_exact;
     }
 
-    /// Number of these offsets whose messages compaction has removed.
-    pub(super) fn removed_within(&self, offsets: &Range<Offset>) -> u64 {
+    /// Number of these offsets whose messages compaction or an abort has removed.
+    #[must_use]
+    pub fn removed_within(&self, offsets: &Range<Offset>) -> u64 {
         let all = self.first..self.compacted.gaps_end;
         let asked = offsets.start.max(all.start)..offsets.end.min(all.end);
         if self.compacted.removed == 0 || asked.is_empty() {
@@ -185,7 +187,7 @@ impl Partition {
         self.skips.count(&asked).saturating_sub(left)
     }
 
-    /// Number of the partition's offsets whose messages compaction has removed.
+    /// Number of the partition's offsets whose messages compaction or an abort has removed.
     #[must_use]
     pub const fn compacted_messages(&self) -> u64 {
         self.compacted.removed

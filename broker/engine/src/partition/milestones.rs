@@ -11,8 +11,8 @@ use super::Partition;
 /// Number of parts into which the milestones divide the messages, at most.
 const PARTS: u64 = 64;
 
-/// Offsets in ascending order, each with the number of messages from there to the end of the
-/// partition. The last one lies behind all gaps that compaction has left. Empty without such gaps.
+/// Offsets in ascending order, each with the number of messages from there to the last stable
+/// offset. The last one lies behind all gaps of compaction and aborts. Empty without such gaps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Milestones(Vec<(Offset, u64)>);
 
@@ -39,8 +39,9 @@ impl Partition {
         if self.compacted.removed == 0 {
             return Milestones::default();
         }
-        let end = self.compacted.gaps_end;
-        let (mut left, behind) = (self.count(self.first..self.end), self.count(end..self.end));
+        let stable = self.stable_end();
+        let end = self.compacted.gaps_end.min(stable);
+        let (mut left, behind) = (self.count(self.first..stable), self.count(end..stable));
         let part = left.saturating_sub(behind).div_ceil(PARTS);
         let mut found: Vec<(Offset, u64)> = Vec::new();
         for (first, span) in self.spans.iter().take_while(|(first, _)| *first < end) {
@@ -49,6 +50,9 @@ impl Partition {
             }
             left = left.saturating_sub(span.live);
         }
+        // A reader in the gap before `end` has no more to read than one at `end`.
+        let last = self.spans.end_below(end).filter(|last| *last < end);
+        found.extend(last.map(|last| (last, behind)));
         found.push((end, behind));
         Milestones(found)
     }

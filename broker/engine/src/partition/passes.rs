@@ -26,7 +26,7 @@ pub struct CompactionWork {
     pub revision: u64,
     /// For `CompactionStep::number` of the first step.
     pub steps: u64,
-    /// The offsets of the partition.
+    /// The offsets of the partition, up to its last stable message.
     pub offsets: Range<Offset>,
     /// `None` if no pass is due.
     pub pass: Option<Pass>,
@@ -63,8 +63,9 @@ impl Partition {
     #[must_use]
     pub fn may_need_compaction(&self) -> bool {
         let state = &self.compacted;
-        let is_dirty = state.clean.max(self.first) < self.end || !state.tombstones.is_empty();
-        !self.frozen && (state.is_uncounted || (self.spec.compaction.is_some() && is_dirty))
+        let is_dirty =
+            || state.clean.max(self.first) < self.compactable_end() || !state.tombstones.is_empty();
+        !self.frozen && (state.is_uncounted || (self.spec.compaction.is_some() && is_dirty()))
     }
 
     /// The work that is due. `cursor` is the first offset that some bound queue has not read. `now`
@@ -85,7 +86,7 @@ impl Partition {
             log: self.log,
             revision: self.revision,
             steps: self.compacted.steps,
-            offsets: self.first..self.end,
+            offsets: self.first..self.compactable_end(),
             pass,
             uncounted,
         })
@@ -120,6 +121,7 @@ impl Partition {
         let (wall, lag_ms) = (now(dirty_since), settings.lag_ms_min.max(quiet_ms));
         let stored_until = Wall::from_millis(wall.as_millis().saturating_sub(lag_ms));
         let end = self.released(settings, cursor, wall);
+        let end = end.min(self.compactable_end());
         let dirty = clean..end.max(clean);
         let is_late = |max| age_ms(dirty_since) >= max;
         let is_due = !dirty.is_empty()

@@ -21,9 +21,9 @@ pub struct ProducedSpan {
 }
 
 impl ProducedSpan {
-    fn of((first, span): (Offset, &Span)) -> Self {
+    fn of((first, span): (Offset, &Span), stable_end: Offset) -> Self {
         Self {
-            offsets: first..first.plus(span.width),
+            offsets: first..first.plus(span.width).min(stable_end),
             has_times: span.produced.is_some(),
         }
     }
@@ -34,24 +34,26 @@ impl Partition {
     /// had one before it was trimmed.
     #[must_use]
     pub fn produced_since(&self, time: Wall, from: Offset) -> Option<ProducedSpan> {
-        let mut spans = self.spans.iter();
+        let end = self.stable_end();
+        let mut spans = self.spans.iter().take_while(|it| it.0 < end);
         let reaches = |(first, span): &(Offset, &Span)| {
-            span.produced_last() >= time && first.plus(span.width) > from
+            span.produced_last() >= time && first.plus(span.width).min(end) > from
         };
-        spans.find(reaches).map(ProducedSpan::of)
+        spans.find(reaches).map(|it| ProducedSpan::of(it, end))
     }
 
     /// At most two spans, in order, one of which has the first message with the latest time. The
     /// oldest span may have lost its latest message by a trim.
     #[must_use]
     pub fn produced_last(&self) -> Vec<ProducedSpan> {
-        let mut spans = self.spans.iter();
+        let end = self.stable_end();
+        let mut spans = self.spans.iter().take_while(|it| it.0 < end);
         let oldest = spans.next();
         let best = spans.min_by_key(|(_, span)| Reverse(span.produced_last()));
         let may_win = |(_, oldest): &(Offset, &Span)| {
             best.is_none_or(|(_, best)| oldest.produced_last() >= best.produced_last())
         };
         let both = oldest.filter(may_win).into_iter().chain(best);
-        both.map(ProducedSpan::of).collect()
+        both.map(|it| ProducedSpan::of(it, end)).collect()
     }
 }

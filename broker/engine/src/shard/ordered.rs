@@ -7,6 +7,7 @@ use crate::command::{BatchHeader, OrderedBatch};
 use crate::outcome::Outcome;
 use crate::producers::OrderedAttempt;
 use crate::refusal;
+use crate::transaction::Ticket;
 
 /// The entry of the ordered producers in `Shard::forgetting`. No log has this id. With an entry
 /// there, a shard without such producers spends nothing on them.
@@ -25,11 +26,16 @@ impl Shard {
         log: LogId,
         header: &BatchHeader,
         batch: OrderedBatch,
+        ticket: Option<Ticket>,
         changes: &mut Changes,
     ) -> Outcome {
         let Some(to) = self.log(log) else {
             return Outcome::Refused(refusal::no_such_log(log));
         };
+        // The retry of an aborted batch must not be acknowledged.
+        if let Some(Err(refusal)) = ticket.map(|it| self.participations.check(it)) {
+            return Outcome::Refused(refusal);
+        }
         let attempt = OrderedAttempt {
             log,
             batch,
@@ -42,10 +48,16 @@ impl Shard {
             Err(refusal) => return Outcome::Refused(refusal),
             Ok(None) => {}
         }
+        if let Some(Err(refusal)) = ticket.map(|_| self.check_undecided(log)) {
+            return Outcome::Refused(refusal);
+        }
         let outcome = self.publish(log, header, None, changes);
         if let Outcome::Appended(offsets) = &outcome {
             self.producers.note(&attempt, offsets.start);
             self.schedule_producers();
+            if let Some(ticket) = ticket {
+                self.note_undecided(ticket, log, offsets);
+            }
         }
         outcome
     }

@@ -22,8 +22,14 @@ impl Shard {
         dedup: Option<&Dedup>,
         changes: &mut Changes,
     ) -> Outcome {
-        if let Some(DedupId::Ordered(ordered)) = dedup.map(|dedup| &dedup.id) {
-            return self.publish_ordered(log, batch, *ordered, changes);
+        match dedup.map(|dedup| &dedup.id) {
+            Some(DedupId::Ordered(ordered)) => {
+                return self.publish_ordered(log, batch, *ordered, None, changes);
+            }
+            Some(DedupId::Transactional(ordered, ticket)) => {
+                return self.publish_ordered(log, batch, *ordered, Some(*ticket), changes);
+            }
+            _ => {}
         }
         let (stamp, before) = (self.stamp, self.dedup_ids_of(log));
         let publish = PublishRequest {

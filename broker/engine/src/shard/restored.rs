@@ -94,6 +94,7 @@ impl Shard {
         self.producers = OrderedProducers::new();
         self.schedule_producers();
         self.groups.begin_anew(self.stamp.elapsed);
+        self.transactions.begin_anew(at, changes);
         self.outbox.begin_anew(at);
         self.on_clients(changes, |clients, work| clients.begin_anew(at, work));
         self.on_all_partitions(|partition| partition.begin_anew(offset_at(at)));

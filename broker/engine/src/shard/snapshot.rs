@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use millrace_types::{
     BACKUP_LEVEL, EMPTY_SHARD_LEVEL, GROUPS_LEVEL, LIVE_LEVEL, LogId, LogIndex, Offset,
-    RULES_LEVEL, STREAMS_LEVEL, SessionId, ShardId, Stamp,
+    RULES_LEVEL, STREAMS_LEVEL, SessionId, ShardId, Stamp, TRANSACTIONS_LEVEL,
 };
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +27,9 @@ use crate::producers::OrderedProducers;
 use crate::queue::{Arrivals, Queue};
 use crate::restored::HoldStage;
 use crate::semantics::Semantics;
+use crate::transaction::{
+    Participations, StoredParticipations, StoredTransactions, TransactionTable,
+};
 
 /// Format version of a shard's snapshot.
 const VERSION: u8 = 2;
@@ -50,6 +53,10 @@ pub struct FrozenShard {
     pub(super) guard: ClockGuard,
     #[serde(skip)]
     pub(super) groups: GroupMap,
+    #[serde(skip)]
+    pub(super) transactions: StoredTransactions,
+    #[serde(skip)]
+    pub(super) participations: StoredParticipations,
     #[serde(skip)]
     pub(super) producers: OrderedProducers,
     #[serde(skip)]
@@ -85,6 +92,8 @@ numbered! { struct FrozenShard {
     270: hold since BACKUP_LEVEL,
     340: first_offset since EMPTY_SHARD_LEVEL,
     400: delays since OUTBOX_LEVEL,
+    500: transactions since TRANSACTIONS_LEVEL,
+    501: participations since TRANSACTIONS_LEVEL,
 } }
 
 impl FrozenShard {
@@ -127,6 +136,9 @@ impl FrozenShard {
         shard.producers = self.producers;
         shard.schedule_producers();
         shard.groups = GroupTable::thaw(self.groups);
+        shard.transactions = TransactionTable::thaw(&self.transactions);
+        shard.participations = Participations::thaw(self.participations);
+        shard.restore_pending_cursors();
         shard.held = self.held.thaw()?;
         shard.last_values = self.last_values.thaw(&shard.held)?;
         shard.clients = ClientTable::thaw(self.clients, &shard.held)?;

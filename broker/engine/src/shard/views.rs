@@ -183,6 +183,8 @@ impl Shard {
             producers: self.producers.clone(),
             departed: self.departed.clone(),
             groups: self.groups.freeze(),
+            transactions: self.transactions.freeze(),
+            participations: self.participations.freeze(),
             clients: self.clients.freeze(),
             outbox: self.outbox.clone(),
             delays: self.delays.clone(),

@@ -70,6 +70,42 @@ impl Spans {
         true
     }
 
+    /// Removes the messages at these offsets, and returns their number. Spans are split around
+    /// them, so that counts stay exact. No span may have a gap from the first of these offsets on.
+    pub(crate) fn cut(&mut self, offsets: &Range<Offset>) -> u64 {
+        self.split(offsets.start);
+        self.split(offsets.end);
+        let within = self.from(offsets.start).take_while(|it| it.0 < offsets.end);
+        let firsts: Vec<Offset> = within.map(|(first, _)| first).collect();
+        let remove = |first| self.reduce(first, u64::MAX, u64::MAX);
+        firsts.into_iter().map(remove).sum()
+    }
+
+    /// Lets a span begin at an offset, behind which the span that covers it has no gap.
+    fn split(&mut self, at: Offset) {
+        let Some((&first, span)) = self.by_first.last_upto_mut(&at) else {
+            return;
+        };
+        let width = at.until(first.plus(span.width));
+        if first == at || width == 0 {
+            return;
+        }
+        let live = width.min(span.live);
+        let behind = Span {
+            width,
+            live,
+            bytes: span.bytes_of(live),
+            ..span.clone()
+        };
+        span.width -= width;
+        span.live -= live;
+        span.bytes -= behind.bytes;
+        if span.live == 0 {
+            self.drop_span(first);
+        }
+        self.by_first.insert(at, behind);
+    }
+
     /// Subtracts from the first span. Returns the number of messages subtracted.
     pub(crate) fn reduce_first(&mut self, messages: u64, bytes: u64) -> u64 {
         let first = self.by_first.first_key();

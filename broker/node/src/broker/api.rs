@@ -311,6 +311,16 @@ pub enum Position {
     LastProduced,
 }
 
+/// How far a reader sees a partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Isolation {
+    /// Up to the first message of an open transaction.
+    #[default]
+    Committed,
+    /// Up to the end, with messages that may still be aborted.
+    Uncommitted,
+}
+
 /// Reads a partition.
 #[derive(Clone, Debug)]
 pub struct Read {

@@ -241,7 +241,7 @@ fn content(shard: &Shard, log: LogId) -> Option<(Range<Offset>, LogContent)> {
         (Offset::default()..queue.end(), queue.messages(), held)
     } else {
         let partition = shard.partition(log)?;
-        let offsets = partition.first()..partition.end();
+        let offsets = partition.first()..partition.stable_end();
         (offsets.clone(), partition.count(offsets), 0)
     };
     let content = LogContent {

@@ -187,12 +187,16 @@ pub struct PartitionFacts {
     /// Number of offsets among them that have no message, because of a restore.
     #[serde(skip)]
     pub skipped: u64,
-    /// Number of offsets among them whose messages compaction has removed.
+    /// Number of offsets among them whose messages compaction or an abort has removed.
     #[serde(skip)]
     pub compacted: u64,
     /// Where the messages between such offsets are.
     #[serde(skip)]
     pub milestones: Milestones,
+    /// Number of offsets behind `offsets` that readers do not see yet, because a transaction is
+    /// open.
+    #[serde(skip)]
+    pub unstable: u64,
 }
 
 impl PartitionFacts {

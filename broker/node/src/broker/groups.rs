@@ -72,6 +72,12 @@ impl PartitionEnds {
         self.0.get(&cursor.log).map(|facts| facts.offsets.end)
     }
 
+    /// True if an open transaction hides messages of the cursor's partition.
+    #[must_use]
+    pub fn is_held_up(&self, cursor: &GroupCursor) -> bool {
+        self.0.get(&cursor.log).is_some_and(|it| it.unstable > 0)
+    }
+
     /// The first offset that a partition keeps.
     pub(super) fn start(&self, log: LogId) -> Option<Offset> {
         self.0.get(&log).map(|facts| facts.offsets.start)
@@ -151,6 +157,27 @@ impl Broker {
         by: Option<Committer>,
         new: Vec<NewCursor>,
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+        let commit = |cursors, removed| {
+            Command::group(
+                name.clone(),
+                GroupChange::Commit {
+                    by,
+                    cursors,
+                    removed,
+                },
+            )
+        };
+        self.order_cursors(name, new, commit).await
+    }
+
+    /// Checks cursors, and proposes a command with the valid ones: those to set, and those to
+    /// remove.
+    pub(super) async fn order_cursors(
+        &self,
+        name: &GroupName,
+        new: Vec<NewCursor>,
+        command: impl FnOnce(GroupCursors, Vec<CursorKey>) -> Command,
+    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
         let mut view = self.node.catalogue.view.borrow().clone();
         let is_unknown = |it: &NewCursor| view.require_partition(&it.topic, it.partition).is_err();
         if new.iter().any(is_unknown) {
@@ -184,12 +211,8 @@ impl Broker {
         };
         let results: Vec<_> = new.into_iter().map(add).collect();
         if results.iter().any(Result::is_ok) {
-            let change = GroupChange::Commit {
-                by,
-                cursors,
-                removed,
-            };
-            self.change_group(name, change).await?;
+            self.order_for_group(name, command(cursors, removed))
+                .await?;
         }
         Ok(results)
     }
@@ -332,8 +355,12 @@ impl Broker {
     }
 
     async fn change_group(&self, name: &GroupName, change: GroupChange) -> Result<(), Refusal> {
-        let shard = self.group_shard(name).await?;
         let command = Command::group(name.clone(), change);
+        self.order_for_group(name, command).await
+    }
+
+    async fn order_for_group(&self, name: &GroupName, command: Command) -> Result<(), Refusal> {
+        let shard = self.group_shard(name).await?;
         let order = || self.node.order(shard, command.clone(), Bytes::new());
         let ordered = self.node.awaiting_leader(order);
         self.node.in_time(Duration::ZERO, ordered).await.map(drop)

@@ -344,7 +344,7 @@ impl Broker {
             let question = move |shard: &millrace_engine::Shard| -> Vec<(LogId, u64)> {
                 let lag = |(log, cursor)| {
                     let partition = shard.partition(log)?;
-                    Some((log, partition.count(cursor..partition.end())))
+                    Some((log, partition.count(cursor..partition.stable_end())))
                 };
                 cursors.into_iter().filter_map(lag).collect()
             };

@@ -39,6 +39,14 @@ pub(crate) enum LogFacts {
         compacted: u64,
         milestones: Milestones,
     },
+    /// A partition with an open transaction.
+    UnstablePartition {
+        facts: PartitionFacts,
+        skipped: u64,
+        compacted: u64,
+        milestones: Milestones,
+        unstable: u64,
+    },
 }
 
 impl LogFacts {
@@ -55,9 +63,10 @@ impl LogFacts {
                 removed: *removed,
                 ..*stats
             }),
-            Self::Partition(_) | Self::RestoredPartition(..) | Self::CompactedPartition { .. } => {
-                None
-            }
+            Self::Partition(_)
+            | Self::RestoredPartition(..)
+            | Self::CompactedPartition { .. }
+            | Self::UnstablePartition { .. } => None,
         }
     }
 
@@ -79,6 +88,19 @@ impl LogFacts {
                 skipped: *skipped,
                 compacted: *compacted,
                 milestones: milestones.clone(),
+                ..facts.clone()
+            }),
+            Self::UnstablePartition {
+                facts,
+                skipped,
+                compacted,
+                milestones,
+                unstable,
+            } => Some(PartitionFacts {
+                skipped: *skipped,
+                compacted: *compacted,
+                milestones: milestones.clone(),
+                unstable: *unstable,
                 ..facts.clone()
             }),
         }
@@ -107,9 +129,10 @@ fn of_log(shard: &Shard, log: LogId) -> Option<LogFacts> {
         });
     }
     let partition = shard.partition(log)?;
-    let offsets = partition.first()..partition.end();
+    let offsets = partition.first()..partition.stable_end();
+    let unstable = offsets.end.until(partition.end());
     let width = offsets.start.until(offsets.end);
-    let compacted = partition.compacted_messages();
+    let compacted = partition.removed_within(&offsets);
     let skipped = (width - partition.count(offsets.clone())).saturating_sub(compacted);
     let facts = PartitionFacts {
         partition: partition.partition(),
@@ -120,8 +143,16 @@ fn of_log(shard: &Shard, log: LogId) -> Option<LogFacts> {
         skipped,
         compacted,
         milestones: Milestones::default(),
+        unstable,
     };
     Some(match skipped {
+        _ if unstable > 0 => LogFacts::UnstablePartition {
+            facts,
+            skipped,
+            compacted,
+            milestones: partition.milestones(),
+            unstable,
+        },
         _ if compacted > 0 => LogFacts::CompactedPartition {
             facts,
             skipped,

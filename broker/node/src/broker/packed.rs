@@ -7,6 +7,7 @@ use millrace_storage::{Limits, PackedBatch};
 use millrace_types::{Address, BATCH_MESSAGES_MAX, Offset, Refusal};
 
 use super::Broker;
+use super::api::Isolation;
 use crate::catalogue::placement::load::work_of_read;
 
 /// A batch may unpack to one part in this many of the memory for message bodies. A front of a node
@@ -55,7 +56,23 @@ impl Broker {
         from: Offset,
         bytes_max: u64,
     ) -> Result<Option<PackedAnswer>, Refusal> {
-        let Some(available) = self.held(address, partition) else {
+        self.read_packed_isolated(address, partition, from, bytes_max, Isolation::Committed)
+            .await
+    }
+
+    /// As `read_packed`, with a choice of how far the reader sees.
+    ///
+    /// # Errors
+    /// As `read`.
+    pub async fn read_packed_isolated(
+        &self,
+        address: &Address,
+        partition: u32,
+        from: Offset,
+        bytes_max: u64,
+        isolation: Isolation,
+    ) -> Result<Option<PackedAnswer>, Refusal> {
+        let Some(available) = self.held_isolated(address, partition, isolation) else {
             return Ok(None);
         };
         let has_offset = available.contains(&from);

@@ -333,7 +333,7 @@ fn partition_of(id: &DedupId, partitions: u32) -> u32 {
         DedupId::Batch {
             producer, sequence, ..
         } => producer.spread().wrapping_add(*sequence),
-        DedupId::Ordered(batch) => batch.producer.spread(),
+        DedupId::Ordered(batch) | DedupId::Transactional(batch, _) => batch.producer.spread(),
     };
     u32::try_from(place % u64::from(partitions)).unwrap_or(0)
 }

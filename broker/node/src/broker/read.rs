@@ -1,6 +1,8 @@
 //! Reads topics. Reads do not pass through the shard's thread, except to find its current end or
 //! the offset of a time.
 
+use std::ops::Range;
+
 use millrace_engine::Shard;
 use millrace_storage::{Limits, ReadError, StoredRecord};
 use millrace_types::{
@@ -9,7 +11,7 @@ use millrace_types::{
 use tokio::sync::watch;
 
 use super::Broker;
-use super::api::{Position, Read, ReadAnswer, Record};
+use super::api::{Isolation, Position, Read, ReadAnswer, Record};
 use crate::catalogue::logs::Extent;
 use crate::catalogue::placement::load::work_of_read;
 use crate::node::draining;
@@ -19,38 +21,56 @@ use crate::node::options::RETRY_AFTER_MS;
 /// the partition's index.
 const SKIPPED_MAX: usize = 100_000;
 
+impl Isolation {
+    fn visible(self, extent: &Extent) -> Extent {
+        match self {
+            Self::Committed => *extent,
+            Self::Uncommitted => extent.written(),
+        }
+    }
+}
+
 impl Broker {
-    /// Reads a partition once. The answer may be empty.
+    /// Reads a partition once, up to its last stable offset. The answer may be empty.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT`, `OFFSET_OUT_OF_RANGE`; as `find_partition`; when the messages cannot be
     /// read.
     pub async fn read(&self, read: Read) -> Result<ReadAnswer, Refusal> {
+        self.read_isolated(read, Isolation::Committed).await
+    }
+
+    /// As `read`, with a choice of how far the reader sees. A start by time is never beyond the
+    /// last stable offset.
+    ///
+    /// # Errors
+    /// As `read`.
+    pub async fn read_isolated(
+        &self,
+        read: Read,
+        isolation: Isolation,
+    ) -> Result<ReadAnswer, Refusal> {
         check_count(read.messages_max)?;
         self.find_partition(&read.address, read.partition).await?;
         let (shard, log) = self.partition(&read.address, read.partition)?;
         let extents = self.extent(&read.address, shard, log)?;
-        let extent = *extents.borrow();
+        let visible = || isolation.visible(&extents.borrow());
+        let extent = visible();
         let since = match read.from {
             Position::Time(wall) => wall,
             _ => Wall::default(),
         };
-        let mut from = self.first(&read, (shard, log), &extent).await?;
+        let mut from = self.first(&read, (shard, log), &extent, isolation).await?;
         let limits = Limits {
             messages_max: read.messages_max as usize,
             bytes_max: read.bytes_max,
         };
-        let bodies = self.bodies(shard)?;
         let mut skipped = 0;
-        // A reader asks for the end to learn whether its own offset was trimmed. Offsets that a
-        // restore has skipped were not.
-        let mut untrimmed = None;
-        if matches!(read.from, Position::Latest) && extent.start > Offset::default() {
-            let find = move |it: &Shard| Some(it.partition(log)?.untrimmed_from());
-            untrimmed = self.node.ask(shard, find).await?;
-        }
+        let untrimmed = self.untrimmed(&read, (shard, log), &extent).await?;
         loop {
-            let mut extent = *extents.borrow();
+            let mut extent = visible();
+            // An older store may have aborted messages within this extent.
+            let bodies = self.bodies(shard)?;
             from = from.max(extent.start);
             let mut found = match bodies.range(log, from, extent.end, limits).await {
                 Ok(found) => found,
@@ -61,6 +81,8 @@ impl Broker {
             if !found.last().is_none_or(is_dense) {
                 let start = self.explain_gaps((shard, log), from, &mut found).await?;
                 extent.start = extent.start.max(start.unwrap_or_default());
+            } else if found.is_empty() && from < extent.end {
+                from = self.pass_gap((shard, log), from, &mut extent).await?;
             }
             let looked = found.len();
             let last = found.last().map(|record| record.offset.plus(1));
@@ -77,7 +99,7 @@ impl Broker {
             let next = last.unwrap_or(from);
             // Retention has overtaken the read, or newer messages have superseded all it asked for.
             let is_overtaken = |now: &Extent| now.start > from || now.end > extent.end;
-            let trimmed = looked == 0 && from < extent.end && is_overtaken(&extents.borrow());
+            let trimmed = looked == 0 && from < extent.end && is_overtaken(&visible());
             let too_old = looked > 0 && records.is_empty() && skipped < SKIPPED_MAX;
             if trimmed || too_old {
                 from = next;
@@ -91,6 +113,56 @@ impl Broker {
                 available: untrimmed.unwrap_or(extent.start)..extent.end,
             });
         }
+    }
+
+    /// As `held`, with a choice of how far the reader sees.
+    #[must_use]
+    pub fn held_isolated(
+        &self,
+        address: &Address,
+        partition: u32,
+        isolation: Isolation,
+    ) -> Option<Range<Offset>> {
+        let (shard, log) = self.partition(address, partition).ok()?;
+        let extent = isolation.visible(&self.node.catalogue.logs.extent(log)?.borrow());
+        self.node.hosts(shard).then(|| extent.range())
+    }
+
+    /// A reader asks for the end to learn whether its own offset was trimmed. Offsets that a
+    /// restore has skipped were not.
+    async fn untrimmed(
+        &self,
+        read: &Read,
+        (shard, log): (ShardId, LogId),
+        extent: &Extent,
+    ) -> Result<Option<Offset>, Refusal> {
+        if read.from != Position::Latest || extent.start == Offset::default() {
+            return Ok(None);
+        }
+        let find = move |it: &Shard| Some(it.partition(log)?.untrimmed_from());
+        self.node.ask(shard, find).await
+    }
+
+    /// Where a reader goes on after an empty read: at the end, if aborts have left no message
+    /// before it. The extent then begins behind any offsets on the way that a restore has lost.
+    async fn pass_gap(
+        &self,
+        (shard, log): (ShardId, LogId),
+        from: Offset,
+        extent: &mut Extent,
+    ) -> Result<Offset, Refusal> {
+        let passed = from..extent.end;
+        let complete = self.node.ask(shard, move |shard| {
+            let partition = shard.partition(log).filter(|it| it.is_gap(&passed))?;
+            Some(partition.complete_from(passed))
+        });
+        let Some(complete) = complete.await? else {
+            return Ok(from);
+        };
+        if complete > from {
+            extent.start = complete;
+        }
+        Ok(extent.end)
     }
 
     /// Finds out why a read from `from` on has passed offsets. The gaps of compaction mean nothing
@@ -124,19 +196,25 @@ impl Broker {
         read: &Read,
         (shard, log): (ShardId, LogId),
         extent: &Extent,
+        isolation: Isolation,
     ) -> Result<Offset, Refusal> {
         // This node's replica may not have applied the newest messages, so ask for the current end.
         // After a restore, the next offset lies beyond the last message.
-        let end = || {
+        let end = |isolation| {
             self.node.ask_current(shard, move |shard| {
-                shard.partition(log).map(millrace_engine::Partition::next)
+                shard.partition(log).map(|partition| match isolation {
+                    Isolation::Committed => partition.stable_next(),
+                    Isolation::Uncommitted => partition.next(),
+                })
             })
         };
         match read.from {
             Position::Earliest => Ok(extent.start),
-            Position::Latest => Ok(end().await?.unwrap_or(extent.end)),
+            Position::Latest => Ok(end(isolation).await?.unwrap_or(extent.end)),
             Position::Offset(offset) if offset <= extent.end => Ok(offset.max(extent.start)),
-            Position::Offset(offset) if end().await?.is_some_and(|end| offset <= end) => Ok(offset),
+            Position::Offset(offset) if Some(offset) <= end(Isolation::Uncommitted).await? => {
+                Ok(offset)
+            }
             Position::Offset(offset) => Err(Refusal::new(
                 ErrorCode::OffsetOutOfRange,
                 format!(
@@ -170,12 +248,27 @@ impl Broker {
         partition: u32,
         beyond: Offset,
     ) -> Result<(), Refusal> {
+        self.wait_for_isolated(address, partition, beyond, Isolation::Committed)
+            .await
+    }
+
+    /// As `wait_for`, with a choice of how far the reader sees.
+    ///
+    /// # Errors
+    /// As `wait_for`.
+    pub async fn wait_for_isolated(
+        &self,
+        address: &Address,
+        partition: u32,
+        beyond: Offset,
+        isolation: Isolation,
+    ) -> Result<(), Refusal> {
         let (shard, log) = self.partition(address, partition)?;
         let mut extent = self.extent(address, shard, log)?;
         tokio::select! {
             biased;
             () = self.draining() => Err(draining()),
-            grown = extent.wait_for(|extent| extent.end > beyond) => {
+            grown = extent.wait_for(|extent| isolation.visible(extent).end > beyond) => {
                 grown.map(|_| ()).map_err(|_| self.partition_gone(address, shard))
             }
         }

@@ -195,9 +195,7 @@ impl Broker {
     /// serves.
     #[must_use]
     pub fn held(&self, address: &Address, partition: u32) -> Option<Range<Offset>> {
-        let (shard, log) = self.partition(address, partition).ok()?;
-        let extent = self.node.catalogue.logs.extent(log)?;
-        self.node.hosts(shard).then(|| extent.borrow().range())
+        self.held_isolated(address, partition, super::api::Isolation::Committed)
     }
 
     /// The current leaders and addresses.

@@ -90,6 +90,8 @@ pub struct CursorLag {
     pub lag: u64,
     /// About when the first kept one was stored; `None` also without a replica on this node.
     pub oldest: Option<Wall>,
+    /// True if an open transaction hides further messages.
+    pub is_held_up: bool,
 }
 
 /// Counts a `Receive` call as a poller of its queue, until it is dropped.
@@ -236,13 +238,12 @@ impl Broker {
         let partitions = moves.iter().map(|it| (it.shard, it.log)).collect();
         let ends = self.partition_ends(partitions).await;
         let measure = |one: &CursorMove| {
-            let lag_at = |offset| {
-                ends.lag(&GroupCursor {
-                    log: one.log,
-                    offset,
-                    ..GroupCursor::default()
-                })
+            let at = |offset| GroupCursor {
+                log: one.log,
+                offset,
+                ..GroupCursor::default()
             };
+            let lag_at = |offset| ends.lag(&at(offset));
             let (lag, lost) = (lag_at(one.to)?, one.to.until(ends.start(one.log)?));
             Some(CursorLag {
                 passed: lag_at(one.from)?.saturating_sub(lag),
@@ -250,6 +251,7 @@ impl Broker {
                 lost: if lost < SKIPPED_MIN { lost } else { 0 },
                 lag,
                 oldest: None,
+                is_held_up: ends.is_held_up(&at(one.to)),
             })
         };
         moves.iter().map(measure).collect()
@@ -343,10 +345,12 @@ fn measure(shard: &Shard, cursor: &CursorMove) -> Option<CursorLag> {
     // A follower may not have the messages yet that a cursor has passed.
     let to = cursor.to.min(partition.end());
     let kept = to.max(partition.first());
+    let lag = partition.count(kept..partition.stable_end());
     Some(CursorLag {
         passed: partition.count(cursor.from.min(to)..to),
         lost: partition.count(to..kept),
-        lag: partition.count(kept..partition.end()),
-        oldest: partition.stored_at(kept),
+        lag,
+        oldest: partition.stored_at(kept).filter(|_| lag > 0),
+        is_held_up: partition.stable_end() < partition.end(),
     })
 }

@@ -46,7 +46,10 @@ impl Broker {
         loop {
             let asked = self.node.ask_current(shard, move |shard| {
                 let partition = shard.partition(log)?;
-                Some((partition.produced_since(time, from), partition.next()))
+                Some((
+                    partition.produced_since(time, from),
+                    partition.stable_next(),
+                ))
             });
             let (span, next) = asked.await?.ok_or_else(gone)?;
             let Some(span) = span else {
@@ -72,15 +75,16 @@ impl Broker {
     ) -> Result<Offset, Refusal> {
         let asked = self.node.ask_current(shard, move |shard| {
             let partition = shard.partition(log)?;
-            let has_gaps = partition.compacted_messages() > 0;
-            Some((partition.produced_last(), partition.next(), has_gaps))
+            let has_gaps =
+                partition.compacted_messages() > 0 || partition.stable_end() < partition.end();
+            Some((partition.produced_last(), partition.stable_next(), has_gaps))
         });
         let (spans, next, has_gaps) = asked.await?.ok_or_else(gone)?;
         let mut best: Option<(Wall, Reverse<Offset>)> = None;
         for span in &spans {
             best = best.max(self.latest_in(shard, log, span).await?);
         }
-        // Compaction may have removed the message by whose time a span was chosen.
+        // The message by whose time a span was chosen may be removed or undecided.
         let mut from = has_gaps.then_some(Offset::default());
         while let Some(start) = from {
             let time = best.map(|(time, _)| time).unwrap_or_default();

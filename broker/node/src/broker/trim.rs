@@ -38,7 +38,8 @@ impl Broker {
         let (shard, log) = self.partition(address, partition)?;
         let facts = self.node.log_facts(shard, vec![log]).await?;
         let facts = facts.first().and_then(|(_, facts)| facts.partition());
-        let held = facts.ok_or_else(gone)?.offsets;
+        let facts = facts.ok_or_else(gone)?;
+        let held = facts.offsets;
         let first = before.unwrap_or(held.end);
         let refusal = |code, why: String, limit: Offset| {
             let text = format!("partition {partition} of {address} {why}");
@@ -47,6 +48,10 @@ impl Broker {
                 .with("limit", limit.to_string())
                 .with("actual", first.to_string())
         };
+        if first > held.end && first <= held.end.plus(facts.unstable) {
+            let why = format!("has an open transaction from offset {} on", held.end);
+            return Err(refusal(ErrorCode::InUse, why, held.end));
+        }
         if first > held.end {
             let why = format!("ends at {}, offset {first} is beyond", held.end);
             return Err(refusal(ErrorCode::OffsetOutOfRange, why, held.end));

@@ -151,7 +151,7 @@ fn of_group(shard: &Shard, probe: &GroupProbe) -> Option<WorkFound> {
 
 fn of_partition(shard: &Shard, position: PartitionProbe) -> Option<WorkFound> {
     let partition = shard.partition(LogId::new(position.log))?;
-    let (from, end) = (Offset::new(position.from), partition.end());
+    let (from, end) = (Offset::new(position.from), partition.stable_end());
     let from = from.max(partition.first()).min(end);
     Some(WorkFound {
         is_known: true,

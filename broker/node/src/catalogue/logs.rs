@@ -6,21 +6,40 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
+use millrace_engine::Partition;
 use millrace_types::{LogId, Offset, ShardId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-/// The range of a partition's offsets that are synced and applied. Compaction and restores may
-/// leave gaps in it. Unless all messages are trimmed, the last offset has a message.
+/// The range of a partition's offsets that are synced and applied. Compaction, restores and
+/// aborted transactions may leave gaps in it, also at its end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Extent {
     /// Offset of the oldest message that was not trimmed.
     pub(crate) start: Offset,
-    /// The offset after that of the newest message.
+    /// The last stable offset: no message below it belongs to an open transaction.
     pub(crate) end: Offset,
+    /// Number of written offsets from `end` on. Only known with a replica on this node.
+    #[serde(skip)]
+    pub(crate) unstable: u64,
 }
 
 impl Extent {
+    pub(crate) fn of(partition: &Partition) -> Self {
+        let (start, end) = (partition.first(), partition.stable_end());
+        let unstable = end.until(partition.end());
+        Self {
+            start,
+            end,
+            unstable,
+        }
+    }
+
+    /// The extent with the undecided messages.
+    pub(crate) fn written(self) -> Self {
+        (self.start..self.end.plus(self.unstable)).into()
+    }
+
     /// The offsets as a range.
     pub(crate) const fn range(self) -> Range<Offset> {
         self.start..self.end
@@ -29,7 +48,11 @@ impl Extent {
 
 impl From<Range<Offset>> for Extent {
     fn from(Range { start, end }: Range<Offset>) -> Self {
-        Self { start, end }
+        Self {
+            start,
+            end,
+            unstable: 0,
+        }
     }
 }
 

@@ -1,12 +1,13 @@
 //! Ways to propose commands to shards, and to ask them questions, on whichever worker they are.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_engine::Shard;
 use millrace_engine::command::Command;
 use millrace_engine::outcome::Outcome;
-use millrace_types::{Refusal, ShardId};
+use millrace_types::{LogId, Offset, Refusal, ShardId};
 
 use super::options::{ANSWER_WAIT_MAX, ASK_WAIT_MAX};
 use super::{Node, unanswered};
@@ -91,6 +92,18 @@ impl Node {
         let ask = move |shard: Result<&Shard, Refusal>| reply.answer(shard.map(question));
         slot.inbox.send(Input::Ask(shard, Box::new(ask)));
         self.soon(shard, pending.answer()).await
+    }
+
+    /// True if a partition has no message at these offsets, and has not trimmed them. An empty read
+    /// does not tell: it may have met a trim, or a store that was replaced.
+    pub(crate) async fn is_gap(
+        &self,
+        shard: ShardId,
+        log: LogId,
+        offsets: Range<Offset>,
+    ) -> Result<bool, Refusal> {
+        let is_gap = move |it: &Shard| it.partition(log).is_some_and(|it| it.is_gap(&offsets));
+        self.ask(shard, is_gap).await
     }
 
     /// Waits for the answer of a worker, but not for a worker that hangs.

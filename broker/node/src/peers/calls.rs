@@ -14,6 +14,7 @@ mod golden;
 mod informing;
 mod leasing;
 pub(crate) mod steering;
+pub(crate) mod transacting;
 pub(crate) mod usage;
 
 use bytes::Bytes;
@@ -200,6 +201,8 @@ pub(crate) enum Question {
     /// The loads of the shards that the node leads. Answer: `ShardLoads`. Nodes below the feature
     /// level `OPERATIONS_LEVEL` do not know this question.
     Loads,
+    /// A call about the transactions of a shard. Answer: `TransactionReply`.
+    Transaction(ShardId, Box<transacting::TransactionCall>),
 }
 
 impl Question {
@@ -211,6 +214,7 @@ impl Question {
             Self::Catalogue(command) => command.needs(),
             Self::Offer { .. } => Some(crate::inboxes::NEEDS),
             Self::Sessions { .. } => Some(crate::client_sessions::NEEDS),
+            Self::Transaction(..) => Some(millrace_engine::transaction::NEEDS),
             Self::Cut { .. } => Some(crate::backups::NEEDS),
             Self::Room { .. }
             | Self::RoomForRedrive { .. }
@@ -267,7 +271,7 @@ pub(crate) struct TimedRecords {
     /// The offset after the last message of the partition.
     pub(crate) end: Offset,
     /// Messages from the requested offset on, with their offsets and the times at which they were
-    /// stored.
+    /// stored. From `TRANSACTIONS_LEVEL` on, it is empty only if there are none up to `end`.
     pub(crate) messages: Vec<(Offset, Wall, Vec<u8>)>,
 }
 

@@ -20,7 +20,7 @@ use millrace_storage::records::{framed_bytes, push_record};
 use millrace_storage::{Limits, ReadError, StoredRecord};
 use millrace_types::{
     Address, BATCH_MESSAGES_MAX, Count, ErrorCode, LogId, Offset, PATTERNS_LEVEL, RULES_LEVEL,
-    Refusal, ShardId, Wall,
+    Refusal, ShardId, TRANSACTIONS_LEVEL, Wall, mutant,
 };
 
 use super::{PumpEnd, Pumps, STEP_BYTES_MAX, STEP_MESSAGES_MAX, death_counts, message};
@@ -88,6 +88,8 @@ enum Source {
 enum PartitionRead {
     /// There are no messages after the cursor.
     Nothing,
+    /// Aborted transactions have left no message up to this offset, the last stable one.
+    Gap(Offset),
     /// Messages from `first` on; all before it were trimmed. The last one comes before `end`.
     Messages {
         first: Offset,
@@ -305,6 +307,7 @@ impl Lane<'_> {
         }
         let (first, messages) = match self.read(self.cursor).await {
             Ok(PartitionRead::Nothing) => return self.at_end().await,
+            Ok(PartitionRead::Gap(end)) => return self.propose(TransferStep::skip(end)).await,
             Ok(PartitionRead::Messages {
                 first, messages, ..
             }) => (first, messages),
@@ -357,12 +360,16 @@ impl Reading<'_> {
         let Some(extent) = self.node.catalogue.logs.extent(self.partition) else {
             return Ok(PartitionRead::Nothing);
         };
-        let extent = *extent.borrow();
+        let mut extent = *extent.borrow();
+        if mutant!(PumpPassesStableEnd) {
+            extent = extent.written();
+        }
         if from >= extent.end {
             return Ok(PartitionRead::Nothing);
         }
         let mut messages = Vec::new();
-        if from >= extent.start {
+        // A replaced store may have aborted messages within this extent.
+        if from >= extent.start && !bodies.is_replaced() {
             #[cfg(test)]
             self.node.figures.partition_reads.add(1);
             let limits = Limits {
@@ -375,6 +382,12 @@ impl Reading<'_> {
                 Err(ReadError::Discarded { .. }) => {}
                 Err(error) => return Err(PumpEnd::Stuck(error.to_string())),
             }
+            let is_gap = self
+                .node
+                .is_gap(bodies.shard(), self.partition, from..extent.end);
+            if messages.is_empty() && is_gap.await.map_err(|it| PumpEnd::refused(&it))? {
+                return Ok(PartitionRead::Gap(extent.end));
+            }
         }
         Ok(PartitionRead::Messages {
             first: extent.start,
@@ -385,10 +398,15 @@ impl Reading<'_> {
 
     /// Reads from the leader of the partition's shard.
     async fn read_there(&self, shard: ShardId, from: Offset) -> Result<PartitionRead, PumpEnd> {
+        // Earlier brokers also reply without messages after a trim.
+        let tells_gaps = self.node.has_level(TRANSACTIONS_LEVEL);
         let found = self.node.read_there(shard, self.partition, from);
         let found = found.await.map_err(|refusal| PumpEnd::refused(&refusal))?;
         if from >= found.end {
             return Ok(PartitionRead::Nothing);
+        }
+        if tells_gaps && found.messages.is_empty() && from >= found.first {
+            return Ok(PartitionRead::Gap(found.end));
         }
         let messages = found.messages.into_iter();
         Ok(PartitionRead::Messages {

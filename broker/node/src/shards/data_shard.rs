@@ -9,6 +9,7 @@ mod connections;
 mod coordinating;
 mod counting;
 mod dedup_ids;
+mod finishing;
 mod guarding;
 mod holding;
 mod leading;
@@ -238,6 +239,9 @@ impl DataShard {
         self.count_work(&entry.command, body.len());
         let (mut outcome, effects) = self.state.apply(index, &entry, body);
         self.note(&entry.command, &outcome);
+        if let Command::Transaction { .. } = entry.command {
+            self.note_finished(&effects);
+        }
         if !self.log.leads() {
             self.answer_late(caller, outcome);
             return;
@@ -463,6 +467,8 @@ impl DataShard {
             }
             Effect::Abandoned { queue } => Pumps::wake(&self.node, Job::Remove { shard, queue }),
             Effect::OutboxDue { lane } => Pumps::wake(&self.node, Job::Outbox { shard, lane }),
+            Effect::FinishDue(ticket) => Pumps::retry(&self.node, Job::Finish(ticket)),
+            Effect::ParticipationsOpen => Pumps::retry(&self.node, Job::Overdue(shard)),
             Effect::Clients(news) => self.node.sessions.feeds.tell(shard, *news),
             Effect::Reconfigured { log } => self.reconfigured(log),
         }
@@ -518,7 +524,7 @@ impl DataShard {
             let cursors = queue.cursors().collect();
             self.node.catalogue.logs.set_queue(self.id, log, cursors);
         } else if let Some(partition) = self.state.shard.partition(log) {
-            let extent = (partition.first()..partition.end()).into();
+            let extent = Extent::of(partition);
             self.work.extents.insert(
                 log,
                 self.node.catalogue.logs.add_partition(self.id, log, extent),
@@ -555,7 +561,7 @@ impl DataShard {
         else {
             return false;
         };
-        let now = Extent::from(partition.first()..partition.end());
+        let now = Extent::of(partition);
         sender.send_if_modified(|extent| {
             let changed = *extent != now;
             *extent = now;

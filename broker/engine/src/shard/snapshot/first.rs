@@ -40,6 +40,8 @@ pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenShard, &[u8])> {
         producers: Default::default(),
         departed: old.departed,
         groups: BTreeMap::new(),
+        transactions: Default::default(),
+        participations: Default::default(),
         semantics: crate::Semantics::Legacy,
         hold: crate::HoldStage::Never,
         guard: Default::default(),

@@ -60,6 +60,7 @@ impl Node {
             Question::Sessions { shard, call } => {
                 encoded(self.answer_session_call(shard, call, body).await)
             }
+            Question::Transaction(shard, call) => encoded(self.transact_here(shard, *call).await),
             Question::Standing => encoded(Ok(self.standing_here().await)),
             Question::Loads => encoded(Ok(self.loads_here())),
             Question::HandOver { shard, to } => encoded(self.take_hand_over(shard, to).await),
@@ -163,7 +164,6 @@ impl Node {
         from: Offset,
     ) -> Result<TimedRecords, Refusal> {
         self.check_leads(shard)?;
-        let bodies = self.bodies(shard)?;
         let extent = self.catalogue.logs.extent(partition);
         let Some(extent) = extent.filter(|_| self.catalogue.logs.shard(partition) == Some(shard))
         else {
@@ -172,6 +172,8 @@ impl Node {
             return Err(refusal.retry_after_millis(RETRY_AFTER_MS));
         };
         let extent = *extent.borrow();
+        // An older store may have aborted messages within this extent.
+        let bodies = self.bodies(shard)?;
         let from = from.max(extent.start);
         let limits = Limits {
             messages_max: STEP_MESSAGES_MAX,
@@ -183,6 +185,14 @@ impl Node {
             Err(ReadError::Discarded { .. }) => Vec::new(),
             Err(error) => return Err(bodies.unreadable(&error)),
         };
+        if found.is_empty()
+            && from < extent.end
+            && !self.is_gap(shard, partition, from..extent.end).await?
+        {
+            let text = format!("partition {partition} has changed during the read");
+            let refusal = Refusal::new(ErrorCode::ShardUnavailable, text);
+            return Err(refusal.retry_after_millis(RETRY_AFTER_MS));
+        }
         let messages = found.into_iter();
         let messages =
             messages.map(|record| (record.offset, record.stored_at, record.message.to_vec()));

@@ -147,6 +147,7 @@ fn figures() -> LogFactsOf {
         oldest: None,
         skipped: 0,
         compacted: 0,
+        unstable: 0,
         milestones: Default::default(),
     };
     let (queue, partition) = (LogFacts::Queue(queue), LogFacts::Partition(partition));

@@ -32,8 +32,10 @@ impl Lane<'_> {
             Err(refusal) => return Stepped::Ended(PumpEnd::refused(&refusal)),
         };
         match facts {
-            Some(facts) if facts.offsets.end <= self.cursor => self.finish().await,
-            // The messages that are missing wake the pump again.
+            Some(facts) if facts.offsets.end.plus(facts.unstable) <= self.cursor => {
+                self.finish().await
+            }
+            // The messages that are missing or undecided wake the pump again.
             Some(_) | None => Stepped::AtEnd,
         }
     }

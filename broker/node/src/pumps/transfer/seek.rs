@@ -49,8 +49,10 @@ impl Lane<'_> {
     }
 
     async fn find(&self, start: Wall) -> Result<Start, PumpEnd> {
-        let PartitionRead::Messages { first, end, .. } = self.read(self.cursor).await? else {
-            return Ok(Start::Later(self.cursor));
+        let (first, mut end) = match self.read(self.cursor).await? {
+            PartitionRead::Messages { first, end, .. } => (first, end),
+            PartitionRead::Gap(end) => return Ok(Start::Later(end)),
+            PartitionRead::Nothing => return Ok(Start::Later(self.cursor)),
         };
         // The messages before `low` are older than the start, and those from `high` on are not.
         let (mut low, mut high) = (self.cursor.max(first), end);
@@ -59,6 +61,10 @@ impl Lane<'_> {
             let messages = match self.read(middle).await? {
                 PartitionRead::Messages { messages, .. } if !messages.is_empty() => messages,
                 PartitionRead::Messages { first, .. } => return Ok(Start::Trimmed(first)),
+                PartitionRead::Gap(_) => {
+                    (high, end) = (middle, middle);
+                    continue;
+                }
                 PartitionRead::Nothing => return Ok(Start::Trimmed(middle)),
             };
             match messages.iter().position(|it| it.stored_at >= start) {

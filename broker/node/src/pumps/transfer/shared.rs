@@ -153,27 +153,27 @@ impl<'a> SharedStep<'a> {
             partition: self.of.partition,
             source: &self.source,
         };
-        if let PartitionRead::Messages {
-            first,
-            end,
-            messages,
-        } = reading.read(from).await.ok()?
-        {
-            if from < first {
+        match reading.read(from).await.ok()? {
+            PartitionRead::Nothing => {}
+            PartitionRead::Gap(end) => self.scan(&[], end).await?,
+            PartitionRead::Messages { first, .. } if from < first => {
                 // The own pumps count the messages that were trimmed before they were read.
                 Pumps::again(self.node, self.job());
                 return self.advance(first).await;
             }
-            if self.scan(&messages).await? < end {
-                Pumps::again(self.node, self.job());
+            PartitionRead::Messages { end, messages, .. } => {
+                let to = messages.last()?.offset.plus(1);
+                self.scan(&messages, to).await?;
+                if to < end {
+                    Pumps::again(self.node, self.job());
+                }
             }
         }
         self.advance_in_time().await
     }
 
-    /// Matches and copies messages that follow the scan, and returns its new end.
-    async fn scan(&self, messages: &[StoredRecord]) -> Option<Offset> {
-        let to = messages.last()?.offset.plus(1);
+    /// Matches and copies the messages between the scan's end and `to`, its new end.
+    async fn scan(&self, messages: &[StoredRecord], to: Offset) -> Option<()> {
         // The index is newer than the messages. So a binding that it lacks is made later, and then
         // wakes its own pump, which finds them.
         let ask = |shard: &Shard| (shard.topic_index().clone(), shard.configured_revision());
@@ -218,7 +218,7 @@ impl<'a> SharedStep<'a> {
             }
             join_all(copying).await;
         }
-        Some(to)
+        Some(())
     }
 
     /// The place of each queue; none for a queue that is frozen or has no cursor in the partition.

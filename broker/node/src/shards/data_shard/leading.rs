@@ -71,6 +71,7 @@ impl DataShard {
             Command::Publish { .. }
             | Command::PublishMany { .. }
             | Command::AcceptDead { .. }
+            | Command::Transaction { .. }
             | Command::LastValues { .. }
             | Command::Clients { .. } => self.node.check_fence(self.id, now),
             Command::Outbox {

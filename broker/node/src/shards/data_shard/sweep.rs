@@ -150,6 +150,10 @@ impl DataShard {
                 Pumps::retry(&self.node, Job::Outbox { shard, lane });
                 true
             }
+            Effect::FinishDue(_) | Effect::ParticipationsOpen => {
+                self.carry_out(effect, now);
+                true
+            }
             Effect::Abandoned { queue } => {
                 Pumps::retry(&self.node, Job::Remove { shard, queue });
                 true

@@ -187,7 +187,7 @@ fn data_command(kinds: &mut Kinds, command: &Command) {
             Command::OpenSession { sharing: Sharing { priority: ..=-1 | 1.., .. }, .. },
             Command::NoteUse { usage: Some(Usage::Cancelled(_)), .. }, Command::NoteUse { .. },
         ],
-        5: [Command::Renumber { .. }, Command::ExpireRestored],
+        5: [Command::Renumber { .. }, Command::ExpireRestored, Command::Transaction { .. }],
         3: [
             Command::OpenSession { lease_ms: Some(LEASE_UNTIMED), .. },
             Command::OpenSession { lease_ms: Some(_), .. },
@@ -230,6 +230,7 @@ fn arguments(kinds: &mut Kinds, command: &Command) {
             variants!(kinds, dedup.map(|dedup| dedup.id),
                 1: [None, Some(DedupId::Message(_)), Some(DedupId::Batch { .. })],
                 4: [Some(DedupId::Ordered(_))],
+                5: [Some(DedupId::Transactional(..))],
             );
         }
         Command::Transfer {

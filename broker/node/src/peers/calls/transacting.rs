@@ -1,0 +1,210 @@
+//! The calls about transactions, which the leader of a shard answers for any node.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use millrace_engine::Shard;
+use millrace_engine::outcome::Outcome;
+use millrace_engine::transaction::{
+    Enlistment, Ticket, Transaction, TransactionChange, TransactionFault, TransactionOutcome,
+};
+use millrace_types::{DedupKey, ErrorCode, LogId, Offset, Refusal, ShardId};
+use serde::{Deserialize, Serialize};
+
+use super::{Question, unsure};
+use crate::node::Node;
+use crate::node::options::{ANSWER_WAIT_MAX, READ_WAIT_MAX, RETRY_AFTER_MS};
+use crate::peers::leaders::Led;
+
+/// The reply to a decision waits this long for the participants.
+const FINISH_WAIT: Duration = Duration::from_secs(1);
+/// Number of such waits after which the next transaction of the same id is refused.
+const WAITS_MAX: usize = 3;
+/// Approximate upper bound of one page of transactions.
+const PAGE_BYTES_MAX: usize = 1 << 20;
+
+/// Selects transactional ids of one shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TransactionSearch {
+    /// Only ids of this namespace.
+    pub namespace: Option<String>,
+    /// Only ids whose transaction is open or finishing.
+    pub is_unfinished: bool,
+    /// Only ids with a higher key in their ticket.
+    pub after: Option<DedupKey>,
+}
+
+/// Variants keep their positions.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum TransactionCall {
+    /// A step at the coordinator of the id with this key. Reply: `Changed`.
+    Change(DedupKey, TransactionChange),
+    /// Reply: `Found`.
+    Describe(DedupKey),
+    /// Reply: `Found`.
+    List(TransactionSearch),
+    /// The tickets for which the coordinator will send this participant no finish. Reply:
+    /// `Unknown`.
+    Unknown(ShardId, Vec<Ticket>),
+    /// The open transactions of a partition, with their first offsets. Reply: `Open`.
+    OpenIn(LogId),
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum TransactionReply {
+    Changed(TransactionOutcome),
+    Found(Vec<Transaction>),
+    Unknown(Vec<Ticket>),
+    Open(Vec<(Ticket, Offset)>),
+}
+
+/// The refusal for a reply of another kind than the call has.
+pub(crate) fn unexpected_reply() -> Refusal {
+    let text = "a call about a transaction has got the reply of another call";
+    Refusal::new(ErrorCode::Internal, text).unknown()
+}
+
+impl Node {
+    /// Makes a call at the leader of a shard.
+    pub(crate) async fn transaction_call(
+        &self,
+        shard: ShardId,
+        call: TransactionCall,
+    ) -> Result<TransactionReply, Refusal> {
+        let limit = match call {
+            TransactionCall::Change(..) => ANSWER_WAIT_MAX,
+            _ => 2 * READ_WAIT_MAX,
+        };
+        let attempt = || self.transaction_call_once(shard, Box::new(call.clone()));
+        tokio::select! {
+            biased;
+            reply = self.awaiting_leader(attempt) => reply,
+            () = self.host.sleep(limit) => Err(unsure(shard, limit).unknown()),
+        }
+    }
+
+    /// Those of the tickets for which their coordinator will send a participant no finish.
+    pub(crate) async fn unknown_transactions(
+        &self,
+        coordinator: ShardId,
+        participant: ShardId,
+        tickets: Vec<Ticket>,
+    ) -> Result<Vec<Ticket>, Refusal> {
+        let call = TransactionCall::Unknown(participant, tickets);
+        match self.transaction_call(coordinator, call).await? {
+            TransactionReply::Unknown(tickets) => Ok(tickets),
+            _ => Err(unexpected_reply()),
+        }
+    }
+
+    async fn transaction_call_once(
+        &self,
+        shard: ShardId,
+        call: Box<TransactionCall>,
+    ) -> Result<TransactionReply, Refusal> {
+        let Led::There(node) = self.led(shard) else {
+            return self.transact_here(shard, *call).await;
+        };
+        let question = Question::Transaction(shard, call);
+        self.ask_of(node, shard, &question, &[]).await
+    }
+
+    pub(super) async fn transact_here(
+        &self,
+        shard: ShardId,
+        call: TransactionCall,
+    ) -> Result<TransactionReply, Refusal> {
+        self.check_leads(shard)?;
+        match call {
+            TransactionCall::Change(key, change) => self
+                .change_transaction(shard, key, change)
+                .await
+                .map(TransactionReply::Changed),
+            call => self.ask_current(shard, move |it| look_up(it, call)).await?,
+        }
+    }
+
+    async fn change_transaction(
+        &self,
+        shard: ShardId,
+        key: DedupKey,
+        change: TransactionChange,
+    ) -> Result<TransactionOutcome, Refusal> {
+        if let TransactionChange::Enlist(new) = &change
+            && let Some(outcome) = self.enlisted(shard, new.clone()).await?
+        {
+            return Ok(outcome);
+        }
+        let mut finishes = self.pumps.finishes.watch(key);
+        for _ in 0..WAITS_MAX {
+            let started = self.start(shard, change.clone().into(), Bytes::new());
+            let Outcome::Transaction(outcome) = started.answer().await? else {
+                return Err(unexpected_reply());
+            };
+            if outcome.is_finishing {
+                finishes.wait(self, outcome.ticket, FINISH_WAIT).await;
+            }
+            if !outcome.must_repeat {
+                return Ok(outcome);
+            }
+        }
+        let text = "a shard has not finished the previous transaction of this id yet";
+        Err(TransactionFault::Finishing
+            .refusal(text)
+            .retry_after_millis(RETRY_AFTER_MS))
+    }
+
+    /// The outcome of an enlistment that needs no entry. Only then is the leadership confirmed.
+    async fn enlisted(
+        &self,
+        shard: ShardId,
+        new: Enlistment,
+    ) -> Result<Option<TransactionOutcome>, Refusal> {
+        let check = move |shard: &Shard| shard.transactions().enlisted(&new);
+        match self.ask(shard, check.clone()).await? {
+            Ok(None) => Ok(None),
+            _ => self.ask_current(shard, check).await?,
+        }
+    }
+}
+
+fn look_up(shard: &Shard, call: TransactionCall) -> Result<TransactionReply, Refusal> {
+    let table = shard.transactions();
+    Ok(match call {
+        TransactionCall::Change(..) => return Err(unexpected_reply()),
+        TransactionCall::Describe(key) => {
+            TransactionReply::Found(Vec::from_iter(table.get(key).cloned()))
+        }
+        TransactionCall::List(search) if search.is_unfinished => {
+            page(table.all_unfinished(), &search)
+        }
+        TransactionCall::List(search) => page(table.after(search.after), &search),
+        TransactionCall::Unknown(participant, mut tickets) => {
+            let lacks = |known: &Transaction| !known.shards.contains(&participant);
+            tickets.retain(|ticket| table.unfinished(*ticket).is_none_or(lacks));
+            TransactionReply::Unknown(tickets)
+        }
+        TransactionCall::OpenIn(log) => {
+            let open = shard.partition(log).map(|it| it.open_transactions());
+            TransactionReply::Open(open.into_iter().flatten().collect())
+        }
+    })
+}
+
+fn page<'a>(
+    all: impl Iterator<Item = &'a Transaction>,
+    search: &TransactionSearch,
+) -> TransactionReply {
+    let (mut found, mut bytes) = (Vec::new(), 0);
+    let namespace = search.namespace.as_deref();
+    for one in all.filter(|it| Some(it.ticket.key) > search.after) {
+        if namespace.is_none_or(|it| it == one.id.namespace()) {
+            bytes += one.bytes();
+            found.push(one.clone());
+        }
+        if bytes >= PAGE_BYTES_MAX {
+            break;
+        }
+    }
+    TransactionReply::Found(found)
+}
