@@ -4,13 +4,14 @@ use crate::v1::verdict::{Kind, Severity};
 
 impl Kind {
     /// All known verdicts, the worst first.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::NoLeader,
         Self::Missed,
         Self::Full,
         Self::BindingStalled,
         Self::NobodyConsumes,
         Self::ConsumersStuck,
+        Self::WaitsForTransaction,
         Self::Failing,
         Self::FallsBehind,
         Self::Rebalancing,
@@ -30,6 +31,11 @@ impl Kind {
             Self::BindingStalled => ["BindingStalled", "Binding stalled", "bindingstalled"],
             Self::NobodyConsumes => ["NobodyConsumes", "Nobody consumes", "nobodyconsumes"],
             Self::ConsumersStuck => ["ConsumersStuck", "Consumers stuck", "consumersstuck"],
+            Self::WaitsForTransaction => [
+                "WaitsForTransaction",
+                "Waits for a transaction",
+                "waitsfortransaction",
+            ],
             Self::Failing => ["Failing", "Failing", "failing"],
             Self::FallsBehind => ["FallsBehind", "Falls behind", "fallsbehind"],
             Self::Rebalancing => ["Rebalancing", "Rebalancing", "rebalancing"],
@@ -70,7 +76,9 @@ impl Kind {
             Self::Unspecified => Severity::Unspecified,
             Self::KeepsUp | Self::Idle => Severity::Good,
             Self::Paused => Severity::Neutral,
-            Self::Failing | Self::FallsBehind | Self::Rebalancing => Severity::Warning,
+            Self::WaitsForTransaction | Self::Failing | Self::FallsBehind | Self::Rebalancing => {
+                Severity::Warning
+            }
             Self::NoLeader
             | Self::Missed
             | Self::Full

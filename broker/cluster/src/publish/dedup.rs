@@ -49,7 +49,7 @@ pub(super) fn of_batch(
         return Err(invalid(part(".id"), text));
     }
     if let Some(order) = order {
-        let id = DedupId::Ordered(ordered(field, producer, *order)?);
+        let id = DedupId::Ordered(ordered(field, producer, order)?);
         return Ok(Some(Dedup { id, age_ms }));
     }
     if floor > sequence {
@@ -63,7 +63,7 @@ pub(super) fn of_batch(
 fn ordered(
     field: &str,
     producer: &v1::Producer,
-    order: v1::ProducerOrder,
+    order: &v1::ProducerOrder,
 ) -> Result<OrderedBatch, Refusal> {
     if producer.floor != 0 {
         let text = "is not for an idempotent producer";

@@ -16,6 +16,7 @@ pub(crate) fn numbered(epoch: u32, sequence: u64) -> v1::RecordBatch {
         sequence,
         floor: 0,
         order: Some(v1::ProducerOrder {
+            transaction: Default::default(),
             epoch,
             continues: false,
         }),

@@ -23,6 +23,7 @@ pub(super) fn of_cause(kind: Kind, it: &Situation<'_>) -> String {
         Kind::Full => [Some(full(it)), behind(it), unattended(it)],
         Kind::BindingStalled => [stalled(it), behind(it), None],
         Kind::NobodyConsumes => [waiting(it).or(in_flight(it)), unattended(it), forecast(it)],
+        Kind::WaitsForTransaction => [Some(transactions(it)), waiting(it), None],
         Kind::ConsumersStuck => [Some(stuck(it)), lapsed(it), waiting(it)],
         Kind::Failing => [failures(it), parked(it), None],
         Kind::FallsBehind => [beyond_limit(it), pace(it), forecast(it)],
@@ -222,6 +223,12 @@ fn stuck(it: &Situation<'_>) -> String {
         0 => format!("Nothing has been settled for {time}, with {consumers}."),
         _ => format!("Nothing has been settled for {time}, with {consumers} holding {held}."),
     }
+}
+
+fn transactions(it: &Situation<'_>) -> String {
+    let held = number(it.seen.behind_transactions);
+    let all = counted(it.seen.partitions, ["partition", "partitions"]);
+    format!("An open transaction holds it up in {held} of {all}.")
 }
 
 fn lapsed(it: &Situation<'_>) -> Option<String> {

@@ -89,6 +89,9 @@ pub(super) struct Observation {
     pub(super) generation: u32,
     /// Partitions in which a group has a cursor.
     pub(super) partitions: u64,
+    /// The part of `partitions` in which an open transaction has kept the cursor from moving since
+    /// the previous sample.
+    pub(super) behind_transactions: u64,
     /// Their `copied` counts from the previous sample; `rate` is set if that count is known.
     pub(super) inflows: Vec<v1::Inflow>,
     /// The topics of a group that have no place in `inflows`.

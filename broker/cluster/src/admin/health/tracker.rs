@@ -227,6 +227,7 @@ const fn event_of(kind: Kind) -> &'static str {
         Kind::BindingStalled => "binding stalled",
         Kind::NobodyConsumes => "nobody consumes",
         Kind::ConsumersStuck => "consumers stuck",
+        Kind::WaitsForTransaction => "waits for a transaction",
         Kind::Failing => "failing",
         Kind::FallsBehind => "falls behind",
         Kind::Rebalancing => "rebalancing",

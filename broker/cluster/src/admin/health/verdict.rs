@@ -11,12 +11,13 @@ use super::observation::{BindingBlockage, ObjectRole, Observation, SampleTime};
 use super::timing::HOUR_MS;
 
 /// The verdicts that have a cause. Of several, the first one is shown.
-pub(super) const CAUSES: [Kind; 9] = [
+pub(super) const CAUSES: [Kind; 10] = [
     Kind::Missed,
     Kind::Paused,
     Kind::Full,
     Kind::BindingStalled,
     Kind::NobodyConsumes,
+    Kind::WaitsForTransaction,
     Kind::ConsumersStuck,
     Kind::Failing,
     Kind::FallsBehind,
@@ -54,6 +55,7 @@ impl Situation<'_> {
             Kind::Full => is_open && (self.is_at_limit() || self.shortage().is_some()),
             Kind::BindingStalled => matches!(blockage, Some(BindingBlockage::Stalled(_))),
             Kind::NobodyConsumes => delivers && self.lacks_consumers(),
+            Kind::WaitsForTransaction => seen.behind_transactions > 0 && self.has_consumers(),
             Kind::ConsumersStuck => delivers && self.is_stuck(),
             Kind::Failing => seen.parked > 0 || self.fails_mostly(),
             Kind::FallsBehind => {

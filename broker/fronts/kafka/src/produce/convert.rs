@@ -122,6 +122,7 @@ fn producer(first: ProducerSequence, before: u32) -> v1::Producer {
         order: Some(v1::ProducerOrder {
             epoch: first.epoch.into(),
             continues: before > 0,
+            transaction: Bytes::new(),
         }),
     }
 }

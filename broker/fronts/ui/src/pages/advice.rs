@@ -94,6 +94,10 @@ const fn remedy(kind: Kind) -> &'static str {
             "Look at what the consumers wait for, or restart them. Their messages are then \
              delivered again."
         }
+        Kind::WaitsForTransaction => {
+            "The command `millrace transactions` shows the open transactions, and aborts one. \
+             Otherwise each ends at its producer's time limit."
+        }
         Kind::Failing => {
             "The notes of dead letters and parked messages say what fails. Fix that, and then \
              send the dead letters back."

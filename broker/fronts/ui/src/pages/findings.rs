@@ -150,6 +150,7 @@ fn of_verdict(activity: Option<&v1::Activity>, name: &str, href: Href) -> Option
         Kind::BindingStalled => format!("A binding of {name} is stalled"),
         Kind::NobodyConsumes => format!("Nobody consumes {name}"),
         Kind::ConsumersStuck => format!("The consumers of {name} are stuck"),
+        Kind::WaitsForTransaction => format!("{name} waits for a transaction"),
         Kind::Failing => format!("Deliveries of {name} fail"),
         Kind::FallsBehind => format!("{name} falls behind"),
         Kind::Rebalancing => format!("{name} keeps rebalancing"),

@@ -39,6 +39,8 @@ const (
 	Verdict_BINDING_STALLED Verdict_Kind = 5
 	// Messages wait, and there is neither a consumer nor a poller.
 	Verdict_NOBODY_CONSUMES Verdict_Kind = 6
+	// A group cannot read on until an open transaction ends.
+	Verdict_WAITS_FOR_TRANSACTION Verdict_Kind = 13
 	// Consumers hold messages and settle none.
 	Verdict_CONSUMERS_STUCK Verdict_Kind = 7
 	// Most deliveries fail, or keys are parked.
@@ -61,6 +63,7 @@ var (
 		4:  "FULL",
 		5:  "BINDING_STALLED",
 		6:  "NOBODY_CONSUMES",
+		13: "WAITS_FOR_TRANSACTION",
 		7:  "CONSUMERS_STUCK",
 		8:  "FAILING",
 		9:  "FALLS_BEHIND",
@@ -69,19 +72,20 @@ var (
 		12: "IDLE",
 	}
 	Verdict_Kind_value = map[string]int32{
-		"KIND_UNSPECIFIED": 0,
-		"NO_LEADER":        1,
-		"MISSED":           2,
-		"PAUSED":           3,
-		"FULL":             4,
-		"BINDING_STALLED":  5,
-		"NOBODY_CONSUMES":  6,
-		"CONSUMERS_STUCK":  7,
-		"FAILING":          8,
-		"FALLS_BEHIND":     9,
-		"REBALANCING":      10,
-		"KEEPS_UP":         11,
-		"IDLE":             12,
+		"KIND_UNSPECIFIED":      0,
+		"NO_LEADER":             1,
+		"MISSED":                2,
+		"PAUSED":                3,
+		"FULL":                  4,
+		"BINDING_STALLED":       5,
+		"NOBODY_CONSUMES":       6,
+		"WAITS_FOR_TRANSACTION": 13,
+		"CONSUMERS_STUCK":       7,
+		"FAILING":               8,
+		"FALLS_BEHIND":          9,
+		"REBALANCING":           10,
+		"KEEPS_UP":              11,
+		"IDLE":                  12,
 	}
 )
 
@@ -1019,12 +1023,12 @@ var File_millrace_go_client_v1_activity_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_activity_proto_rawDesc = "" +
 	"\n" +
-	"$millrace_go_client/v1/activity.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xff\x03\n" +
+	"$millrace_go_client/v1/activity.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9a\x04\n" +
 	"\aVerdict\x127\n" +
 	"\x04kind\x18\x01 \x01(\x0e2#.millrace_go_client.v1.Verdict.KindR\x04kind\x12C\n" +
 	"\bseverity\x18\x02 \x01(\x0e2'.millrace_go_client.v1.Verdict.SeverityR\bseverity\x12\x1a\n" +
 	"\bevidence\x18\x03 \x01(\tR\bevidence\x120\n" +
-	"\x05since\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\"\xd4\x01\n" +
+	"\x05since\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\"\xef\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tNO_LEADER\x10\x01\x12\n" +
@@ -1034,7 +1038,8 @@ const file_millrace_go_client_v1_activity_proto_rawDesc = "" +
 	"\x06PAUSED\x10\x03\x12\b\n" +
 	"\x04FULL\x10\x04\x12\x13\n" +
 	"\x0fBINDING_STALLED\x10\x05\x12\x13\n" +
-	"\x0fNOBODY_CONSUMES\x10\x06\x12\x13\n" +
+	"\x0fNOBODY_CONSUMES\x10\x06\x12\x19\n" +
+	"\x15WAITS_FOR_TRANSACTION\x10\r\x12\x13\n" +
 	"\x0fCONSUMERS_STUCK\x10\a\x12\v\n" +
 	"\aFAILING\x10\b\x12\x10\n" +
 	"\fFALLS_BEHIND\x10\t\x12\x0f\n" +

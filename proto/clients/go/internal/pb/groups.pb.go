@@ -9,6 +9,7 @@ package pb
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
@@ -82,6 +83,69 @@ func (x GroupSummary_State) Number() protoreflect.EnumNumber {
 // Deprecated: Use GroupSummary_State.Descriptor instead.
 func (GroupSummary_State) EnumDescriptor() ([]byte, []int) {
 	return file_millrace_go_client_v1_groups_proto_rawDescGZIP(), []int{2, 0}
+}
+
+type TransactionSummary_State int32
+
+const (
+	TransactionSummary_STATE_UNSPECIFIED TransactionSummary_State = 0
+	// The producer has not begun a transaction yet.
+	TransactionSummary_STATE_EMPTY TransactionSummary_State = 1
+	TransactionSummary_STATE_OPEN  TransactionSummary_State = 2
+	// The outcome is decided, and some shards have not applied it yet.
+	TransactionSummary_STATE_COMMITTING TransactionSummary_State = 3
+	TransactionSummary_STATE_ABORTING   TransactionSummary_State = 4
+	TransactionSummary_STATE_COMMITTED  TransactionSummary_State = 5
+	TransactionSummary_STATE_ABORTED    TransactionSummary_State = 6
+)
+
+// Enum value maps for TransactionSummary_State.
+var (
+	TransactionSummary_State_name = map[int32]string{
+		0: "STATE_UNSPECIFIED",
+		1: "STATE_EMPTY",
+		2: "STATE_OPEN",
+		3: "STATE_COMMITTING",
+		4: "STATE_ABORTING",
+		5: "STATE_COMMITTED",
+		6: "STATE_ABORTED",
+	}
+	TransactionSummary_State_value = map[string]int32{
+		"STATE_UNSPECIFIED": 0,
+		"STATE_EMPTY":       1,
+		"STATE_OPEN":        2,
+		"STATE_COMMITTING":  3,
+		"STATE_ABORTING":    4,
+		"STATE_COMMITTED":   5,
+		"STATE_ABORTED":     6,
+	}
+)
+
+func (x TransactionSummary_State) Enum() *TransactionSummary_State {
+	p := new(TransactionSummary_State)
+	*p = x
+	return p
+}
+
+func (x TransactionSummary_State) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (TransactionSummary_State) Descriptor() protoreflect.EnumDescriptor {
+	return file_millrace_go_client_v1_groups_proto_enumTypes[1].Descriptor()
+}
+
+func (TransactionSummary_State) Type() protoreflect.EnumType {
+	return &file_millrace_go_client_v1_groups_proto_enumTypes[1]
+}
+
+func (x TransactionSummary_State) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use TransactionSummary_State.Descriptor instead.
+func (TransactionSummary_State) EnumDescriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_groups_proto_rawDescGZIP(), []int{16, 0}
 }
 
 type ListGroupsRequest struct {
@@ -1105,11 +1169,331 @@ func (*DeleteGroupResponse) Descriptor() ([]byte, []int) {
 	return file_millrace_go_client_v1_groups_proto_rawDescGZIP(), []int{13}
 }
 
+type ListTransactionsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty: all namespaces.
+	Namespace     string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListTransactionsRequest) Reset() {
+	*x = ListTransactionsRequest{}
+	mi := &file_millrace_go_client_v1_groups_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListTransactionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListTransactionsRequest) ProtoMessage() {}
+
+func (x *ListTransactionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_groups_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListTransactionsRequest.ProtoReflect.Descriptor instead.
+func (*ListTransactionsRequest) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_groups_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ListTransactionsRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+type ListTransactionsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// At most 1000.
+	Transactions []*TransactionSummary `protobuf:"bytes,1,rep,name=transactions,proto3" json:"transactions,omitempty"`
+	// The caller's rights may hide some transactions.
+	Filtered bool `protobuf:"varint,2,opt,name=filtered,proto3" json:"filtered,omitempty"`
+	// There are further, younger ones.
+	Truncated     bool `protobuf:"varint,3,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListTransactionsResponse) Reset() {
+	*x = ListTransactionsResponse{}
+	mi := &file_millrace_go_client_v1_groups_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListTransactionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListTransactionsResponse) ProtoMessage() {}
+
+func (x *ListTransactionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_groups_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListTransactionsResponse.ProtoReflect.Descriptor instead.
+func (*ListTransactionsResponse) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_groups_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ListTransactionsResponse) GetTransactions() []*TransactionSummary {
+	if x != nil {
+		return x.Transactions
+	}
+	return nil
+}
+
+func (x *ListTransactionsResponse) GetFiltered() bool {
+	if x != nil {
+		return x.Filtered
+	}
+	return false
+}
+
+func (x *ListTransactionsResponse) GetTruncated() bool {
+	if x != nil {
+		return x.Truncated
+	}
+	return false
+}
+
+// The current or last transaction of a transactional id.
+type TransactionSummary struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// Kafka's `transactional.id`.
+	Id    string                   `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	State TransactionSummary_State `protobuf:"varint,3,opt,name=state,proto3,enum=millrace_go_client.v1.TransactionSummary_State" json:"state,omitempty"`
+	// Unset if the transaction is finished.
+	BegunAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=begun_at,json=begunAt,proto3" json:"begun_at,omitempty"`
+	// The broker aborts a transaction that is open for longer.
+	Timeout       *durationpb.Duration `protobuf:"bytes,5,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	ProducerId    uint64               `protobuf:"varint,6,opt,name=producer_id,json=producerId,proto3" json:"producer_id,omitempty"`
+	ProducerEpoch uint32               `protobuf:"varint,7,opt,name=producer_epoch,json=producerEpoch,proto3" json:"producer_epoch,omitempty"`
+	// The partitions whose readers wait for it, as far as the caller may know their topics.
+	Partitions []*AssignedPartitions `protobuf:"bytes,8,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	// The groups whose cursors it sets, as `group/NAMESPACE/NAME`, as far as the caller may browse
+	// them.
+	Groups        []string `protobuf:"bytes,9,rep,name=groups,proto3" json:"groups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TransactionSummary) Reset() {
+	*x = TransactionSummary{}
+	mi := &file_millrace_go_client_v1_groups_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransactionSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransactionSummary) ProtoMessage() {}
+
+func (x *TransactionSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_groups_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransactionSummary.ProtoReflect.Descriptor instead.
+func (*TransactionSummary) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_groups_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *TransactionSummary) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *TransactionSummary) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *TransactionSummary) GetState() TransactionSummary_State {
+	if x != nil {
+		return x.State
+	}
+	return TransactionSummary_STATE_UNSPECIFIED
+}
+
+func (x *TransactionSummary) GetBegunAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.BegunAt
+	}
+	return nil
+}
+
+func (x *TransactionSummary) GetTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.Timeout
+	}
+	return nil
+}
+
+func (x *TransactionSummary) GetProducerId() uint64 {
+	if x != nil {
+		return x.ProducerId
+	}
+	return 0
+}
+
+func (x *TransactionSummary) GetProducerEpoch() uint32 {
+	if x != nil {
+		return x.ProducerEpoch
+	}
+	return 0
+}
+
+func (x *TransactionSummary) GetPartitions() []*AssignedPartitions {
+	if x != nil {
+		return x.Partitions
+	}
+	return nil
+}
+
+func (x *TransactionSummary) GetGroups() []string {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+type AbortTransactionRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AbortTransactionRequest) Reset() {
+	*x = AbortTransactionRequest{}
+	mi := &file_millrace_go_client_v1_groups_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AbortTransactionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AbortTransactionRequest) ProtoMessage() {}
+
+func (x *AbortTransactionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_groups_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AbortTransactionRequest.ProtoReflect.Descriptor instead.
+func (*AbortTransactionRequest) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_groups_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *AbortTransactionRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *AbortTransactionRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+type AbortTransactionResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// False if the id had no open transaction; nothing was changed then.
+	Aborted       bool `protobuf:"varint,1,opt,name=aborted,proto3" json:"aborted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AbortTransactionResponse) Reset() {
+	*x = AbortTransactionResponse{}
+	mi := &file_millrace_go_client_v1_groups_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AbortTransactionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AbortTransactionResponse) ProtoMessage() {}
+
+func (x *AbortTransactionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_groups_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AbortTransactionResponse.ProtoReflect.Descriptor instead.
+func (*AbortTransactionResponse) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_groups_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *AbortTransactionResponse) GetAborted() bool {
+	if x != nil {
+		return x.Aborted
+	}
+	return false
+}
+
 var File_millrace_go_client_v1_groups_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_groups_proto_rawDesc = "" +
 	"\n" +
-	"\"millrace_go_client/v1/groups.proto\x12\x15millrace_go_client.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a\"millrace_go_client/v1/stream.proto\"\xa4\x01\n" +
+	"\"millrace_go_client/v1/groups.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a\"millrace_go_client/v1/stream.proto\"\xa4\x01\n" +
 	"\x11ListGroupsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05topic\x18\x02 \x01(\tR\x05topic\x12\x1b\n" +
@@ -1208,12 +1592,48 @@ const file_millrace_go_client_v1_groups_proto_rawDesc = "" +
 	"\x12DeleteGroupRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"\x15\n" +
-	"\x13DeleteGroupResponse2\x8b\x03\n" +
+	"\x13DeleteGroupResponse\"7\n" +
+	"\x17ListTransactionsRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\xa3\x01\n" +
+	"\x18ListTransactionsResponse\x12M\n" +
+	"\ftransactions\x18\x01 \x03(\v2).millrace_go_client.v1.TransactionSummaryR\ftransactions\x12\x1a\n" +
+	"\bfiltered\x18\x02 \x01(\bR\bfiltered\x12\x1c\n" +
+	"\ttruncated\x18\x03 \x01(\bR\ttruncated\"\xb4\x04\n" +
+	"\x12TransactionSummary\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12E\n" +
+	"\x05state\x18\x03 \x01(\x0e2/.millrace_go_client.v1.TransactionSummary.StateR\x05state\x125\n" +
+	"\bbegun_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\abegunAt\x123\n" +
+	"\atimeout\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12\x1f\n" +
+	"\vproducer_id\x18\x06 \x01(\x04R\n" +
+	"producerId\x12%\n" +
+	"\x0eproducer_epoch\x18\a \x01(\rR\rproducerEpoch\x12I\n" +
+	"\n" +
+	"partitions\x18\b \x03(\v2).millrace_go_client.v1.AssignedPartitionsR\n" +
+	"partitions\x12\x16\n" +
+	"\x06groups\x18\t \x03(\tR\x06groups\"\x91\x01\n" +
+	"\x05State\x12\x15\n" +
+	"\x11STATE_UNSPECIFIED\x10\x00\x12\x0f\n" +
+	"\vSTATE_EMPTY\x10\x01\x12\x0e\n" +
+	"\n" +
+	"STATE_OPEN\x10\x02\x12\x14\n" +
+	"\x10STATE_COMMITTING\x10\x03\x12\x12\n" +
+	"\x0eSTATE_ABORTING\x10\x04\x12\x13\n" +
+	"\x0fSTATE_COMMITTED\x10\x05\x12\x11\n" +
+	"\rSTATE_ABORTED\x10\x06\"G\n" +
+	"\x17AbortTransactionRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"4\n" +
+	"\x18AbortTransactionResponse\x12\x18\n" +
+	"\aaborted\x18\x01 \x01(\bR\aaborted2\x8b\x03\n" +
 	"\x06Groups\x12[\n" +
 	"\x04List\x12(.millrace_go_client.v1.ListGroupsRequest\x1a).millrace_go_client.v1.ListGroupsResponse\x12e\n" +
 	"\bDescribe\x12+.millrace_go_client.v1.DescribeGroupRequest\x1a,.millrace_go_client.v1.DescribeGroupResponse\x12\\\n" +
 	"\x05Reset\x12(.millrace_go_client.v1.ResetGroupRequest\x1a).millrace_go_client.v1.ResetGroupResponse\x12_\n" +
-	"\x06Delete\x12).millrace_go_client.v1.DeleteGroupRequest\x1a*.millrace_go_client.v1.DeleteGroupResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
+	"\x06Delete\x12).millrace_go_client.v1.DeleteGroupRequest\x1a*.millrace_go_client.v1.DeleteGroupResponse2\xe1\x01\n" +
+	"\fTransactions\x12g\n" +
+	"\x04List\x12..millrace_go_client.v1.ListTransactionsRequest\x1a/.millrace_go_client.v1.ListTransactionsResponse\x12h\n" +
+	"\x05Abort\x12..millrace_go_client.v1.AbortTransactionRequest\x1a/.millrace_go_client.v1.AbortTransactionResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
 	file_millrace_go_client_v1_groups_proto_rawDescOnce sync.Once
@@ -1227,54 +1647,70 @@ func file_millrace_go_client_v1_groups_proto_rawDescGZIP() []byte {
 	return file_millrace_go_client_v1_groups_proto_rawDescData
 }
 
-var file_millrace_go_client_v1_groups_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_millrace_go_client_v1_groups_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_millrace_go_client_v1_groups_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_millrace_go_client_v1_groups_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_millrace_go_client_v1_groups_proto_goTypes = []any{
-	(GroupSummary_State)(0),       // 0: millrace_go_client.v1.GroupSummary.State
-	(*ListGroupsRequest)(nil),     // 1: millrace_go_client.v1.ListGroupsRequest
-	(*ListGroupsResponse)(nil),    // 2: millrace_go_client.v1.ListGroupsResponse
-	(*GroupSummary)(nil),          // 3: millrace_go_client.v1.GroupSummary
-	(*GroupTopic)(nil),            // 4: millrace_go_client.v1.GroupTopic
-	(*DescribeGroupRequest)(nil),  // 5: millrace_go_client.v1.DescribeGroupRequest
-	(*DescribeGroupResponse)(nil), // 6: millrace_go_client.v1.DescribeGroupResponse
-	(*GroupMember)(nil),           // 7: millrace_go_client.v1.GroupMember
-	(*AssignedPartitions)(nil),    // 8: millrace_go_client.v1.AssignedPartitions
-	(*GroupCursor)(nil),           // 9: millrace_go_client.v1.GroupCursor
-	(*ResetGroupRequest)(nil),     // 10: millrace_go_client.v1.ResetGroupRequest
-	(*ResetGroupResponse)(nil),    // 11: millrace_go_client.v1.ResetGroupResponse
-	(*CursorReset)(nil),           // 12: millrace_go_client.v1.CursorReset
-	(*DeleteGroupRequest)(nil),    // 13: millrace_go_client.v1.DeleteGroupRequest
-	(*DeleteGroupResponse)(nil),   // 14: millrace_go_client.v1.DeleteGroupResponse
-	(*Activity)(nil),              // 15: millrace_go_client.v1.Activity
-	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
-	(*Position)(nil),              // 17: millrace_go_client.v1.Position
+	(GroupSummary_State)(0),          // 0: millrace_go_client.v1.GroupSummary.State
+	(TransactionSummary_State)(0),    // 1: millrace_go_client.v1.TransactionSummary.State
+	(*ListGroupsRequest)(nil),        // 2: millrace_go_client.v1.ListGroupsRequest
+	(*ListGroupsResponse)(nil),       // 3: millrace_go_client.v1.ListGroupsResponse
+	(*GroupSummary)(nil),             // 4: millrace_go_client.v1.GroupSummary
+	(*GroupTopic)(nil),               // 5: millrace_go_client.v1.GroupTopic
+	(*DescribeGroupRequest)(nil),     // 6: millrace_go_client.v1.DescribeGroupRequest
+	(*DescribeGroupResponse)(nil),    // 7: millrace_go_client.v1.DescribeGroupResponse
+	(*GroupMember)(nil),              // 8: millrace_go_client.v1.GroupMember
+	(*AssignedPartitions)(nil),       // 9: millrace_go_client.v1.AssignedPartitions
+	(*GroupCursor)(nil),              // 10: millrace_go_client.v1.GroupCursor
+	(*ResetGroupRequest)(nil),        // 11: millrace_go_client.v1.ResetGroupRequest
+	(*ResetGroupResponse)(nil),       // 12: millrace_go_client.v1.ResetGroupResponse
+	(*CursorReset)(nil),              // 13: millrace_go_client.v1.CursorReset
+	(*DeleteGroupRequest)(nil),       // 14: millrace_go_client.v1.DeleteGroupRequest
+	(*DeleteGroupResponse)(nil),      // 15: millrace_go_client.v1.DeleteGroupResponse
+	(*ListTransactionsRequest)(nil),  // 16: millrace_go_client.v1.ListTransactionsRequest
+	(*ListTransactionsResponse)(nil), // 17: millrace_go_client.v1.ListTransactionsResponse
+	(*TransactionSummary)(nil),       // 18: millrace_go_client.v1.TransactionSummary
+	(*AbortTransactionRequest)(nil),  // 19: millrace_go_client.v1.AbortTransactionRequest
+	(*AbortTransactionResponse)(nil), // 20: millrace_go_client.v1.AbortTransactionResponse
+	(*Activity)(nil),                 // 21: millrace_go_client.v1.Activity
+	(*timestamppb.Timestamp)(nil),    // 22: google.protobuf.Timestamp
+	(*Position)(nil),                 // 23: millrace_go_client.v1.Position
+	(*durationpb.Duration)(nil),      // 24: google.protobuf.Duration
 }
 var file_millrace_go_client_v1_groups_proto_depIdxs = []int32{
-	3,  // 0: millrace_go_client.v1.ListGroupsResponse.groups:type_name -> millrace_go_client.v1.GroupSummary
+	4,  // 0: millrace_go_client.v1.ListGroupsResponse.groups:type_name -> millrace_go_client.v1.GroupSummary
 	0,  // 1: millrace_go_client.v1.GroupSummary.state:type_name -> millrace_go_client.v1.GroupSummary.State
-	4,  // 2: millrace_go_client.v1.GroupSummary.topics:type_name -> millrace_go_client.v1.GroupTopic
-	15, // 3: millrace_go_client.v1.GroupSummary.activity:type_name -> millrace_go_client.v1.Activity
-	3,  // 4: millrace_go_client.v1.DescribeGroupResponse.summary:type_name -> millrace_go_client.v1.GroupSummary
-	7,  // 5: millrace_go_client.v1.DescribeGroupResponse.members:type_name -> millrace_go_client.v1.GroupMember
-	9,  // 6: millrace_go_client.v1.DescribeGroupResponse.cursors:type_name -> millrace_go_client.v1.GroupCursor
-	8,  // 7: millrace_go_client.v1.GroupMember.assigned:type_name -> millrace_go_client.v1.AssignedPartitions
-	8,  // 8: millrace_go_client.v1.GroupMember.target:type_name -> millrace_go_client.v1.AssignedPartitions
-	16, // 9: millrace_go_client.v1.GroupCursor.committed_at:type_name -> google.protobuf.Timestamp
-	17, // 10: millrace_go_client.v1.ResetGroupRequest.to:type_name -> millrace_go_client.v1.Position
-	12, // 11: millrace_go_client.v1.ResetGroupResponse.cursors:type_name -> millrace_go_client.v1.CursorReset
-	1,  // 12: millrace_go_client.v1.Groups.List:input_type -> millrace_go_client.v1.ListGroupsRequest
-	5,  // 13: millrace_go_client.v1.Groups.Describe:input_type -> millrace_go_client.v1.DescribeGroupRequest
-	10, // 14: millrace_go_client.v1.Groups.Reset:input_type -> millrace_go_client.v1.ResetGroupRequest
-	13, // 15: millrace_go_client.v1.Groups.Delete:input_type -> millrace_go_client.v1.DeleteGroupRequest
-	2,  // 16: millrace_go_client.v1.Groups.List:output_type -> millrace_go_client.v1.ListGroupsResponse
-	6,  // 17: millrace_go_client.v1.Groups.Describe:output_type -> millrace_go_client.v1.DescribeGroupResponse
-	11, // 18: millrace_go_client.v1.Groups.Reset:output_type -> millrace_go_client.v1.ResetGroupResponse
-	14, // 19: millrace_go_client.v1.Groups.Delete:output_type -> millrace_go_client.v1.DeleteGroupResponse
-	16, // [16:20] is the sub-list for method output_type
-	12, // [12:16] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	5,  // 2: millrace_go_client.v1.GroupSummary.topics:type_name -> millrace_go_client.v1.GroupTopic
+	21, // 3: millrace_go_client.v1.GroupSummary.activity:type_name -> millrace_go_client.v1.Activity
+	4,  // 4: millrace_go_client.v1.DescribeGroupResponse.summary:type_name -> millrace_go_client.v1.GroupSummary
+	8,  // 5: millrace_go_client.v1.DescribeGroupResponse.members:type_name -> millrace_go_client.v1.GroupMember
+	10, // 6: millrace_go_client.v1.DescribeGroupResponse.cursors:type_name -> millrace_go_client.v1.GroupCursor
+	9,  // 7: millrace_go_client.v1.GroupMember.assigned:type_name -> millrace_go_client.v1.AssignedPartitions
+	9,  // 8: millrace_go_client.v1.GroupMember.target:type_name -> millrace_go_client.v1.AssignedPartitions
+	22, // 9: millrace_go_client.v1.GroupCursor.committed_at:type_name -> google.protobuf.Timestamp
+	23, // 10: millrace_go_client.v1.ResetGroupRequest.to:type_name -> millrace_go_client.v1.Position
+	13, // 11: millrace_go_client.v1.ResetGroupResponse.cursors:type_name -> millrace_go_client.v1.CursorReset
+	18, // 12: millrace_go_client.v1.ListTransactionsResponse.transactions:type_name -> millrace_go_client.v1.TransactionSummary
+	1,  // 13: millrace_go_client.v1.TransactionSummary.state:type_name -> millrace_go_client.v1.TransactionSummary.State
+	22, // 14: millrace_go_client.v1.TransactionSummary.begun_at:type_name -> google.protobuf.Timestamp
+	24, // 15: millrace_go_client.v1.TransactionSummary.timeout:type_name -> google.protobuf.Duration
+	9,  // 16: millrace_go_client.v1.TransactionSummary.partitions:type_name -> millrace_go_client.v1.AssignedPartitions
+	2,  // 17: millrace_go_client.v1.Groups.List:input_type -> millrace_go_client.v1.ListGroupsRequest
+	6,  // 18: millrace_go_client.v1.Groups.Describe:input_type -> millrace_go_client.v1.DescribeGroupRequest
+	11, // 19: millrace_go_client.v1.Groups.Reset:input_type -> millrace_go_client.v1.ResetGroupRequest
+	14, // 20: millrace_go_client.v1.Groups.Delete:input_type -> millrace_go_client.v1.DeleteGroupRequest
+	16, // 21: millrace_go_client.v1.Transactions.List:input_type -> millrace_go_client.v1.ListTransactionsRequest
+	19, // 22: millrace_go_client.v1.Transactions.Abort:input_type -> millrace_go_client.v1.AbortTransactionRequest
+	3,  // 23: millrace_go_client.v1.Groups.List:output_type -> millrace_go_client.v1.ListGroupsResponse
+	7,  // 24: millrace_go_client.v1.Groups.Describe:output_type -> millrace_go_client.v1.DescribeGroupResponse
+	12, // 25: millrace_go_client.v1.Groups.Reset:output_type -> millrace_go_client.v1.ResetGroupResponse
+	15, // 26: millrace_go_client.v1.Groups.Delete:output_type -> millrace_go_client.v1.DeleteGroupResponse
+	17, // 27: millrace_go_client.v1.Transactions.List:output_type -> millrace_go_client.v1.ListTransactionsResponse
+	20, // 28: millrace_go_client.v1.Transactions.Abort:output_type -> millrace_go_client.v1.AbortTransactionResponse
+	23, // [23:29] is the sub-list for method output_type
+	17, // [17:23] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_groups_proto_init() }
@@ -1293,10 +1729,10 @@ func file_millrace_go_client_v1_groups_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_groups_proto_rawDesc), len(file_millrace_go_client_v1_groups_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   14,
+			NumEnums:      2,
+			NumMessages:   19,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_millrace_go_client_v1_groups_proto_goTypes,
 		DependencyIndexes: file_millrace_go_client_v1_groups_proto_depIdxs,

@@ -1121,7 +1121,9 @@ type ProducerOrder struct {
 	Epoch uint32 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// The batch is a further part of the one before it, and all parts count as one of the five. A
 	// duplicate of such a part is answered with offsets that are counted from the first part.
-	Continues     bool `protobuf:"varint,2,opt,name=continues,proto3" json:"continues,omitempty"`
+	Continues bool `protobuf:"varint,2,opt,name=continues,proto3" json:"continues,omitempty"`
+	// The transaction of the batch, on its way between brokers. Refused if a client sets it.
+	Transaction   []byte `protobuf:"bytes,3,opt,name=transaction,proto3" json:"transaction,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1168,6 +1170,13 @@ func (x *ProducerOrder) GetContinues() bool {
 		return x.Continues
 	}
 	return false
+}
+
+func (x *ProducerOrder) GetTransaction() []byte {
+	if x != nil {
+		return x.Transaction
+	}
+	return nil
 }
 
 // A range of offsets, `first..end`.
@@ -1322,10 +1331,11 @@ const file_millrace_go_client_v1_message_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1a\n" +
 	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12\x14\n" +
 	"\x05floor\x18\x03 \x01(\x04R\x05floor\x12:\n" +
-	"\x05order\x18\x04 \x01(\v2$.millrace_go_client.v1.ProducerOrderR\x05order\"C\n" +
+	"\x05order\x18\x04 \x01(\v2$.millrace_go_client.v1.ProducerOrderR\x05order\"e\n" +
 	"\rProducerOrder\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\rR\x05epoch\x12\x1c\n" +
-	"\tcontinues\x18\x02 \x01(\bR\tcontinues\"5\n" +
+	"\tcontinues\x18\x02 \x01(\bR\tcontinues\x12 \n" +
+	"\vtransaction\x18\x03 \x01(\fR\vtransaction\"5\n" +
 	"\vOffsetRange\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x04R\x03endB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"

@@ -82,7 +82,7 @@ fn group(seen: &mut Observation) {
 }
 
 /// The name of a case, its fault, the verdict, and the evidence after a minute.
-const FAULTS: [(&str, Fault, Kind, &str); 13] = [
+const FAULTS: [(&str, Fault, Kind, &str); 14] = [
     (
         "the last consumer crashes",
         crash,
@@ -168,6 +168,15 @@ const FAULTS: [(&str, Fault, Kind, &str); 13] = [
         Kind::NobodyConsumes,
         "650 messages are unread, the oldest for 65 s. It has no member, and last committed 65 s \
          ago.",
+    ),
+    (
+        "a transaction stays open",
+        |seen, _| {
+            group(seen);
+            (seen.behind_transactions, seen.ready) = (2, 0);
+        },
+        Kind::WaitsForTransaction,
+        "An open transaction holds it up in 2 of 12 partitions.",
     ),
     (
         "a group keeps rebalancing",
