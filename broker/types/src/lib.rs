@@ -6,6 +6,7 @@ extern crate alloc;
 mod address;
 pub mod argument;
 mod error;
+mod expression;
 mod filter;
 mod founding;
 mod id;
@@ -18,6 +19,10 @@ mod time;
 
 pub use address::{Address, AddressError, FILE_UID_PREFIX, percent_decoded};
 pub use error::{Applied, ErrorCode, Refusal};
+pub use expression::{
+    EqualityTerm, Expression, ExpressionError, FieldName, FieldValue, JmsField, MessageFields,
+    NON_DURABLE_HEADER, SELECTOR_BYTES_MAX, SELECTORS_LEVEL,
+};
 pub use filter::{FilterError, FilterIndex, FilterWord, SubjectFilter, swap_separators};
 pub use founding::{Founder, Founding, FoundingDraft, FoundingError};
 pub use id::{
