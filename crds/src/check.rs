@@ -135,6 +135,7 @@ impl Checker {
         {
             self.rules.check(schema, &object, &Path::root(), &mut found);
         }
+        found.extend(text::wrong_selectors(&object));
         stop_at(found)?;
         if let Some(fields) = object.as_object_mut() {
             fields.remove("status");

@@ -213,6 +213,11 @@ pub struct Binding {
     /// Whether all of `headers` must hold, or any one of them. Default: All.
     #[serde(default, rename = "match")]
     pub match_: Match,
+    /// A condition in the SQL of JMS that a message also has to fulfil, such as
+    /// `region = 'eu' AND total > 100`. At most 4096 bytes. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 4096))]
+    pub selector: Option<String>,
     /// The first message that a new binding copies. `Earliest`: the first one that the topic still
     /// has. `Now`: the next one after the declaration. A time such as `2030-01-31T09:00:00Z`: the
     /// first one that was published then or later. A further binding to a topic heeds only `Now`; a

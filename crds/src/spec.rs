@@ -200,6 +200,7 @@ fn binding(wire: &v1::Binding) -> Binding {
             namespace: namespace(&wire.topic),
         },
         subject: wire.pattern.clone(),
+        selector: Some(wire.selector.clone()).filter(|it| !it.is_empty()),
         headers: wire.headers.iter().map(header).collect(),
         match_: match wire.r#match() {
             v1::binding::Match::Any => Match::Any,
@@ -222,6 +223,7 @@ fn topic_binding(wire: &v1::Binding) -> TopicBinding {
         },
         subject: binding.subject,
         headers: binding.headers,
+        selector: binding.selector,
         match_: binding.match_,
     }
 }

@@ -282,6 +282,7 @@ fn binding(binding: &Binding, identity: &Identity<'_>) -> Result<v1::Binding, Co
         r#match: match_.into(),
         start: start.into(),
         start_at,
+        selector: binding.selector.clone().unwrap_or_default(),
     })
 }
 

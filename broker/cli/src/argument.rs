@@ -14,6 +14,11 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     duration.map_err(|error| error.to_string())
 }
 
+/// Checks the option `--selector`.
+pub(crate) fn selector(text: &str) -> Result<String, millrace_types::ExpressionError> {
+    millrace_types::Expression::parse(text).map(|_| text.to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -35,6 +35,9 @@ pub(crate) struct Args {
     /// One of the headers is enough
     #[arg(long, requires = "header")]
     any: bool,
+    /// Copy only messages that fulfil this condition, such as "region = 'eu' AND total > 100"
+    #[arg(long, value_name = "CONDITION", value_parser = crate::argument::selector)]
+    selector: Option<String>,
 }
 
 /// Options of `millrace bind` alone.
@@ -136,6 +139,7 @@ async fn change(args: Args, change: Change) -> Result<(), Failure> {
         r#match: joint.into(),
         start: start.start.into(),
         start_at: start.at,
+        selector: args.selector.unwrap_or_default(),
     };
     let bindings = vec![QueueBinding {
         queue: queue.to_string(),

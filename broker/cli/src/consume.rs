@@ -48,6 +48,9 @@ pub(crate) struct Args {
     /// Send what the command prints as the reply, if the message is a request; see below
     #[arg(long, requires = "exec")]
     reply: bool,
+    /// Take only messages that fulfil this condition, such as "region = 'eu' AND total > 100"
+    #[arg(long, value_name = "CONDITION", value_parser = crate::argument::selector)]
+    selector: Option<String>,
     /// Stop after this many messages; without it, go on until interrupted
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
@@ -148,6 +151,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         // A command may take long: do not hold messages that another consumer could handle.
         in_flight_max: args.exec.as_ref().map_or(0, |_| args.parallel.into()),
         messages_max: args.count,
+        selector: args.selector.clone().unwrap_or_default(),
         give_up_after: Some(args.timeout),
         ..ConsumerOptions::default()
     };

@@ -318,7 +318,11 @@ fn queue(fields: &mut FieldTable, spec: &QueueSpec) {
 fn topic(fields: &mut FieldTable, spec: &TopicSpec) {
     for binding in &spec.bindings {
         let (exchange, subject) = (&binding.topic, &binding.pattern);
-        fields.add("Bound to", format_args!("{exchange} with {subject}"));
+        let text = format!(
+            "{exchange} with {subject} {}",
+            bindings::conditions(binding)
+        );
+        fields.add("Bound to", text.trim_end());
     }
     if !spec.subscriber_namespaces.is_empty() {
         fields.add(

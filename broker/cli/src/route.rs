@@ -25,6 +25,10 @@ pub(crate) struct Args {
     /// A header of the message with a text as its value; may be given several times
     #[arg(long, value_name = "NAME=VALUE", value_parser = text_header)]
     header: Vec<Header>,
+    /// The message as one line of `publish --format json`, whose headers can also be numbers
+    #[arg(long, value_name = "JSON", value_parser = json_message)]
+    #[arg(conflicts_with_all = ["subject", "header"])]
+    message: Option<Message>,
     /// List each binding, and why it takes the message or not
     #[arg(long)]
     explain: bool,
@@ -40,17 +44,21 @@ fn text_header(text: &str) -> Result<Header, &'static str> {
     })
 }
 
+fn json_message(text: &str) -> Result<Message, String> {
+    crate::json::message::message(text.as_bytes())
+}
+
 /// Runs `millrace route`.
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let address = args.target.address()?;
     let client = args.connection.client()?;
     let request = RouteRequest {
         address: address.to_string(),
-        message: Some(Message {
+        message: Some(args.message.unwrap_or(Message {
             subject: args.subject.unwrap_or_default(),
             headers: args.header,
             ..Message::default()
-        }),
+        })),
         explain: args.explain,
     };
     let tested = client.admin().route(request).await;

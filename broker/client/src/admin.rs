@@ -15,6 +15,7 @@ use tonic::metadata::{Ascii, MetadataValue};
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::feature_level::SELECTORS;
 use crate::routing::Route;
 
 /// Page size for lists: the most that a server returns on one page.
@@ -239,6 +240,16 @@ impl Admin {
     /// # Errors
     /// As for `bind`.
     pub async fn bind_with_warnings(&self, request: BindRequest) -> Result<BindResponse, Error> {
+        let all = request.bindings.iter().chain(&request.removed);
+        let selects = all
+            .flat_map(|it| &it.binding)
+            .any(|it| !it.selector.is_empty());
+        // An older broker would ignore the selector, and bind all messages.
+        if selects {
+            (self.client)
+                .require_level(SELECTORS, "selector", Some(CHANGE_WAIT))
+                .await?;
+        }
         let ask = |route: Route| {
             let request = self.request(request.clone());
             async move { route.admin().bind(request).await }

@@ -42,6 +42,9 @@ use crate::task;
 pub struct ConsumerOptions {
     /// Name of the consumer, shown to people by `describe`.
     pub name: String,
+    /// The consumer gets only messages that fulfil this condition, such as `region = 'eu'`; empty
+    /// for all messages. Needs feature level 5.
+    pub selector: String,
     /// Upper bound for messages that are leased at the same time; 0 means the limit of the queue.
     pub in_flight_max: u32,
     /// Upper bound for the bytes of messages that are leased at the same time; 0 means the limit of
@@ -64,6 +67,7 @@ impl Default for ConsumerOptions {
     fn default() -> Self {
         Self {
             name: String::new(),
+            selector: String::new(),
             in_flight_max: 0,
             in_flight_bytes_max: 0,
             prefetch_messages: 4096,

@@ -25,6 +25,8 @@ pub(crate) const SEARCH: u32 = 4;
 pub(crate) const CONNECTIONS: u32 = 4;
 /// Feature level from which on brokers keep consumer groups.
 pub(crate) const GROUPS: u32 = 4;
+/// Feature level from which on brokers heed selectors.
+pub(crate) const SELECTORS: u32 = 5;
 /// Feature level from which on brokers give verdicts.
 pub(crate) const MONITOR: u32 = 4;
 /// Feature level from which on exchanges have watchers, last values and client sessions.

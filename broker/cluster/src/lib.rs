@@ -116,5 +116,5 @@ pub use millrace_node::{
     Peek, PeekAnswer, Peeked, PeekedState, Position, PurgeOptions, QueueCondition, QueueCounts,
     QueueFacts, RETRY_DELAY_MS_MAX, Read, ReadAnswer, Receive, Record, Resume, Routed,
     SettleResults, SettleTag, Summary, SummaryKind, Taken, Times, TimesSeen, TopicFacts, WAIT_MAX,
-    Warning,
+    Warning, selects,
 };

@@ -88,6 +88,7 @@ impl Ahead {
             | Command::SetWindow { .. }
             | Command::NoteUse { .. }
             | Command::CloseSession { .. }
+            | Command::Pick { .. }
             | Command::Acquire { .. }
             | Command::Settle { .. }
             | Command::Trim { .. }

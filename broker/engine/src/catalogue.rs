@@ -274,7 +274,8 @@ impl CatalogueCommand {
             }
             _ => by_client,
         };
-        Parts::of(self).needs().max(by_client).max(listing)
+        let newest = listing.max(self.has_selector().then_some(Needs::SELECTOR));
+        Parts::of(self).needs().max(by_client).max(newest)
     }
 
     /// True if the command may choose shards for new logs, or add shards.

@@ -3,6 +3,7 @@
 
 pub(crate) mod fields;
 pub(crate) mod first;
+mod selectors;
 pub(crate) mod with;
 
 use alloc::vec::Vec;

@@ -20,9 +20,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    Address, BACKUP_LEVEL, COMPACTION_LEVEL, Count, EXCHANGES_LEVEL, GROUPS_LEVEL, LIVE_LEVEL,
-    LogId, Offset, PATTERNS_LEVEL, RESTORE_LEVEL, RULES_LEVEL, SESSION_LEASE_LEVEL, STREAMS_LEVEL,
-    SessionId, Stamp, TRANSACTIONS_LEVEL, Wall,
+    Address, BACKUP_LEVEL, COMPACTION_LEVEL, Count, EXCHANGES_LEVEL, Expression, GROUPS_LEVEL,
+    LIVE_LEVEL, LogId, Offset, PATTERNS_LEVEL, RESTORE_LEVEL, RULES_LEVEL, SELECTORS_LEVEL,
+    SESSION_LEASE_LEVEL, STREAMS_LEVEL, SessionId, Stamp, TRANSACTIONS_LEVEL, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -204,6 +204,9 @@ pub enum Command {
         /// How the session shares the queue with others.
         #[serde(skip)]
         sharing: Sharing,
+        /// With a selector, the session gets messages only by `Pick`.
+        #[serde(skip)]
+        selector: Option<Expression>,
     },
     /// Attaches a new connection to a session: a new epoch begins, and the client's tags stay
     /// valid.
@@ -459,6 +462,13 @@ pub enum Command {
         #[serde(skip)]
         transaction: Option<Box<TransactionChange>>,
     },
+    /// Leases those of the messages that a session can get now. Answers with their number.
+    Pick {
+        /// A session with a selector.
+        session: SessionId,
+        /// Messages that the selector matches, in the order of delivery.
+        offsets: Vec<Offset>,
+    },
 }
 
 numbered! { enum Command {
@@ -472,6 +482,7 @@ numbered! { enum Command {
         30: policy since RULES_LEVEL,
         60: user since RULES_LEVEL,
         100: sharing since RULES_LEVEL,
+        400: selector since SELECTORS_LEVEL,
     },
     DetachSession { 30: gone since RULES_LEVEL },
     Acquire { 30: policy since RULES_LEVEL, 31: waiting since RULES_LEVEL },
@@ -521,6 +532,7 @@ impl Command {
             Self::Outbox {
                 outbox_change: Some(change),
             } => needs.max(change.needs()),
+            Self::Pick { .. } => Some(Needs::SELECTOR),
             Self::ExpireRestored => Some(Needs {
                 level: RENUMBER_LEVEL,
                 field: "expiring restored messages",

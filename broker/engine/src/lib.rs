@@ -61,7 +61,7 @@ pub use limits::{
 pub use partition::{CompactionWork, Milestones, Partition, Pass, ProducedSpan, Uncounted};
 pub use partitioner::Partitioner;
 pub use policy::{FailurePolicy, Gone};
-pub use queue::{Queue, QueueWork, Way};
+pub use queue::{Queue, QueueWork, ScanStep, SelectorScan, Way};
 pub use refusal::{QUEUE_FULL_RETRY_MS, abandoned, priority_in_order};
 pub use removed::{Exit, ExitCounts};
 pub use restored::{Expired, HoldStage, RENUMBER_LEVEL, Restored};

@@ -25,8 +25,10 @@ mod legacy;
 mod outbox;
 mod overdue;
 mod parked;
+mod picking;
 mod refused;
 mod runs;
+mod selector_scan;
 mod sending;
 mod settle;
 mod suspects;
@@ -71,6 +73,7 @@ pub(crate) use arrivals::{ArrivalRefusal, Arrivals};
 pub(crate) use calls::AcquireLimits;
 pub(crate) use consume::SessionOwner;
 pub(crate) use first::QueueV1;
+pub use selector_scan::{ScanStep, SelectorScan};
 pub use work::QueueWork;
 
 /// The state of a queue.
@@ -199,7 +202,8 @@ struct Notes {
     reopened: bool,
     lost: BTreeMap<SessionId, Vec<LeaseId>>,
     closed: Vec<SessionId>,
-    redelivered: Vec<Effect>,
+    /// Deliveries that the operation itself has made.
+    delivered: Vec<Effect>,
     /// True if messages became dead letters.
     died: bool,
     /// True if the queue was abandoned.
@@ -284,6 +288,7 @@ impl Queue {
         self.bind(now.wall);
         self.outbox.aim(self.dead_letters.target());
         self.drop_outbox();
+        self.configure_selectors(now.elapsed);
         self.configure_usage(now.elapsed);
         self.reopen();
         if self.frozen {
@@ -345,7 +350,7 @@ impl Queue {
         changes
             .effects
             .extend(closed.map(|session| Effect::SessionClosed { session }));
-        changes.effects.append(&mut notes.redelivered);
+        changes.effects.append(&mut notes.delivered);
         let deliver = deliveries
             .into_iter()
             .map(|(session, deliveries)| Effect::Deliver {
@@ -437,7 +442,8 @@ impl Queue {
     }
 
     /// Whether more messages can be delivered at once.
-    pub(crate) const fn is_unfinished(&self) -> bool {
+    #[must_use]
+    pub const fn is_unfinished(&self) -> bool {
         self.unfinished
     }
 

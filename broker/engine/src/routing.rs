@@ -8,7 +8,9 @@ mod topic_index;
 
 use alloc::string::{String, ToString};
 
-use millrace_types::{CONDITION_VALUE_BYTES_MAX, CONDITIONS_MAX, HEADER_NAME_BYTES_MAX};
+use millrace_types::{
+    CONDITION_VALUE_BYTES_MAX, CONDITIONS_MAX, HEADER_NAME_BYTES_MAX, MessageFields,
+};
 use thiserror::Error;
 
 pub use pattern::{PATTERN_WORDS_MAX, Pattern, PatternError};
@@ -68,23 +70,29 @@ impl Matcher {
     /// Whether a message matches. `header_is(name, value)` tells whether the message has the header
     /// `name` with this value as text; `None` stands for any value.
     ///
-    /// Without header conditions, only the subject decides.
+    /// Without header conditions and selector, only the subject decides.
     pub fn matches(
         &self,
         subject: &str,
+        fields: &dyn MessageFields,
         header_is: impl FnMut(&str, Option<&str>) -> bool,
     ) -> bool {
-        self.pattern.matches(subject) && self.filter.accepts_headers(header_is)
+        self.pattern.matches(subject) && self.filter.accepts(fields, header_is)
     }
 }
 
 impl Filter {
-    fn accepts_headers(&self, mut header_is: impl FnMut(&str, Option<&str>) -> bool) -> bool {
+    fn accepts(
+        &self,
+        fields: &dyn MessageFields,
+        mut header_is: impl FnMut(&str, Option<&str>) -> bool,
+    ) -> bool {
         let holds = |it: &HeaderCondition| header_is(&it.name, it.value.as_deref());
-        match self.any && !self.headers.is_empty() {
+        let headers_fit = match self.any && !self.headers.is_empty() {
             true => self.headers.iter().any(holds),
             false => self.headers.iter().all(holds),
-        }
+        };
+        headers_fit && self.selector.as_ref().is_none_or(|it| it.selects(fields))
     }
 }
 
@@ -103,6 +111,7 @@ mod tests {
                 })
                 .collect(),
             any,
+            selector: None,
         }
     }
 
@@ -111,7 +120,7 @@ mod tests {
     fn takes(filter: &Filter, subject: &str, headers: Headers<'_>) -> bool {
         Matcher::new(filter)
             .unwrap()
-            .matches(subject, |name, value| {
+            .matches(subject, &(), |name, value| {
                 headers
                     .iter()
                     .any(|(n, v)| *n == name && value.is_none_or(|value| value == *v))

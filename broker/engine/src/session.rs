@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 
 use millrace_types::{
-    Count, Elapsed, IN_FLIGHT_MAX, Offset, PATTERNS_LEVEL, RULES_LEVEL, SESSION_LEASE_LEVEL,
-    SUSPECTS_LEVEL, SessionId,
+    Count, Elapsed, Expression, IN_FLIGHT_MAX, Offset, PATTERNS_LEVEL, RULES_LEVEL,
+    SELECTORS_LEVEL, SESSION_LEASE_LEVEL, SUSPECTS_LEVEL, SessionId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +44,8 @@ pub(crate) struct Session {
     pub(crate) user: Option<String>,
     #[serde(skip)]
     pub(crate) sharing: Sharing,
+    #[serde(skip)]
+    pub(crate) selector: Option<Expression>,
     /// The session gets no more messages, and does not count as a consumer.
     #[serde(skip)]
     pub(crate) is_cancelled: bool,
@@ -59,6 +61,7 @@ numbered! { struct Session {
     60: user since RULES_LEVEL,
     100: sharing since RULES_LEVEL,
     101: is_cancelled since RULES_LEVEL,
+    400: selector since SELECTORS_LEVEL,
 } }
 
 /// Whether a client is connected to the session.
@@ -92,13 +95,14 @@ impl Session {
             has_lost_turn: false,
             user: None,
             sharing: Sharing::default(),
+            selector: None,
             is_cancelled: false,
             has_suspect: false,
         }
     }
 
     /// True if the session gets a suspect only alone. Others take it like any message.
-    fn isolates(&self) -> bool {
+    pub(crate) fn isolates(&self) -> bool {
         self.policy == FailurePolicy::Suspect
     }
 
@@ -106,8 +110,12 @@ impl Session {
         self.leases.len() as u64
     }
 
-    /// Whether the session can get a message of `weight` bytes now.
+    /// Whether the session takes its turn for any message of `weight` bytes now.
     fn takes(&self, weight: u64) -> bool {
+        self.selector.is_none() && self.has_room(weight)
+    }
+
+    pub(crate) fn has_room(&self, weight: u64) -> bool {
         self.held() < u64::from(self.window.messages)
             && !self.has_suspect
             && self.connection == Connection::Attached
@@ -207,6 +215,11 @@ impl Sessions {
 
     pub(crate) fn get(&self, id: SessionId) -> Option<&Session> {
         self.all.get(&id)
+    }
+
+    /// The sessions that `attached` counts.
+    pub(crate) fn consumers(&self) -> impl Iterator<Item = &Session> {
+        (self.all.values()).filter(|it| it.connection == Connection::Attached && !it.is_cancelled)
     }
 
     pub(crate) fn ids(&self) -> impl Iterator<Item = SessionId> {
@@ -319,7 +332,11 @@ impl Sessions {
     pub(crate) fn reserve(&mut self) {
         let can_take = |session: &Session| {
             let is_attached = session.connection == Connection::Attached;
-            is_attached && session.window.messages > 0 && !session.has_suspect && session.isolates()
+            is_attached
+                && session.window.messages > 0
+                && !session.has_suspect
+                && session.isolates()
+                && session.selector.is_none()
         };
         let chosen = self.reserved.and_then(|id| self.all.get(&id));
         if !chosen.is_some_and(can_take) {
@@ -362,7 +379,9 @@ impl Sessions {
         };
         session.leases.add(offset);
         session.bytes = session.bytes.saturating_add(weight);
-        self.turn = Some(id);
+        if session.selector.is_none() {
+            self.turn = Some(id);
+        }
         if !session.takes(0) {
             self.open.remove(&id);
         }

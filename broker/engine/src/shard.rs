@@ -228,6 +228,7 @@ impl Shard {
             Command::OpenSession { session, .. }
             | Command::AttachSession { session, .. }
             | Command::DetachSession { session, .. }
+            | Command::Pick { session, .. }
             | Command::SetWindow { session, .. }
             | Command::CloseSession { session } => self.on_session(*session, command, changes),
             Command::Acquire { .. } => self.acquire(command, changes),
@@ -403,6 +404,7 @@ impl Shard {
             policy,
             user,
             sharing,
+            selector,
             ..
         } = command
         {
@@ -415,6 +417,7 @@ impl Shard {
                     consumer,
                     user,
                     sharing: *sharing,
+                    selector: selector.as_ref(),
                 };
                 q.open_session(id, owner, *window, *ttl_ms, *lease_ms, *policy)
             });
@@ -431,6 +434,7 @@ impl Shard {
             Command::DetachSession { epoch, gone, .. } => {
                 q.detach_session(id, *epoch, *gone, stamp)
             }
+            Command::Pick { offsets, .. } => q.pick(id, offsets, stamp),
             Command::SetWindow { window, .. } => q.set_window(id, *window),
             _ => {
                 q.close_session(id, now);

@@ -4,7 +4,9 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use millrace_types::{Address, COMPACTION_LEVEL, LogId, PATTERNS_LEVEL, RULES_LEVEL, Wall};
+use millrace_types::{
+    Address, COMPACTION_LEVEL, Expression, LogId, PATTERNS_LEVEL, RULES_LEVEL, Wall,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::fields::numbered;
@@ -164,7 +166,7 @@ impl FilterTimes {
 }
 
 /// The messages that one binding selects: by subject and by headers.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Filter {
     /// Pattern that the subject has to match.
     pub pattern: String,
@@ -172,6 +174,8 @@ pub struct Filter {
     pub headers: Vec<HeaderCondition>,
     /// True if one header condition is enough; false if all have to hold.
     pub any: bool,
+    /// Has to hold besides the pattern and the header conditions.
+    pub selector: Option<Expression>,
 }
 
 /// A condition on one header.

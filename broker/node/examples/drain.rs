@@ -165,7 +165,7 @@ async fn consume(consumer: &Consumer, events: &mut ConsumerEvents, count: u64) -
                 }
             }
             ConsumerEvent::Settled(results) => settled += u64::from(results.settled),
-            ConsumerEvent::LeasesLost(_) | ConsumerEvent::Drain => {}
+            ConsumerEvent::LeasesLost(_) | ConsumerEvent::Drain | ConsumerEvent::CaughtUp => {}
             ConsumerEvent::Closed(refusal) => return Err(refusal.into()),
         }
     }

@@ -4,6 +4,7 @@
 //! is sent beyond the client's credit.
 
 pub(crate) mod connection;
+mod dispatcher;
 pub(crate) mod handover;
 pub(crate) mod policy;
 pub(crate) mod settle;
@@ -17,18 +18,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_engine::command::{Command, LeaseId, Settle, Window};
+use millrace_engine::command::{Command, LeaseId, Settle, Settlement, Window};
 use millrace_engine::outcome::Delivery;
 use millrace_storage::{ReadError, StoredRecord};
-use millrace_types::{Address, Refusal, SessionId, Wall};
+use millrace_types::{Address, LogId, Refusal, SessionId, Wall};
 
 use crate::activity::attendance::{Attendee, ConsumerClient};
 use crate::broker::api::{Credit, Delivered, SettleTag};
 use crate::disk::bodies::Bodies;
 use crate::node::Node;
 use crate::node::options::ANSWER_BYTES_MAX;
-use crate::worker::input::Input;
+use crate::worker::input::{Input, Proposal};
 use connection::{Connection, Next, Notice, Taken};
+use dispatcher::Dispatcher;
 use tag::Tag;
 
 /// The half of a connection that takes the client's requests. Dropping it detaches the session.
@@ -37,6 +39,7 @@ pub struct Consumer {
     connection: Arc<Connection>,
     /// `None` until the client is introduced.
     attendee: Option<Arc<Attendee>>,
+    has_dispatcher: bool,
 }
 
 /// The half of a connection that returns events for the client.
@@ -66,6 +69,8 @@ pub enum ConsumerEvent {
     Settled(SettleResults),
     /// Tags of leases that have ended, but were not settled by the client.
     LeasesLost(Vec<Bytes>),
+    /// Answer to `Consumer::drain`, behind its deliveries. No credit for messages is left.
+    CaughtUp,
     /// The node is stopping. The session can be resumed on another node, or later. This event comes
     /// once, and no deliveries follow it.
     Drain,
@@ -101,6 +106,7 @@ impl Consumer {
             node,
             connection,
             attendee: None,
+            has_dispatcher: false,
         };
         (consumer, events)
     }
@@ -144,6 +150,19 @@ impl Consumer {
     /// Adds to the client's credit.
     pub fn credit(&self, more: Credit) {
         self.connection.credit(more, self.node.host.now());
+    }
+
+    /// Asks for the messages that are ready, as far as credit and window allow, and then for
+    /// `ConsumerEvent::CaughtUp`. The caller must give no credit until that event.
+    pub fn drain(&mut self) {
+        self.connection.begin_drain();
+        self.start_dispatcher();
+    }
+
+    pub(crate) fn start_dispatcher(&mut self) {
+        if !std::mem::replace(&mut self.has_dispatcher, true) {
+            Dispatcher::start(&self.node, &self.connection);
+        }
     }
 
     /// Notes that the client has begun to handle these messages. Unknown tags are ignored.
@@ -233,6 +252,7 @@ impl Consumer {
 impl Drop for Consumer {
     fn drop(&mut self) {
         self.connection.abandon();
+        self.connection.wake_dispatcher();
         if let Some(attendee) = &self.attendee {
             let attendance = &self.node.figures.attendance;
             attendance.leave(attendee, self.node.system_time());
@@ -263,6 +283,15 @@ impl ConsumerEvents {
                 Next::End => return None,
                 Next::Wait => self.connection.changed().await,
                 Next::Resume => self.resume(),
+                Next::CaughtUp(unsent) => {
+                    if !unsent.is_empty() {
+                        let command =
+                            release(self.connection.queue, self.connection.session, &unsent, 0);
+                        self.node
+                            .propose(Proposal::silent(self.connection.shard, command));
+                    }
+                    return Some(ConsumerEvent::CaughtUp);
+                }
                 Next::Read(deliveries, bytes_max) => {
                     let bytes_max = match &self.reading {
                         Some(_) => bytes_max,
@@ -374,6 +403,26 @@ impl ConsumerEvents {
             held,
         }
     }
+}
+
+/// The command that returns leased messages to their queue without counting a failure.
+pub(crate) fn release(
+    queue: LogId,
+    owner: SessionId,
+    unsent: &[Delivery],
+    delay_ms: u64,
+) -> Command {
+    let settlements = unsent.iter().map(|delivery| Settlement {
+        owner,
+        held: LeaseId {
+            offset: delivery.offset,
+            acquired: delivery.acquired,
+        },
+        settle: Settle::Release { delay_ms },
+        lease_ms: None,
+    });
+    let settlements = settlements.collect();
+    Command::Settle { queue, settlements }
 }
 
 /// Makes a delivery from a lease and its message.

@@ -377,6 +377,7 @@ fn binding(topic: &str, pattern: &str) -> DeclaredBinding {
         pattern: pattern.into(),
         headers: Vec::new(),
         any: false,
+        selector: None,
     };
     DeclaredBinding {
         topic: address(topic),

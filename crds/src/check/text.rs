@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use millrace_types::Expression;
 use serde_json::Value;
 
 use super::references::name;
@@ -50,6 +51,21 @@ fn empty_conditions(written: &Value) -> Vec<Violation> {
         }
     }
     found
+}
+
+/// Finds selectors that brokers refuse. The API server cannot parse them.
+pub(super) fn wrong_selectors(object: &Value) -> Vec<Violation> {
+    let wrong = |(i, binding): (usize, &Value)| {
+        let error = Expression::parse_optional(binding["selector"].as_str()?).err()?;
+        let at = Path::root().field("spec").field("bindings").item(i);
+        Some(Violation::invalid(
+            at.field("selector"),
+            format!("is wrong {error}"),
+        ))
+    };
+    items(&object["spec"]["bindings"])
+        .filter_map(wrong)
+        .collect()
 }
 
 fn items(list: &Value) -> impl Iterator<Item = (usize, &Value)> {

@@ -29,6 +29,11 @@ pub struct TopicBinding {
     /// Whether all of `headers` must hold, or any one of them. Default: All.
     #[serde(default, rename = "match")]
     pub match_: Match,
+    /// A condition in the SQL of JMS that a message also has to fulfil, such as
+    /// `region = 'eu' AND total > 100`. At most 4096 bytes. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 4096))]
+    pub selector: Option<String>,
 }
 
 impl From<TopicBinding> for Binding {
@@ -41,6 +46,7 @@ impl From<TopicBinding> for Binding {
             subject: binding.subject,
             headers: binding.headers,
             match_: binding.match_,
+            selector: binding.selector,
             start: None,
         }
     }

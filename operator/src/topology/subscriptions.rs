@@ -1,5 +1,5 @@
-//! Keeps bindings to topics of other namespaces from brokers of versions that know no permissions
-//! for them. Such a broker would copy the messages of any topic.
+//! Keeps bindings from older brokers that would copy too much: those to other namespaces, for which
+//! they know no permissions, and those with selectors, which they ignore.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,9 +11,11 @@ use super::delta::Page;
 use super::exchange::{Exchange, ExchangeError, Pushed};
 use super::report::{BrokerTopology, Refused};
 
-/// Beginnings of the versions that do not check such bindings. Later ones refuse them until all
-/// brokers of the cluster check them.
+/// Beginnings of the versions that do not check bindings to other namespaces. Later ones refuse
+/// them until all brokers of the cluster check them.
 const UNCHECKED: [&str; 2] = ["0.1.", "0.2."];
+/// The same for selectors.
+const WITHOUT_SELECTORS: [&str; 3] = ["0.1.", "0.2.", "0.3."];
 
 /// Sends pages to a broker, without the queues that it must not get. These count as refused.
 pub(super) async fn push(
@@ -29,15 +31,17 @@ pub(super) async fn push(
 
 fn withhold(version: &str, pages: &mut VecDeque<Page>) -> BTreeMap<String, Refused> {
     let mut withheld = BTreeMap::new();
-    if !UNCHECKED.iter().any(|old| version.starts_with(old)) {
-        return withheld;
-    }
+    let is_among = |all: &[&str]| all.iter().any(|old| version.starts_with(old));
+    let obstacle = |object: &TopologyObject| {
+        if is_among(&WITHOUT_SELECTORS) && has_selector(object) {
+            return Some("a selector needs brokers of version 0.4.0");
+        }
+        let text = "a binding to a topic of another namespace needs brokers of version 0.3.0";
+        (is_among(&UNCHECKED) && is_subscriber(object)).then_some(text)
+    };
     for page in pages.iter_mut() {
-        for object in page.upserts.extract_if(.., |it| is_subscriber(it)) {
-            let message = format!(
-                "a binding to a topic of another namespace needs brokers of version 0.3.0, not \
-                 {version}"
-            );
+        for object in page.upserts.extract_if(.., |it| obstacle(it).is_some()) {
+            let message = format!("{}, not {version}", obstacle(&object).unwrap_or_default());
             let generation = object.generation;
             withheld.insert(
                 object.address,
@@ -50,6 +54,15 @@ fn withhold(version: &str, pages: &mut VecDeque<Page>) -> BTreeMap<String, Refus
     }
     pages.retain(|page| !page.upserts.is_empty() || !page.removals.is_empty());
     withheld
+}
+
+fn has_selector(object: &TopologyObject) -> bool {
+    let bindings = match &object.spec {
+        Some(Spec::Queue(queue)) => &queue.bindings,
+        Some(Spec::Topic(topic)) => &topic.bindings,
+        None => return false,
+    };
+    bindings.iter().any(|it| !it.selector.is_empty())
 }
 
 fn is_subscriber(object: &TopologyObject) -> bool {
@@ -69,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_old_broker_gets_no_binding_to_another_namespace() {
+    fn an_old_broker_gets_no_binding_to_another_namespace_or_with_a_selector() {
         let queue = |name: &str, topic: &str| TopologyObject {
             address: format!("queue/billing/{name}"),
             spec: Some(Spec::Queue(QueueSpec {
@@ -89,5 +102,11 @@ mod tests {
 
         assert_eq!(Vec::from_iter(withheld.keys()), ["queue/billing/far"]);
         assert_eq!(pages[0].upserts, [queue("own", "topic/billing/t")]);
+
+        if let Some(Spec::Queue(own)) = &mut pages[0].upserts[0].spec {
+            own.bindings[0].selector = "urgent".into();
+        }
+        assert!(withhold("0.4.0", &mut pages).is_empty());
+        assert_eq!(withhold("0.3.0", &mut pages).len(), 1);
     }
 }

@@ -366,7 +366,7 @@ pub struct Delivery {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConsumeReply {
-    #[prost(oneof = "consume_reply::Reply", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "consume_reply::Reply", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub reply: ::core::option::Option<consume_reply::Reply>,
 }
 /// Nested message and enum types in `ConsumeReply`.
@@ -386,6 +386,8 @@ pub mod consume_reply {
         Lost(crate::v1::LeasesLost),
         #[prost(message, tag = "6")]
         Drain(crate::v1::Drain),
+        #[prost(message, tag = "7")]
+        CaughtUp(crate::v1::CaughtUp),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -1782,6 +1782,10 @@ pub struct Binding {
     /// With `START_AT`: the binding starts with the first message that was stored at this time or later.
     #[prost(message, optional, tag = "6")]
     pub start_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// A condition in the SQL of JMS that a message also has to fulfil, such as `region = 'eu'`. At most
+    /// 4096 bytes. Needs feature level 5: brokers before version 0.4.0 ignore it.
+    #[prost(string, tag = "7")]
+    pub selector: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `Binding`.
 pub mod binding {
@@ -2385,7 +2389,7 @@ pub struct RouteRequest {
     /// Address of an exchange or stored topic.
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
-    /// Only its subject and headers count.
+    /// Its payload does not count.
     #[prost(message, optional, tag = "2")]
     pub message: ::core::option::Option<Message>,
     /// Fills in `RouteResponse.bindings`.
@@ -8878,7 +8882,7 @@ pub struct ConsumeFrame {
     /// consumer any more. It can still settle the messages that it holds.
     #[prost(bool, tag = "9")]
     pub cancel: bool,
-    #[prost(oneof = "consume_frame::Frame", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "consume_frame::Frame", tags = "1, 2, 3, 4, 5, 10")]
     pub frame: ::core::option::Option<consume_frame::Frame>,
 }
 /// Nested message and enum types in `ConsumeFrame`.
@@ -8898,6 +8902,8 @@ pub mod consume_frame {
         /// Ends the session. Its messages return to the queue, and this does not count as a failure.
         #[prost(message, tag = "5")]
         Close(super::ConsumeClose),
+        #[prost(message, tag = "10")]
+        Drain(super::ConsumeDrain),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -8949,6 +8955,11 @@ pub struct ConsumeOpen {
     /// The session gets a message only if no session with a higher priority has room for it.
     #[prost(sint32, tag = "33")]
     pub priority: i32,
+    /// A new session gets only the messages that fulfil this condition, written as `Binding.selector`.
+    /// Refused at a queue with order by key or a single consumer. Needs feature level 5: brokers before
+    /// version 0.4.0 ignore it.
+    #[prost(string, tag = "34")]
+    pub selector: ::prost::alloc::string::String,
 }
 /// Messages and bytes that the server may send in addition to the credit granted before. If the next
 /// message is larger than the remaining bytes, the server may exceed them once. A message is leased
@@ -9070,9 +9081,17 @@ pub struct SettleRefusal {
 pub struct Pong {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConsumeClose {}
+/// Asks for the messages that are ready now, as far as credit and window allow, and then for
+/// `CaughtUp`. Until that, further credit is held back and another drain is ignored. Needs feature
+/// level 5.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConsumeDrain {}
+/// Ends a drain, behind its deliveries. Credit for messages from before the drain is void.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CaughtUp {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConsumeReply {
-    #[prost(oneof = "consume_reply::Reply", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "consume_reply::Reply", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub reply: ::core::option::Option<consume_reply::Reply>,
 }
 /// Nested message and enum types in `ConsumeReply`.
@@ -9092,6 +9111,8 @@ pub mod consume_reply {
         Lost(super::LeasesLost),
         #[prost(message, tag = "6")]
         Drain(super::Drain),
+        #[prost(message, tag = "7")]
+        CaughtUp(super::CaughtUp),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

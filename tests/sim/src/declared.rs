@@ -170,6 +170,7 @@ fn binding(bound: &Bound, all: &[Shape]) -> DeclaredBinding {
             pattern: PATTERNS[bound.pattern].0.into(),
             headers: condition.into_iter().collect(),
             any: false,
+            selector: None,
         },
         start: bound.start,
     }

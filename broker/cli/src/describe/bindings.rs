@@ -39,7 +39,7 @@ fn by_clients(described: &DescribeResponse) -> &[Binding] {
     summary.map_or(&[], |summary| &summary.client_bindings)
 }
 
-/// The conditions of a binding on headers, in one line.
+/// The conditions of a binding on headers, and its selector, in one line.
 pub(crate) fn conditions(binding: &Binding) -> String {
     let conditions = binding.headers.iter().map(|header| {
         let typed = header.typed.as_ref().and_then(|it| it.value.as_ref());
@@ -56,7 +56,13 @@ pub(crate) fn conditions(binding: &Binding) -> String {
         binding::Match::AllButX => (" and ", " (without x-*)"),
         binding::Match::NotCompared => (", ", " (not compared)"),
     };
-    conditions.collect::<Vec<_>>().join(joint) + note
+    let headers = conditions.collect::<Vec<_>>().join(joint) + note;
+    match binding.selector.replace(char::is_control, " ").trim() {
+        "" => headers,
+        selector => format!("{headers} where {selector}")
+            .trim_start()
+            .to_owned(),
+    }
 }
 
 fn row(binding: &Binding) -> Vec<String> {

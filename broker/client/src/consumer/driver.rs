@@ -18,6 +18,7 @@ use super::{ConsumerOptions, Request};
 use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::error::{Applied, Error};
+use crate::feature_level::SELECTORS;
 use crate::message::wire_duration;
 use crate::queue::{Received, Settle};
 use crate::routing::Route;
@@ -200,12 +201,18 @@ impl SessionDriver {
     }
 
     async fn open(&mut self, route: &Route) -> Result<ConsumeStream, Error> {
+        if !self.options.selector.is_empty() {
+            (self.client)
+                .require_level(SELECTORS, "selector", Some(Duration::ZERO))
+                .await?;
+        }
         // Messages that were requested on the last stream and did not arrive are requested again.
         self.left = self.left.saturating_add(std::mem::take(&mut self.expected));
         self.buffer.restart();
         let open = ConsumeOpen {
             address: self.address.clone(),
             consumer: self.options.name.clone(),
+            selector: self.options.selector.clone(),
             session: self.session.clone(),
             held: self.leases.tags().cloned().collect(),
             credit: Some(self.ask()),
@@ -403,8 +410,8 @@ impl SessionDriver {
             Some(Reply::Lost(lost)) => self.leases_lost(&lost.tags),
             // Leases can still be settled on this stream, but no credit is granted.
             Some(Reply::Drain(_)) => self.is_draining = true,
-            // A reply of a newer protocol version, which can be ignored.
-            None => {}
+            // This client never drains, and ignores the replies of newer protocol versions.
+            Some(Reply::CaughtUp(_)) | None => {}
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use millrace_engine::exchange::{
     Envelope, ExchangeBinding, ExchangeType, HeaderValue, Passage, Selector,
 };
 use millrace_engine::routing::Matcher;
-use millrace_node::{has_header, header_value};
+use millrace_node::{Selectable, has_header, header_value};
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Refusal};
 
@@ -24,7 +24,7 @@ use crate::base::caller::Caller;
 use crate::base::topology::encoded_binding;
 use crate::base::topology::exchanges::encoded_exchange_binding;
 
-/// Upper bound for the bindings in a reply. With the largest conditions they have about 1 MiB.
+/// Upper bound for the bindings in a reply. With the largest conditions they have about 2 MiB.
 const LISTED_MAX: usize = 200;
 /// Number of objects whose rights are checked before other tasks get their turn.
 const CHECKED_AT_ONCE: usize = 1_000;
@@ -124,6 +124,7 @@ fn through_exchanges<'a>(
     let envelope = Envelope {
         keys: &[message.subject.as_str()],
         headers: &values,
+        fields: &Selectable(message),
     };
     let (targets, passed) = topology.trace(start, envelope, Passage::Direct);
     let (index, mut steps) = (topology.exchange_bindings(), Vec::new());
@@ -165,7 +166,8 @@ fn from_stored_topic<'a>(
     for bound in topology.bindings_to(topic) {
         let matcher = Matcher::new(&bound.binding.filter);
         let fits = obstacle(&bound).is_none()
-            && matcher.is_ok_and(|it| it.matches(&message.subject, header_is));
+            && matcher
+                .is_ok_and(|it| it.matches(&message.subject, &Selectable(message), header_is));
         targets.extend(fits.then_some(bound.queue));
         steps.push(RouteStep {
             source: topic,

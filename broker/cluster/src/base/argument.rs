@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use millrace_types::{Address, Refusal, Wall};
+use millrace_types::{Address, Expression, Refusal, Wall};
 
 use crate::base::reply_address::AnswerAddress;
 
@@ -110,6 +110,16 @@ pub fn wall(field: &str, time: prost_types::Timestamp) -> Result<Wall, Refusal> 
         .and_then(|millis| millis.checked_add(nanos.div_ceil(1_000_000)))
         .ok_or_else(bad)?;
     Ok(Wall::from_millis(millis))
+}
+
+/// Parses a selector; `None` if it is blank.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` with the `position` of the mistake.
+pub fn selector(field: &str, text: &str) -> Result<Option<Expression>, Refusal> {
+    Expression::parse_optional(text).map_err(|error| {
+        invalid(field, format!("is wrong {error}")).with("position", error.position.to_string())
+    })
 }
 
 /// The beginning of a text from a client, so that error texts have an upper bound.

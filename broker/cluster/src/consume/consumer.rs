@@ -16,9 +16,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_access::{Mode, Verb};
+use millrace_engine::Needs;
 use millrace_engine::command::{Settle, Window};
-use millrace_node::{ConsumerEvent, Credit, Delivered, OpenConsumer, SettleTag};
-use millrace_types::{Address, ErrorCode, IN_FLIGHT_MAX, Refusal, SessionId, TEXT_BYTES_MAX};
+use millrace_node::{ConsumerEvent, Credit, Delivered, OpenConsumer, SettleTag, check_level};
+use millrace_types::{
+    Address, ErrorCode, IN_FLIGHT_MAX, Refusal, SELECTORS_LEVEL, SessionId, TEXT_BYTES_MAX,
+};
 
 use crate::auth::authorize::Lapse;
 use crate::base::argument::{invalid, length};
@@ -54,6 +57,8 @@ pub struct Consumer {
     /// Once the consumer is cancelled: the lowest number of the settlements with which it returns
     /// messages that were under way. They count down, so that they differ from the client's.
     cancelled: Option<u64>,
+    /// During a drain: the credit that counts after it.
+    held_back: Option<Credit>,
     way: SessionLink,
     /// Ends the stream when the client loses the right to consume. The session remains and can be
     /// resumed.
@@ -132,6 +137,7 @@ impl ConsumeLayer {
             queue,
             opened,
             cancelled: None,
+            held_back: None,
             way,
             lapse,
         })
@@ -192,10 +198,37 @@ impl Consumer {
 
     /// Adds to the credit of the session.
     pub fn credit(&mut self, more: Credit) {
+        if let Some(held) = &mut self.held_back {
+            held.messages = held.messages.saturating_add(more.messages);
+            held.bytes = held.bytes.saturating_add(more.bytes);
+            return;
+        }
         match &mut self.way {
             SessionLink::Once(attached) => attached.credit(more),
             SessionLink::Following(following) => following.credit(more),
         }
+    }
+
+    /// Asks for the messages that are ready now, as far as credit and window allow.
+    /// [`ConsumerEvent::CaughtUp`] follows them, and voids the credit for messages that was given
+    /// before this call. Until then, further credit is held back and another call is ignored.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` below feature level 5.
+    pub fn drain(&mut self) -> Result<(), Refusal> {
+        let (level, field) = (SELECTORS_LEVEL, "drain");
+        check_level(
+            self.cluster.broker().feature_level(),
+            Needs { level, field },
+        )?;
+        if self.held_back.is_none() {
+            self.held_back = Some(Credit::default());
+            match &mut self.way {
+                SessionLink::Once(attached) => attached.drain(),
+                SessionLink::Following(following) => following.drain(),
+            }
+        }
+        Ok(())
     }
 
     /// Replaces the requested upper bound of messages in flight; 0 stands for the most that is
@@ -350,6 +383,11 @@ impl Consumer {
         match event {
             Some(ConsumerEvent::Closed(refusal)) => {
                 Some(ConsumerEvent::Closed(self.cluster.hinted(refusal)))
+            }
+            Some(ConsumerEvent::CaughtUp) => {
+                let held = self.held_back.take().unwrap_or_default();
+                self.credit(held);
+                Some(ConsumerEvent::CaughtUp)
             }
             event => event,
         }

@@ -15,6 +15,7 @@ use millrace_node::{ConsumerEvent, Credit, OpenConsumer, Receive, SettleResults,
 use millrace_types::{Refusal, SessionId};
 
 use crate::auth::authorize::Lapse;
+use crate::base::argument::invalid;
 use crate::base::caller::Caller;
 use crate::catalogue::memory_queue::queue::MemoryQueue;
 use crate::catalogue::memory_queue::state::{Phase, deleted};
@@ -73,6 +74,9 @@ impl ConsumeLayer {
             return Ok(QueueConsumer { listed, memory });
         };
         let admitted = self.admit(caller, Verb::Consume, &open.address).await?;
+        if open.options.selector.is_some() {
+            return Err(invalid("selector", "is not for a queue in memory"));
+        }
         open.in_flight.messages = in_flight(self, open.in_flight.messages);
         open.credit = Credit::default();
         let memory = MemorySession {

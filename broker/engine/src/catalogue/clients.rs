@@ -13,7 +13,9 @@ use alloc::vec::Vec;
 use core::slice;
 
 use bytes::Bytes;
-use millrace_types::{Address, BINDINGS_MAX, BOUND_QUEUES_MAX, ErrorCode, LogId, Refusal, Wall};
+use millrace_types::{
+    Address, BINDINGS_MAX, BOUND_QUEUES_MAX, ErrorCode, Expression, LogId, Refusal, Wall,
+};
 use serde::{Deserialize, Serialize};
 
 use super::change::Transaction;
@@ -105,7 +107,8 @@ pub fn check_size(made: &[QueueBinding], removed: &[QueueBinding]) -> Result<(),
     let bytes = made.iter().chain(removed).map(|one| {
         let headers = one.binding.filter.headers.iter();
         let headers = headers.map(|it| it.name.len() + it.value.as_ref().map_or(0, String::len));
-        one.binding.filter.pattern.len() + headers.sum::<usize>()
+        let selector = Expression::text_of(one.binding.filter.selector.as_ref());
+        one.binding.filter.pattern.len() + selector.len() + headers.sum::<usize>()
     });
     within_call(
         "bytes of patterns and headers",

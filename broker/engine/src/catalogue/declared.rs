@@ -73,7 +73,8 @@ impl Declared {
             level: RULES_LEVEL,
             field: "a binding to a topic of another namespace",
         });
-        let newest = expiry.max(name).max(wide).max(foreign);
+        let selector = self.has_selector().then_some(Needs::SELECTOR);
+        let newest = expiry.max(selector).max(name).max(wide).max(foreign);
         Parts::of(self).needs().max(newest)
     }
 }
@@ -313,7 +314,7 @@ impl DeclaredSpec {
     }
 
     /// The declared bindings. Those of a topic or exchange name exchanges.
-    pub(super) fn bindings(&self) -> &[DeclaredBinding] {
+    pub(crate) fn bindings(&self) -> &[DeclaredBinding] {
         match self {
             Self::Queue(queue) => &queue.bindings,
             Self::Topic(topic) => &topic.bindings,

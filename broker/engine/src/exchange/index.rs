@@ -1,14 +1,14 @@
 //! Bindings, ordered by their source and key. One index serves all types of exchanges, and stored
 //! topics: equal keys are neighbours, and so are patterns that begin with the same words, which
 //! makes the index a tree of words. A copy is cheap, and a change does not grow with the number of
-//! bindings.
+//! bindings. Bindings with one key are ordered by a term `name = literal` of their selectors.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use millrace_types::Address;
+use millrace_types::{Address, EqualityTerm, Expression, FieldName, MessageFields};
 
 use super::{ExchangeBinding, ExchangeType, HeaderValue, SharedSet};
 
@@ -19,6 +19,8 @@ pub struct Envelope<'a> {
     pub keys: &'a [&'a str],
     /// Returns the values of all headers with a name.
     pub headers: &'a dyn Fn(&str) -> Vec<HeaderValue>,
+    /// The message as selectors see it.
+    pub fields: &'a dyn MessageFields,
 }
 
 /// The parts of a binding by which an index finds it.
@@ -27,6 +29,8 @@ pub trait Keyed: Ord {
     fn source(&self) -> &Address;
     /// The key or pattern.
     fn key(&self) -> &str;
+    /// The selector, if the binding has one.
+    fn expression(&self) -> Option<&Expression>;
 }
 
 impl Keyed for ExchangeBinding {
@@ -36,6 +40,10 @@ impl Keyed for ExchangeBinding {
 
     fn key(&self) -> &str {
         &self.selector.key
+    }
+
+    fn expression(&self) -> Option<&Expression> {
+        self.selector.expression.as_ref()
     }
 }
 
@@ -65,11 +73,28 @@ impl<B: Keyed> Indexed<B> {
     fn place(&self) -> (&Address, &str) {
         (self.binding.source(), &self.path)
     }
+
+    fn term(&self) -> Option<&EqualityTerm> {
+        self.binding.expression()?.equality()
+    }
+
+    /// The bindings of a group have the same place, and terms on the same field.
+    fn group(&self) -> ((&Address, &str), Option<&FieldName>) {
+        (self.place(), self.term().map(|it| &it.name))
+    }
+
+    fn literal(&self) -> Option<u64> {
+        self.term().map(|it| it.hash)
+    }
 }
 
 impl<B: Keyed> Ord for Indexed<B> {
     fn cmp(&self, other: &Self) -> core::cmp::Ordering {
-        (self.place(), &self.binding).cmp(&(other.place(), &other.binding))
+        (self.place(), self.term(), &self.binding).cmp(&(
+            other.place(),
+            other.term(),
+            &other.binding,
+        ))
     }
 }
 
@@ -112,20 +137,26 @@ impl BindingIndex {
         kind: ExchangeType,
         message: Envelope<'_>,
     ) -> Vec<&'a ExchangeBinding> {
-        let keys = message.keys.iter();
+        let Envelope {
+            keys,
+            headers,
+            fields,
+        } = message;
         let mut found: Vec<&'a ExchangeBinding> = Vec::new();
         match kind {
-            ExchangeType::Direct => keys.for_each(|key| self.add(exchange, &path(key), &mut found)),
-            ExchangeType::Topic => found = self.by_pattern(exchange, message.keys),
+            ExchangeType::Direct => {
+                for key in keys {
+                    self.add(exchange, Some(&path(key)), fields, &mut found);
+                }
+            }
+            ExchangeType::Topic => found = self.by_pattern(exchange, keys, fields),
             ExchangeType::Fanout | ExchangeType::Headers | ExchangeType::ConsistentHash => {
-                let from = self.0.seek(|it| it.binding.source < *exchange);
-                let own = from.take_while(|it| it.binding.source == *exchange);
-                found.extend(own.map(|it| &*it.binding));
+                self.add(exchange, None, fields, &mut found);
             }
         }
-        found.retain(|binding| binding.selector.accepts(message.headers));
+        found.retain(|it| it.selector.accepts(headers) && it.selector.selects(fields));
         if kind == ExchangeType::ConsistentHash {
-            found = Vec::from_iter(chosen(found, message.keys.first().unwrap_or(&"")));
+            found = Vec::from_iter(chosen(found, keys.first().unwrap_or(&"")));
         }
         found
     }
@@ -155,21 +186,55 @@ impl<B: Keyed> BindingIndex<B> {
         own.map(|it| &it.binding)
     }
 
-    /// The bindings of a source whose pattern matches one of the keys.
-    pub(crate) fn by_pattern(&self, source: &Address, keys: &[&str]) -> Vec<&B> {
+    /// The bindings of a source whose pattern matches one of the keys, as `add` finds them.
+    pub(crate) fn by_pattern(
+        &self,
+        source: &Address,
+        keys: &[&str],
+        fields: &dyn MessageFields,
+    ) -> Vec<&B> {
         let paths = keys.iter().flat_map(|key| self.patterns(source, key));
         let mut found = Vec::new();
         for path in paths.collect::<BTreeSet<_>>() {
-            self.add(source, &path, &mut found);
+            self.add(source, Some(&path), fields, &mut found);
         }
         found
     }
 
-    /// Adds the bindings with exactly this path.
-    fn add<'a>(&'a self, exchange: &Address, path: &str, found: &mut Vec<&'a B>) {
-        let from = self.0.seek(|it| it.place() < (exchange, path));
-        let equal = from.take_while(|it| it.place() == (exchange, path));
-        found.extend(equal.map(|it| &*it.binding));
+    /// Adds the bindings with exactly this path, or with any. Leaves out most of those whose term
+    /// does not hold, without a look at them.
+    fn add<'a>(
+        &'a self,
+        exchange: &Address,
+        path: Option<&str>,
+        fields: &dyn MessageFields,
+        found: &mut Vec<&'a B>,
+    ) {
+        let is_own = |it: &&Arc<Indexed<B>>| {
+            it.binding.source() == exchange && path.is_none_or(|path| it.path == path)
+        };
+        let mut passed: Option<&Indexed<B>> = None;
+        'groups: loop {
+            let from = self.0.seek(move |it| match passed {
+                None => it.place() < (exchange, path.unwrap_or("")),
+                Some(passed) => it.group() <= passed.group(),
+            });
+            for next in from.take_while(is_own) {
+                let Some(term) = next.term() else {
+                    found.push(&next.binding);
+                    continue;
+                };
+                for hash in fields.value(&term.name).hashes() {
+                    let wanted = (next.group(), Some(hash));
+                    let from = self.0.seek(|it| (it.group(), it.literal()) < wanted);
+                    let equal = from.take_while(|it| (it.group(), it.literal()) == wanted);
+                    found.extend(equal.map(|it| &*it.binding));
+                }
+                passed = Some(&**next);
+                continue 'groups;
+            }
+            return;
+        }
     }
 
     /// The beginnings of patterns that match all words of a key. All of them advance together, word

@@ -3,6 +3,7 @@
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use millrace_types::{Expression, MessageFields};
 use serde::{Deserialize, Serialize};
 
 use crate::spec::Filter;
@@ -13,13 +14,15 @@ const EXTENSION_PREFIX: &str = "x-";
 const MATCH_ARGUMENT: &str = "x-match";
 
 /// Selects messages by key and headers. Two bindings are the same if all of this is equal.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Selector {
     /// Any text; the type of the exchange gives it its meaning.
     pub key: String,
     /// Sorted and without duplicates.
     conditions: Vec<Condition>,
     matching: Matching,
+    /// Has to hold besides the key and the conditions, in every type of exchange.
+    pub expression: Option<Expression>,
 }
 
 /// Which conditions of a binding have to hold.
@@ -87,7 +90,21 @@ impl Selector {
             key,
             matching: if is_plain { Matching::All } else { matching },
             conditions,
+            expression: None,
         }
+    }
+
+    /// The same with this expression.
+    #[must_use]
+    pub fn with(self, expression: Option<Expression>) -> Self {
+        Self { expression, ..self }
+    }
+
+    /// True if there is no expression, or it selects the message.
+    pub fn selects(&self, message: &dyn MessageFields) -> bool {
+        self.expression
+            .as_ref()
+            .is_none_or(|it| it.selects(message))
     }
 
     /// The conditions, in order of their names.
@@ -129,6 +146,7 @@ impl From<&Filter> for Selector {
             false => Matching::All,
         };
         Self::new(filter.pattern.clone(), conditions.collect(), matching)
+            .with(filter.selector.clone())
     }
 }
 

@@ -5,8 +5,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use millrace_types::{
-    DELAY_MS_MAX, Elapsed, IN_FLIGHT_MAX, LEASE_MS_MIN, Offset, SessionId, Stamp, TEXT_BYTES_MAX,
-    Wall,
+    DELAY_MS_MAX, Elapsed, Expression, IN_FLIGHT_MAX, LEASE_MS_MIN, Offset, SessionId, Stamp,
+    TEXT_BYTES_MAX, Wall,
 };
 
 use super::Queue;
@@ -53,6 +53,7 @@ pub(crate) struct SessionOwner<'a> {
     pub(crate) consumer: &'a str,
     pub(crate) user: Option<&'a str>,
     pub(crate) sharing: Sharing,
+    pub(crate) selector: Option<&'a Expression>,
 }
 
 impl Queue {
@@ -251,6 +252,7 @@ impl Queue {
             consumer,
             user,
             sharing,
+            selector,
         }: SessionOwner<'_>,
         window: Window,
         ttl_ms: u64,
@@ -270,6 +272,11 @@ impl Queue {
                 consumer.len()
             )));
         }
+        if selector.is_some()
+            && let Err(refusal) = self.check_selectable()
+        {
+            return Outcome::Refused(refusal);
+        }
         if let Err(refusal) = self.admit_consumer(sharing) {
             return Outcome::Refused(refusal);
         }
@@ -283,6 +290,7 @@ impl Queue {
         );
         session.user = user.map(Into::into);
         session.sharing = sharing;
+        session.selector = selector.cloned();
         let epoch = session.epoch;
         self.sessions.insert(id, session);
         Outcome::Session {
@@ -345,7 +353,7 @@ impl Queue {
         }
         if !again.is_empty() {
             let queue = self.log;
-            self.notes().redelivered.push(Effect::Deliver {
+            self.notes().delivered.push(Effect::Deliver {
                 session: id,
                 queue,
                 deliveries: again,

@@ -15,6 +15,7 @@ mod index;
 mod keys;
 mod overdue;
 mod purge;
+mod ready;
 mod returns;
 #[cfg(test)]
 mod tests;

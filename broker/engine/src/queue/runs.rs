@@ -100,6 +100,14 @@ impl<L: Copy + Ord> Runs<L> {
         (*at == lane).then_some(*first)
     }
 
+    /// The first offset at or after one, in its lane or a later lane.
+    pub(crate) fn first_from(&self, from: (L, Offset)) -> Option<(L, Offset)> {
+        match self.contains(from.0, from.1) {
+            true => Some(from),
+            false => self.by_first.from(from).next().map(|it| *it.0),
+        }
+    }
+
     /// All offsets, in order of their lanes.
     pub(crate) fn offsets(&self) -> impl Iterator<Item = Offset> {
         let runs = self.by_first.iter();
@@ -112,7 +120,7 @@ impl<L: Copy + Ord> Runs<L> {
     }
 
     /// The run that contains an offset.
-    fn run_of(&self, lane: L, offset: Offset) -> Option<(Offset, u64)> {
+    pub(crate) fn run_of(&self, lane: L, offset: Offset) -> Option<(Offset, u64)> {
         let ((at, first), count) = self.by_first.last_upto(&(lane, offset))?;
         (*at == lane && offset < first.plus(*count)).then_some((*first, *count))
     }

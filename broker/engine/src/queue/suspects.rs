@@ -88,7 +88,7 @@ impl Queue {
     }
 
     /// True if one more consumer may work on a suspect.
-    fn may_isolate(&self, asking: u64) -> bool {
+    pub(super) fn may_isolate(&self, asking: u64) -> bool {
         let wanted = match self.ledger.suspects_leased() {
             0 => return true,
             leased => (leased + 1) * CONSUMERS_PARTS,

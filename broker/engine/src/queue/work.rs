@@ -73,6 +73,9 @@ impl Queue {
 
 fn takes_all(bound: &BoundTopic) -> bool {
     bound.timed_filters().any(|(filter, times)| {
-        filter.pattern == "#" && filter.headers.is_empty() && times.until.is_none()
+        filter.pattern == "#"
+            && filter.headers.is_empty()
+            && filter.selector.is_none()
+            && times.until.is_none()
     })
 }

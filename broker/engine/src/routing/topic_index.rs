@@ -4,7 +4,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use millrace_types::{Address, LogId, Wall};
+use millrace_types::{Address, Expression, LogId, MessageFields, Wall};
 
 use crate::catalogue::Topology;
 use crate::exchange::{BindingIndex, Keyed};
@@ -29,6 +29,10 @@ impl Keyed for QueueFilter {
 
     fn key(&self) -> &str {
         &self.filter.pattern
+    }
+
+    fn expression(&self) -> Option<&Expression> {
+        self.filter.selector.as_ref()
     }
 }
 
@@ -69,11 +73,12 @@ impl TopicIndex {
         topic: &Address,
         subject: &str,
         stored_at: Wall,
+        fields: &dyn MessageFields,
         mut header_is: impl FnMut(&str, Option<&str>) -> bool,
     ) -> Vec<LogId> {
-        let mut found = self.0.by_pattern(topic, &[subject]);
+        let mut found = self.0.by_pattern(topic, &[subject], fields);
         found.retain(|it| it.times.contains(stored_at));
-        found.retain(|it| it.filter.accepts_headers(&mut header_is));
+        found.retain(|it| it.filter.accepts(fields, &mut header_is));
         let mut queues: Vec<LogId> = found.into_iter().map(|it| it.queue).collect();
         queues.sort_unstable();
         queues.dedup();

@@ -139,6 +139,7 @@ pub(crate) fn binding(topic: &str, pattern: &str) -> DeclaredBinding {
             pattern: pattern.into(),
             headers: Vec::new(),
             any: false,
+            selector: None,
         },
         start: BindingStart::Earliest,
     }

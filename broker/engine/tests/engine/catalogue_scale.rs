@@ -212,6 +212,7 @@ fn largest_queue(topic: impl Fn(usize) -> String) -> Declared {
         pattern: longest(SUBJECT_BYTES_MAX),
         headers: vec![condition; CONDITIONS_MAX],
         any: true,
+        selector: None,
     };
     let name = |text: &str| format!("queue/{}/{text}", longest(NAMESPACE_BYTES_MAX));
     let declared = queue_with(&name(&longest(NAME_BYTES_MAX)), |queue| {

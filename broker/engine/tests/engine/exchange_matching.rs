@@ -36,7 +36,15 @@ fn found(
     headers: &Headers,
 ) -> BTreeSet<usize> {
     let headers = &|name: &str| Vec::from_iter(headers.get(name).cloned());
-    let all = index.matches(&address(EXCHANGE), kind, Envelope { keys, headers });
+    let all = index.matches(
+        &address(EXCHANGE),
+        kind,
+        Envelope {
+            keys,
+            headers,
+            fields: &(),
+        },
+    );
     all.iter().map(|it| it.name().parse().unwrap()).collect()
 }
 

@@ -65,6 +65,7 @@ fn targets(catalogue: &Catalogue, start: &str, key: &str) -> Vec<String> {
     let message = Envelope {
         keys: &[key],
         headers: &|_| Vec::new(),
+        fields: &(),
     };
     let start = address(start);
     let targets = catalogue.topology().route(&start, message);

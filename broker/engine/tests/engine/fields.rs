@@ -29,6 +29,7 @@ pub(crate) fn open(lease_ms: Option<u64>) -> Command {
         policy: millrace_engine::FailurePolicy::Suspect,
         user: None,
         sharing: Default::default(),
+        selector: None,
     }
 }
 

@@ -102,6 +102,7 @@ fn session_commands() -> Vec<Command> {
             policy: millrace_engine::FailurePolicy::Suspect,
             user: None,
             sharing: Default::default(),
+            selector: None,
         },
         Command::AttachSession {
             session,

@@ -193,6 +193,7 @@ fn long_texts_are_refused_and_the_lease_goes_on() {
         policy: millrace_engine::FailurePolicy::Suspect,
         user: None,
         sharing: Default::default(),
+        selector: None,
     });
     assert_eq!(refused(&applied), ErrorCode::InvalidArgument);
 }

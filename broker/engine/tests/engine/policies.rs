@@ -60,6 +60,7 @@ impl Story {
             policy,
             user: None,
             sharing: Default::default(),
+            selector: None,
         });
         delivered(&applied, session)
     }

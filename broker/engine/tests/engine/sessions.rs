@@ -225,6 +225,7 @@ fn many_queues(bench: &mut Bench, queues: u64, sessions: u64) -> Vec<LogId> {
             policy: millrace_engine::FailurePolicy::Suspect,
             user: None,
             sharing: Default::default(),
+            selector: None,
         });
     }
     logs

@@ -114,6 +114,7 @@ fn no_exchange_routes_to_another_namespace() {
         let message = Envelope {
             keys: &["a"],
             headers: &|_| Vec::new(),
+            fields: &(),
         };
         let (topology, source) = (desk.catalogue.topology(), address(source));
         assert!(topology.route(&source, message).is_empty());

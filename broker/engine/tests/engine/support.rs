@@ -66,6 +66,7 @@ pub(crate) fn bound(partitions: &[LogId]) -> BoundTopic {
             pattern: "#".into(),
             headers: Vec::new(),
             any: false,
+            selector: None,
         }],
         start: None,
         period: 0,
@@ -220,6 +221,7 @@ impl Bench {
             policy: millrace_engine::FailurePolicy::Suspect,
             user: None,
             sharing: Default::default(),
+            selector: None,
         })
     }
 

@@ -223,6 +223,7 @@ fn open_untimed(bench: &mut Bench) -> Applied {
         policy: millrace_engine::FailurePolicy::Suspect,
         user: None,
         sharing: Default::default(),
+        selector: None,
     })
 }
 

@@ -148,6 +148,7 @@ fn an_exchange_drops_no_message_for_a_waiting_queue() {
     let message = Envelope {
         keys: &["a"],
         headers: &|_| Vec::new(),
+        fields: &(),
     };
     let start = address(EVENTS);
     let targets = desk.catalogue.topology().route(&start, message);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_engine::command::{Dedup, ProducedTimes, Settle, Window};
-use millrace_types::{Address, Count, Offset, SessionId, Wall};
+use millrace_types::{Address, Count, Expression, Offset, SessionId, Wall};
 
 use super::pipeline::Pipeline;
 
@@ -205,7 +205,7 @@ pub struct OpenConsumer {
 }
 
 /// Options of a session that need feature level 4.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerOptions {
     /// Time after which the session of a silent client is detached, and a detached one ends; at
     /// most the node's own. A resumed session has to name the same.
@@ -215,6 +215,8 @@ pub struct ConsumerOptions {
     pub exclusive: bool,
     /// The session gets a message only if no session with a higher priority has room for it.
     pub priority: i32,
+    /// A new session gets only the messages that this selects. Needs feature level 5.
+    pub selector: Option<Expression>,
 }
 
 /// What a client with any right to a queue may know of its use.

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use millrace_engine::command::{Command, LeaseId, Settle, Settlement, Sharing, Window};
+use millrace_engine::command::{Command, LeaseId, Sharing, Window};
 use millrace_engine::outcome::Delivery;
 use millrace_storage::ReadError;
 use millrace_types::{
-    Address, Count, ErrorCode, IN_FLIGHT_MAX, LogId, Offset, RULES_LEVEL, Refusal, SessionId,
-    ShardId,
+    Address, Count, ErrorCode, Expression, IN_FLIGHT_MAX, LogId, Offset, RULES_LEVEL, Refusal,
+    SessionId, ShardId,
 };
 use tokio::sync::oneshot;
 
@@ -22,7 +22,7 @@ use crate::consumer::policy;
 use crate::consumer::settle;
 use crate::consumer::tag::Tag;
 use crate::consumer::waiters::Waiter;
-use crate::consumer::{Consumer, ConsumerEvents, delivered};
+use crate::consumer::{Consumer, ConsumerEvents, delivered, release};
 use crate::disk::bodies::Bodies;
 use crate::node::Node;
 use crate::node::leader_wait::{LeaderWait, is_elsewhere};
@@ -275,7 +275,8 @@ impl Broker {
             None => {
                 let session = self.random_session()?;
                 let user = user.filter(|_| self.node.has_level(RULES_LEVEL));
-                let connection = connection(session, 0);
+                let connection =
+                    connection(session, 0).with_selector(open.options.selector.clone());
                 let command = Command::OpenSession {
                     session,
                     queue,
@@ -289,13 +290,14 @@ impl Broker {
                         is_exclusive: open.options.exclusive,
                         priority: open.options.priority,
                     },
+                    selector: open.options.selector,
                 };
                 (connection, command)
             }
             Some(resume) => {
                 let (session, held) = (resume.session, held(&resume, queue));
-                self.check_session(shard, queue, session, user).await?;
-                let connection = connection(session, held.len());
+                let selector = self.check_session(shard, queue, session, user).await?;
+                let connection = connection(session, held.len()).with_selector(selector);
                 let command = Command::AttachSession {
                     session,
                     window: connection.room(),
@@ -315,10 +317,12 @@ impl Broker {
         command: Command,
     ) -> Result<(Consumer, ConsumerEvents), Refusal> {
         let shard = connection.shard;
+        let selects = connection.selector.is_some();
         let bodies = self.bodies(shard)?;
         // Create the consumer before the command is applied: if this call is dropped, dropping the
         // consumer detaches the session.
-        let halves = Consumer::new(Arc::clone(&self.node), Arc::clone(&connection), bodies);
+        let (mut consumer, events) =
+            Consumer::new(Arc::clone(&self.node), Arc::clone(&connection), bodies);
         let (reply, pending) = Reply::channel();
         let (body, caller) = (Bytes::new(), Caller::Connection(connection, reply));
         self.node.propose(Proposal {
@@ -328,25 +332,30 @@ impl Broker {
             caller,
         });
         self.node.in_time(Duration::ZERO, pending.answer()).await?;
-        Ok(halves)
+        if selects {
+            consumer.start_dispatcher();
+        }
+        Ok((consumer, events))
     }
 
+    /// Returns the selector of a session that the user may resume.
     async fn check_session(
         &self,
         shard: ShardId,
         queue: LogId,
         session: SessionId,
         user: Option<&str>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Option<Expression>, Refusal> {
         let found = self.node.ask_current(shard, move |shard| {
             let of = shard.queue(shard.session(session)?)?;
-            Some((of.log(), of.session_user(session).map(str::to_owned)))
+            let owner = of.session_user(session).map(str::to_owned);
+            Some((of.log(), owner, of.session_selector(session).cloned()))
         });
-        if let Some((of, owner)) = found.await?
+        if let Some((of, owner, selector)) = found.await?
             && of == queue
             && owner.zip(user).is_none_or(|(owner, user)| owner == user)
         {
-            return Ok(());
+            return Ok(selector);
         }
         Err(Refusal::new(
             ErrorCode::SessionExpired,
@@ -434,19 +443,7 @@ impl Leased {
         if unseen.is_empty() {
             return None;
         }
-        let settlements = unseen.iter().map(|delivery| Settlement {
-            owner: self.owner,
-            held: LeaseId {
-                offset: delivery.offset,
-                acquired: delivery.acquired,
-            },
-            settle: Settle::Release { delay_ms },
-            lease_ms: None,
-        });
-        Some(Command::Settle {
-            queue: self.queue,
-            settlements: settlements.collect(),
-        })
+        Some(release(self.queue, self.owner, unseen, delay_ms))
     }
 }
 

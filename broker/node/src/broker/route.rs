@@ -113,8 +113,9 @@ impl Broker {
             level: millrace_types::RULES_LEVEL,
             field: "session_ttl, exclusive or priority",
         });
+        let selector = open.options.selector.as_ref().map(|_| Needs::SELECTOR);
         self.node
-            .await_level(needs.max(policy).max(options))
+            .await_level(needs.max(policy).max(options).max(selector))
             .await?;
         self.queue_shard(&open.address).await
     }

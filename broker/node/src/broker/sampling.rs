@@ -50,6 +50,8 @@ pub struct QueueSample {
     pub stats: QueueStats,
     /// Messages that wait for an earlier one with the same key.
     pub blocked: u64,
+    /// True if each consumer has a selector, and room for a message.
+    pub waits_for_matches: bool,
     /// What its declaration or a command has stopped.
     pub paused: Paused,
     /// True for an orphan.
@@ -330,6 +332,7 @@ fn sample(shard: &Shard, view: &CatalogueView, log: LogId, recent: Wall) -> LogS
         spec: Arc::clone(queue.spec()),
         stats: queue.stats(),
         blocked: queue.blocked(),
+        waits_for_matches: queue.waits_for_matches(),
         paused: queue.paused(),
         is_frozen: queue.is_frozen(),
         is_seeking: !queue.starts().is_empty(),

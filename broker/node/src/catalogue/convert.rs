@@ -2,6 +2,7 @@
 
 use millrace_engine::catalogue::{BindingStart, DeclaredBinding};
 use millrace_proto::v1;
+use millrace_types::Expression;
 
 use crate::pumps::timestamp;
 
@@ -37,5 +38,6 @@ pub fn encoded_binding(binding: &DeclaredBinding) -> v1::Binding {
             BindingStart::At(at) => Some(timestamp(*at)),
             BindingStart::Earliest | BindingStart::Now => None,
         },
+        selector: Expression::text_of(filter.selector.as_ref()).to_owned(),
     }
 }

@@ -9,6 +9,7 @@ use prost::Message as _;
 
 use super::view::CatalogueView;
 use crate::pumps::has_header;
+use crate::selectable::Selectable;
 
 /// Where a message goes that is sent to an exchange.
 #[derive(Debug, Default)]
@@ -33,7 +34,13 @@ impl CatalogueView {
         // These filters apply at all times.
         let (index, any_time) = (self.subscribers(), Wall::from_millis(0));
         index
-            .selecting(topic, &message.subject, any_time, header_is)
+            .selecting(
+                topic,
+                &message.subject,
+                any_time,
+                &Selectable(message),
+                header_is,
+            )
             .len()
     }
 
@@ -46,10 +53,10 @@ impl CatalogueView {
         &'a self,
         exchange: &'a Address,
         keys: &[&str],
-        headers: &[Header],
+        message: &Message,
     ) -> Result<Vec<&'a Address>, Refusal> {
         Ok(self
-            .routes(exchange, keys, headers, Passage::Direct)?
+            .routes(exchange, keys, message, Passage::Direct)?
             .targets)
     }
 
@@ -76,15 +83,20 @@ impl CatalogueView {
         &'a self,
         exchange: &'a Address,
         keys: &[&str],
-        headers: &[Header],
+        message: &Message,
         passage: Passage,
     ) -> Result<MessageRoutes<'a>, Refusal> {
         let values = |name: &str| -> Vec<HeaderValue> {
-            let named = headers.iter().filter(|header| header.name == name);
+            let named = message.headers.iter().filter(|header| header.name == name);
             named.map(|it| header_value(it.value.as_ref())).collect()
         };
-        let (topology, headers) = (self.topology()?, &values);
-        let (targets, passed) = topology.trace(exchange, Envelope { keys, headers }, passage);
+        let envelope = Envelope {
+            keys,
+            headers: &values,
+            fields: &Selectable(message),
+        };
+        let topology = self.topology()?;
+        let (targets, passed) = topology.trace(exchange, envelope, passage);
         let mut listened = Vec::new();
         if topology.has_listeners() {
             let passed = passed.into_iter();

@@ -8,6 +8,7 @@
 //! for messages that it left waiting. So no message waits here for long that another consumer could
 //! handle, and the next message is here when there is credit for it.
 
+mod drain;
 mod leases;
 #[cfg(test)]
 mod tests;
@@ -21,11 +22,12 @@ use std::time::{Duration, Instant};
 use millrace_engine::command::{Blame, LeaseId, Window};
 use millrace_engine::outcome::{Delivery, DueLease};
 use millrace_engine::{FailurePolicy, Gone};
-use millrace_types::{Count, LogId, Refusal, SessionId, ShardId};
+use millrace_types::{Count, Expression, LogId, Refusal, SessionId, ShardId};
 use tokio::sync::Notify;
 
 use super::SettleResults;
 use crate::broker::api::Credit;
+pub(crate) use drain::DrainStage;
 use leases::Leases;
 use verdicts::Verdicts;
 use window::{in_flight, in_flight_max};
@@ -47,12 +49,15 @@ pub(crate) struct Connection {
     pub(crate) queue: LogId,
     /// Time to live of the session; `None` stands for the node's.
     pub(crate) ttl: Option<Duration>,
+    pub(crate) selector: Option<Expression>,
     /// Whether leases end by time. Otherwise they end only with the session, so the client must not
     /// be silent.
     is_timed: bool,
     policy: FailurePolicy,
     state: Mutex<ConnectionState>,
     changed: Notify,
+    /// Wakes the connection's dispatcher, if it has one.
+    dispatch: Notify,
 }
 
 #[derive(Debug)]
@@ -84,6 +89,7 @@ struct ConnectionState {
     dry_since: Option<Instant>,
     /// Number of messages that the session may have in flight now; 0 while the client accepts none.
     open: Count,
+    drain: Option<DrainStage>,
     closed: bool,
     /// Whether the node is stopping. No deliveries are sent then, so that the client can finish.
     draining: bool,
@@ -116,6 +122,8 @@ pub(crate) enum Next {
     Read(Vec<Delivery>, u64),
     /// Ask the worker to open the session's window, and continue.
     Resume,
+    /// Report the end of a drain, and return these messages to the queue.
+    CaughtUp(Vec<Delivery>),
     /// Wait for a change.
     Wait,
     /// Stop, because the connection is closed.
@@ -160,6 +168,7 @@ impl Connection {
             shard: place.0,
             queue: place.1,
             ttl: None,
+            selector: None,
             is_timed: true,
             policy: FailurePolicy::Suspect,
             state: Mutex::new(ConnectionState {
@@ -177,12 +186,14 @@ impl Connection {
                 stuck_since: None,
                 dry_since: None,
                 open: wanted.min(window.messages),
+                drain: None,
                 closed: false,
                 draining: false,
                 is_relayed: false,
                 abandoned: false,
             }),
             changed: Notify::new(),
+            dispatch: Notify::new(),
         }
     }
 
@@ -194,6 +205,10 @@ impl Connection {
 
     pub(crate) fn with_policy(self, policy: FailurePolicy) -> Self {
         Self { policy, ..self }
+    }
+
+    pub(crate) fn with_selector(self, selector: Option<Expression>) -> Self {
+        Self { selector, ..self }
     }
 
     pub(crate) fn with_ttl(self, ttl: Option<Duration>) -> Self {
@@ -394,14 +409,13 @@ impl Connection {
         if state.closed {
             return Next::End;
         }
+        if let Some(caught_up) = state.end_drain() {
+            return caught_up;
+        }
         if state.abandoned || state.draining || state.is_silent || !state.has_credit() {
             return Next::Wait;
         }
-        let wanted = in_flight(state.leases.sent_len(), state.messages);
-        let wanted = wanted.min(state.window.messages);
-        let wanted = wanted.min(state.verdicts.in_flight_max());
-        if wanted > state.open {
-            state.open = wanted;
+        if state.drain.is_none() && state.widen() {
             return Next::Resume;
         }
         if !state.leases.is_waiting() {
@@ -506,6 +520,18 @@ impl ConnectionState {
         self.open = 0;
         (self.stuck_since, self.dry_since) = (None, None);
         Health::Stuck(self.leases.return_all())
+    }
+
+    /// Opens the window as far as the credit allows. Returns true if it has grown.
+    fn widen(&mut self) -> bool {
+        let wanted = in_flight(self.leases.sent_len(), self.messages);
+        let wanted = wanted.min(self.window.messages);
+        let wanted = wanted.min(self.verdicts.in_flight_max());
+        let grows = wanted > self.open && self.has_credit();
+        if grows {
+            self.open = wanted;
+        }
+        grows
     }
 
     fn has_credit(&self) -> bool {

@@ -21,10 +21,14 @@ const CACHE_PARTS: u64 = 16;
 pub(super) const INLINE_BYTES_MAX: usize = 256 << 10;
 /// A larger batch is not likely to unpack within `INLINE_BYTES_MAX`.
 const INLINE_PACKED_BYTES_MAX: usize = 64 << 10;
+/// Upper bound of the pages that the selectors of consumers work on at a time.
+const SCANS_MAX: usize = 2;
 
 pub(crate) struct Readers {
     /// Bounds concurrent reads of message bodies from the disk.
     pub(super) places: Arc<Semaphore>,
+    /// Makes the scans of selectors take turns, page by page.
+    pub(crate) scans: Semaphore,
     turn: Arc<Semaphore>,
     cache: Mutex<UnpackedCache>,
 }
@@ -35,6 +39,7 @@ impl Readers {
         let cache_bytes = usize::try_from(cache_bytes).unwrap_or(usize::MAX);
         Self {
             places: Arc::new(Semaphore::new(DISK_READS.of(options))),
+            scans: Semaphore::new(SCANS_MAX),
             turn: Arc::new(Semaphore::new(1)),
             cache: Mutex::new(UnpackedCache::new(cache_bytes)),
         }

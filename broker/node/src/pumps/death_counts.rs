@@ -94,7 +94,7 @@ pub(super) fn returns_to(message: &[u8], queue: &Address) -> bool {
 
 /// The headers by which an exchange routes a dead letter: its own, and `x-first-death-*` and
 /// `x-last-death-*` as RabbitMQ's clients see them. These are not stored.
-pub(super) fn routing_headers(letter: &Message) -> Vec<Header> {
+fn routing_headers(letter: &Message) -> Vec<Header> {
     let counts = &letter.death_counts;
     let mut headers = letter.headers.clone();
     headers.retain(|header| !header.name.starts_with("x-last-death-"));
@@ -126,6 +126,14 @@ pub(super) fn routing_headers(letter: &Message) -> Vec<Header> {
 fn name_in(address: &str) -> String {
     let address = address.parse::<Address>().ok();
     address.map_or_else(String::new, |address| address.name().to_owned())
+}
+
+/// A dead letter as exchanges see it.
+pub(super) fn for_routing(letter: &Message) -> Message {
+    Message {
+        headers: routing_headers(letter),
+        ..letter.clone()
+    }
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
 //! Reads the few fields of an encoded `millrace.v1.Message` that a node needs: those for routing,
-//! and those of a dead letter. The payload is skipped, never decoded.
+//! and those of a dead letter. The payload is never copied for routing.
 
 use bytes::Bytes;
 use millrace_engine::catalogue::DeadRoute;
 use millrace_engine::outcome::{DeadLetter, DeathCause};
 use millrace_engine::routing::{Matcher, TopicIndex};
-use millrace_proto::v1::{Death, Header, death, header};
+use millrace_proto::v1::{self, Death, Header, death, header};
 use millrace_storage::StoredRecord;
 use millrace_storage::records::framed_bytes;
 use millrace_types::{Address, BATCH_BYTES_MAX, LogId, Wall};
@@ -13,6 +13,7 @@ use prost::Message as _;
 use prost::encoding::{DecodeContext, WireType, decode_key, message, skip_field, string};
 
 use super::death_counts;
+use crate::selectable::Selectable;
 
 /// Number of the field `millrace.v1.Message.subject`.
 const SUBJECT_FIELD: u32 = 3;
@@ -24,15 +25,6 @@ const DEATH_FIELD: u32 = 20;
 const EARLIER_DEATHS_FIELD: u32 = 23;
 /// Upper bound of the earlier deaths that a message keeps.
 const EARLIER_DEATHS_MAX: usize = 15;
-
-/// The fields that routing uses.
-#[derive(Clone, PartialEq, prost::Message)]
-struct RoutingFields {
-    #[prost(string, tag = "3")]
-    subject: String,
-    #[prost(message, repeated, tag = "4")]
-    headers: Vec<Header>,
-}
 
 /// The records of all deaths so far.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -73,12 +65,12 @@ pub(crate) struct Unreadable(String);
 /// `false`. Other types match only a condition without a value.
 pub(crate) fn is_wanted<'a>(
     filters: impl IntoIterator<Item = &'a Matcher>,
-    message: &[u8],
+    message: &Bytes,
 ) -> Result<bool, Unreadable> {
-    let routed = RoutingFields::decode(message).map_err(|error| Unreadable(error.to_string()))?;
-    let header_is = |name: &str, value: Option<&str>| routed.has_header(name, value);
+    let routed = v1::Message::decode(message.clone()).map_err(unreadable)?;
+    let header_is = |name: &str, value: Option<&str>| has_header(&routed.headers, name, value);
     let mut filters = filters.into_iter();
-    Ok(filters.any(|filter| filter.matches(&routed.subject, header_is)))
+    Ok(filters.any(|filter| filter.matches(&routed.subject, &Selectable(&routed), header_is)))
 }
 
 /// The queues of an index that have a filter for a message of a topic.
@@ -87,15 +79,15 @@ pub(super) fn selecting(
     topic: &Address,
     record: &StoredRecord,
 ) -> Result<Vec<LogId>, Unreadable> {
-    let routed = RoutingFields::decode(&record.message[..]).map_err(unreadable)?;
-    let header_is = |name: &str, value: Option<&str>| routed.has_header(name, value);
-    Ok(index.selecting(topic, &routed.subject, record.stored_at, header_is))
-}
-
-impl RoutingFields {
-    fn has_header(&self, name: &str, value: Option<&str>) -> bool {
-        has_header(&self.headers, name, value)
-    }
+    let routed = v1::Message::decode(record.message.clone()).map_err(unreadable)?;
+    let header_is = |name: &str, value: Option<&str>| has_header(&routed.headers, name, value);
+    Ok(index.selecting(
+        topic,
+        &routed.subject,
+        record.stored_at,
+        &Selectable(&routed),
+        header_is,
+    ))
 }
 
 /// Whether a header has a name and, unless that is `None`, a value.
@@ -453,8 +445,9 @@ mod tests {
                     })
                     .collect(),
                 any: false,
+                selector: None,
             };
-            is_wanted(&[Matcher::new(&filter).unwrap()], &message).unwrap()
+            is_wanted(&[Matcher::new(&filter).unwrap()], &message.clone().into()).unwrap()
         };
         assert!(wanted(
             "orders.*",
@@ -468,7 +461,7 @@ mod tests {
 
     #[test]
     fn bytes_that_are_no_message_are_an_error() {
-        assert!(is_wanted(&[], &[0xff, 0xff]).is_err());
+        assert!(is_wanted(&[], &Bytes::from_static(&[0xff, 0xff])).is_err());
         let bytes = Bytes::from_static(&[0x0a, 9]);
         assert!(bury(&stored(&bytes, 5), &queue(), &dead("", 0), History::All).is_err());
     }

@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use millrace_engine::command::{Command, Entry, LeaseId, Settle, Settlement};
+use millrace_engine::command::{Command, Entry};
 use millrace_engine::outbox::OutboxChange;
 use millrace_engine::outcome::{Delivery, Effect, Outcome};
 use millrace_engine::{Ahead, DecodeError, Shard};
@@ -43,6 +43,7 @@ use crate::activity::counts::Counted;
 use crate::activity::tallies::ShardTallies;
 use crate::catalogue::logs::{Extent, Known};
 use crate::consumer::connection::Connection;
+use crate::consumer::release;
 use crate::consumer::waiters::{Waiter, Waiters};
 use crate::host::Host;
 use crate::host::clock::Skips;
@@ -62,6 +63,8 @@ pub(crate) type DataShard = ShardReplica<DataWork>;
 #[derive(Default)]
 pub(crate) struct DataWork {
     connections: BTreeMap<SessionId, Arc<Connection>>,
+    /// The connected sessions that have a selector, by queue. Ended ones stay for a moment.
+    selecting: BTreeSet<(LogId, SessionId)>,
     /// Records about connections that the log has refused for a moment, in their order. Without
     /// them, the session of a lost connection would stay attached until the next election.
     unrecorded: Vec<Command>,
@@ -264,6 +267,7 @@ impl DataShard {
     fn note(&mut self, command: &Command, outcome: &Outcome) {
         match command {
             Command::Tick => self.work.tick = false,
+            Command::SetWindow { session, .. } => self.wake_dispatcher(*session),
             Command::Trim { partition, .. } => {
                 self.work.trims = self.work.trims.saturating_sub(1);
                 self.publish_extent(*partition);
@@ -397,22 +401,8 @@ impl DataShard {
         if deliveries.is_empty() {
             return;
         }
-        let settlements = deliveries
-            .iter()
-            .map(|delivery| Settlement {
-                owner,
-                held: LeaseId {
-                    offset: delivery.offset,
-                    acquired: delivery.acquired,
-                },
-                settle: Settle::Release { delay_ms: 0 },
-                lease_ms: None,
-            })
-            .collect();
-        self.propose(
-            Proposal::silent(self.id, Command::Settle { queue, settlements }),
-            now,
-        );
+        let command = release(queue, owner, deliveries, 0);
+        self.propose(Proposal::silent(self.id, command), now);
     }
 
     fn carry_out(&mut self, effect: Effect, now: Instant) {
@@ -443,6 +433,7 @@ impl DataShard {
             }
             Effect::SessionClosed { session } => self.session_closed(session),
             Effect::Available { queue, ready } => {
+                self.wake_selecting(queue);
                 let suspects = self
                     .shard()
                     .queue(queue)

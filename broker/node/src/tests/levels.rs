@@ -108,6 +108,7 @@ fn a_question_needs_what_its_commands_need() {
         policy: millrace_engine::FailurePolicy::Suspect,
         user: None,
         sharing: Default::default(),
+        selector: None,
     };
     let propose = |lease_ms| Question::Propose {
         shard,

@@ -190,7 +190,7 @@ async fn take(
                     return Err(refusal);
                 }
             }
-            ConsumerEvent::LeasesLost(_) | ConsumerEvent::Drain => {}
+            ConsumerEvent::LeasesLost(_) | ConsumerEvent::Drain | ConsumerEvent::CaughtUp => {}
             ConsumerEvent::Closed(refusal) => return Err(refusal),
         }
     }

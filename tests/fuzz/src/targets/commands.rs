@@ -92,6 +92,7 @@ fn continue_work(mut shard: Shard) {
             policy: millrace_engine::FailurePolicy::Suspect,
             user: None,
             sharing: Default::default(),
+            selector: None,
         });
         let number = 1;
         commands.push(Command::ConfirmDead { queue, number });

@@ -26,6 +26,7 @@ pub(crate) fn check(bytes: &[u8]) {
         pattern: pattern.clone(),
         headers: conditions(&mut input),
         any: flags & 1 != 0,
+        selector: None,
     };
     let Ok(parsed) = Pattern::parse(&pattern) else {
         assert!(
@@ -72,7 +73,7 @@ pub(crate) fn check(bytes: &[u8]) {
                 holding == conditions
             });
     assert_eq!(
-        matcher.matches(&subject, has),
+        matcher.matches(&subject, &(), has),
         expected,
         "{filter:?} {headers:?}"
     );

@@ -408,7 +408,7 @@ impl Listening {
                         self.client.tell(&Event::Lost { tag: Tag(tag) });
                     }
                 }
-                ConsumerEvent::Drain => {}
+                ConsumerEvent::Drain | ConsumerEvent::CaughtUp => {}
                 ConsumerEvent::Closed(refusal) => {
                     why = Some(refusal);
                     break;

@@ -263,7 +263,8 @@ async fn consume(broker: &Broker, work: Work) -> Result<(), Refusal> {
             }
             Some(ConsumerEvent::Settled(results)) => settled += u64::from(results.settled),
             Some(ConsumerEvent::Closed(refusal)) => return Err(refusal),
-            Some(ConsumerEvent::LeasesLost(_) | ConsumerEvent::Drain) | None => break,
+            Some(ConsumerEvent::LeasesLost(_) | ConsumerEvent::Drain | ConsumerEvent::CaughtUp)
+            | None => break,
         }
     }
     consumer.close().await

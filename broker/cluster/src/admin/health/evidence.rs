@@ -101,6 +101,9 @@ fn in_flight(it: &Situation<'_>) -> Option<String> {
 /// Says what became of the consumers, if there are none.
 fn unattended(it: &Situation<'_>) -> Option<String> {
     let course = it.course;
+    if it.is_unmatched() {
+        return Some("Each consumer has a selector, and none matches the oldest message.".into());
+    }
     if it.seen.consumers > 0 || it.keeps_dead_letters() {
         return None;
     }

@@ -64,6 +64,8 @@ pub(super) struct Observation {
     pub(super) oldest: Option<Wall>,
     /// Connected consumers, or members of a group.
     pub(super) consumers: u32,
+    /// True if each consumer has a selector, and room for a message.
+    pub(super) waits_for_matches: bool,
     pub(super) audience: Audience,
     pub(super) paused: Paused,
     /// The part of `paused` that is in the declaration.

@@ -97,6 +97,7 @@ impl FoundQueue {
             expires: spec.rules.ttl_ms.is_some() && spec.rules.buries_expired,
             oldest: stats.waiting_since,
             consumers: stats.consumers,
+            waits_for_matches: sample.waits_for_matches,
             audience: self.audience,
             paused: sample.paused,
             declared_pause: spec.rules.paused,

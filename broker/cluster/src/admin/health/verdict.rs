@@ -54,7 +54,7 @@ impl Situation<'_> {
             Kind::Paused => seen.is_frozen || seen.is_on_hold || seen.paused != Paused::Nothing,
             Kind::Full => is_open && (self.is_at_limit() || self.shortage().is_some()),
             Kind::BindingStalled => matches!(blockage, Some(BindingBlockage::Stalled(_))),
-            Kind::NobodyConsumes => delivers && self.lacks_consumers(),
+            Kind::NobodyConsumes => delivers && (self.lacks_consumers() || self.is_unmatched()),
             Kind::WaitsForTransaction => seen.behind_transactions > 0 && self.has_consumers(),
             Kind::ConsumersStuck => delivers && self.is_stuck(),
             Kind::Failing => seen.parked > 0 || self.fails_mostly(),
@@ -156,6 +156,15 @@ impl Situation<'_> {
         (timing.has_passed(span, growth.since, self.time.now)).then_some(growth)
     }
 
+    /// True if old messages wait although all consumers have room: their selectors leave them out.
+    pub(super) fn is_unmatched(&self) -> bool {
+        let (seen, quiet) = (self.seen, self.time.timing.quiet);
+        seen.waits_for_matches
+            && seen.ready > 0
+            && !self.is_within(quiet, seen.oldest.max(self.course.polled))
+            && !self.keeps_dead_letters()
+    }
+
     /// Messages in flight count if they can only be those of a consumer that is gone.
     fn lacks_consumers(&self) -> bool {
         let is_left_behind = self.course.exit.is_some() && self.course.polled.is_none();
@@ -174,7 +183,7 @@ impl Situation<'_> {
     fn is_stuck(&self) -> bool {
         let (seen, timing) = (self.seen, self.time.timing);
         // Messages may wait behind one with their key that is parked or delayed.
-        let could_move = seen.in_flight > 0 || seen.delayed == 0;
+        let could_move = (seen.in_flight > 0 || seen.delayed == 0) && !seen.waits_for_matches;
         let is_held_up = self.course.lapsed > 0 || (seen.waiting() > 0 && could_move);
         let buffers =
             seen.consumers > 0 && seen.in_flight > AT_WORK_MAX * u64::from(seen.consumers);

@@ -1,32 +1,46 @@
 //! Says in a few words why a binding fits a message or not. Decides nothing. Pure.
 
 use millrace_engine::exchange::{Condition, ExchangeType, Matching, Selector};
+use millrace_node::Selectable;
 use millrace_proto::v1;
 
 use super::values;
 
 pub(super) const ORPHAN: &str = "the destination is an orphan: its declaration was removed";
+const UNKNOWN: &str = "the selector is unknown: a header is missing or has another type";
 
 pub(super) fn fitting(kind: ExchangeType, selector: &Selector) -> String {
-    let has_conditions =
+    let compares =
         !selector.conditions().is_empty() && selector.matching() != Matching::NotCompared;
+    let conditions = match (compares, &selector.expression) {
+        (false, None) => None,
+        (true, None) => Some("the headers fit"),
+        (false, Some(_)) => Some("the selector is true"),
+        (true, Some(_)) => Some("the headers and the selector fit"),
+    };
     let key = match kind {
         ExchangeType::Topic => "the subject fits the pattern",
         ExchangeType::Direct => "the subject equals the key",
         ExchangeType::ConsistentHash => "the hash of the subject chooses this binding",
-        ExchangeType::Fanout | ExchangeType::Headers if has_conditions => {
-            return "the headers fit".to_owned();
+        ExchangeType::Fanout | ExchangeType::Headers => {
+            return conditions
+                .unwrap_or("the binding takes every message")
+                .to_owned();
         }
-        ExchangeType::Fanout | ExchangeType::Headers => "the binding takes every message",
     };
-    match has_conditions {
-        true => format!("{key}, and the headers fit"),
-        false => key.to_owned(),
+    match conditions {
+        Some(conditions) => format!("{key}, and {conditions}"),
+        None => key.to_owned(),
     }
 }
 
 /// One reason why a binding does not take a message.
 pub(super) fn differing(kind: ExchangeType, selector: &Selector, message: &v1::Message) -> String {
+    match (selector.expression.as_ref()).map(|it| it.evaluate(&Selectable(message))) {
+        Some(Some(false)) => return "the selector is false".to_owned(),
+        Some(None) => return UNKNOWN.to_owned(),
+        Some(Some(true)) | None => {}
+    }
     let values = |name: &str| values(message, name);
     if selector.accepts(&values) {
         return match kind {

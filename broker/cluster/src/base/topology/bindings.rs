@@ -68,6 +68,7 @@ pub(crate) fn binding(field: &str, binding: &v1::Binding) -> Result<DeclaredBind
         pattern: binding.pattern.clone(),
         headers,
         any,
+        selector: argument::selector(&part("selector"), &binding.selector)?,
     };
     Matcher::new(&filter).map_err(|error| invalid(part("pattern"), error.to_string()))?;
     Ok(DeclaredBinding {
@@ -143,6 +144,7 @@ mod tests {
                 r#match: v1::binding::Match::All.into(),
                 start: start.into(),
                 start_at,
+                selector: "n > 1".into(),
             };
             assert_eq!(encoded_binding(&binding("b", &wire).unwrap()), wire);
         }

@@ -10,11 +10,11 @@ use millrace_proto::v1;
 use millrace_proto::v1::binding::Match;
 use millrace_proto::v1::exchange::Type;
 use millrace_proto::v1::header::Value;
-use millrace_types::{Address, Refusal, SUBJECT_BYTES_MAX};
+use millrace_types::{Address, Expression, Refusal, SUBJECT_BYTES_MAX};
 use prost::Message as _;
 
 use super::{declarable, deletion, message_bytes, to_exchanges};
-use crate::base::argument::{invalid, length, over};
+use crate::base::argument::{self, invalid, length, over};
 
 /// Upper bound of `Exchange.client_data`.
 const CLIENT_DATA_BYTES_MAX: usize = 4 << 10;
@@ -165,10 +165,11 @@ pub(crate) fn exchange_binding(
         let name = header.name;
         conditions.push(Condition { name, expected });
     }
+    let expression = argument::selector(&part("selector"), &binding.selector)?;
     Ok(ExchangeBinding {
         destination: declarable(&wire.queue)?,
         source: topic(&part("topic"), &binding.topic)?,
-        selector: Selector::new(binding.pattern, conditions, matching),
+        selector: Selector::new(binding.pattern, conditions, matching).with(expression),
     })
 }
 
@@ -197,6 +198,7 @@ pub(crate) fn encoded_exchange_binding(binding: &ExchangeBinding) -> v1::QueueBi
         binding: Some(v1::Binding {
             topic: binding.source.to_string(),
             pattern: selector.key.clone(),
+            selector: Expression::text_of(selector.expression.as_ref()).to_owned(),
             headers: headers.collect(),
             r#match: matching.map_or(0, |it| it.0.into()),
             ..v1::Binding::default()

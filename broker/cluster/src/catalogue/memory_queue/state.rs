@@ -141,6 +141,7 @@ impl MemoryState {
                 is_exclusive: open.options.exclusive,
                 priority: open.options.priority,
             },
+            selector: None,
         };
         self.apply(command).map(|_| session)
     }

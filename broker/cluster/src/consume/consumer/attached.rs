@@ -68,6 +68,13 @@ impl Attached {
         }
     }
 
+    pub(super) fn drain(&mut self) {
+        match self {
+            Self::Here(consumer, _) => consumer.drain(),
+            Self::There(session) => session.frames().drain(),
+        }
+    }
+
     pub(super) fn set_window(&self, messages: u32) {
         match self {
             Self::Here(consumer, _) => consumer.set_window(messages),

@@ -43,6 +43,8 @@ pub(super) struct Following {
     search_max: Duration,
     /// True if the window has changed while the session was being attached.
     is_window_untold: bool,
+    /// True from a drain until its answer. A new leader is asked again.
+    awaits_caught_up: bool,
     contact: Contact,
     ledger: Ledger,
     /// Connection to the leader; `None` while the session is being attached again, and after its
@@ -91,6 +93,7 @@ impl Following {
             session: opened.session,
             search_max: opened.session_ttl.max(SEARCH_MIN),
             is_window_untold: false,
+            awaits_caught_up: false,
             contact: Contact::new(opened.session_ttl, Instant::now()),
             ledger,
             open,
@@ -104,6 +107,11 @@ impl Following {
     pub(super) fn credit(&mut self, more: Credit) {
         self.ledger.credit(more);
         self.tell_credit();
+    }
+
+    pub(super) fn drain(&mut self) {
+        self.awaits_caught_up = true;
+        self.attached.iter_mut().for_each(Attached::drain);
     }
 
     fn tell_credit(&mut self) {
@@ -194,6 +202,9 @@ impl Following {
                             self.attached = Some(attached);
                             self.contact.confirm(Instant::now());
                             self.tell_credit();
+                            if self.awaits_caught_up {
+                                self.drain();
+                            }
                             None
                         }
                         Err(refusal) => Some(ConsumerEvent::Closed(refusal)),
@@ -219,6 +230,11 @@ impl Following {
             Some(ConsumerEvent::LeasesLost(tags)) => {
                 let lost = self.ledger.lost(tags);
                 (!lost.is_empty()).then_some(ConsumerEvent::LeasesLost(lost))
+            }
+            Some(ConsumerEvent::CaughtUp) => {
+                self.awaits_caught_up = false;
+                self.ledger.caught_up();
+                Some(ConsumerEvent::CaughtUp)
             }
             // Another node is draining, so the queue gets a new leader.
             Some(ConsumerEvent::Drain) if !is_draining => {

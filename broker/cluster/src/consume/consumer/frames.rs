@@ -41,6 +41,8 @@ struct Said {
     /// True if a sign of life is sent without a ping, because the session has a short time to live.
     /// A ping can wait behind messages that the client has no memory for.
     tells_life: bool,
+    /// True if a drain has to follow the credit and the settlements.
+    drain: bool,
     close: bool,
     /// True if the client has disconnected without closing the session.
     gone: bool,
@@ -108,6 +110,15 @@ impl Frames {
         if said.due_credit().messages > 0 {
             self.more.notify_one();
         }
+    }
+
+    pub(super) fn drain(&self) {
+        self.say(|said| said.drain = true);
+    }
+
+    /// Notes that a drain has voided the credit for messages.
+    pub(super) fn caught_up(&self) {
+        self.say(|said| (said.at_leader, said.credit.messages) = (0, 0));
     }
 
     pub(super) fn settle(&self, sequence: u64, tags: Vec<SettleTag>) {
@@ -215,6 +226,9 @@ impl Said {
         }
         if let Some(settle) = self.settles.pop_front() {
             return Some(Frame::Settle(settle));
+        }
+        if std::mem::take(&mut self.drain) {
+            return Some(Frame::Drain(v1::ConsumeDrain {}));
         }
         if self.life == Life::Told {
             self.life = Life::Quiet;

@@ -78,6 +78,12 @@ impl Ledger {
         Credit { messages, bytes }
     }
 
+    /// Voids the credit for messages.
+    pub(super) const fn caught_up(&mut self) {
+        self.left.messages = 0;
+        self.untold.messages = 0;
+    }
+
     pub(super) fn delivered(&mut self, delivered: &[Delivered]) {
         let bytes: usize = delivered.iter().map(|one| one.message.len()).sum();
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);

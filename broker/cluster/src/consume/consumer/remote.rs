@@ -11,7 +11,7 @@ use std::time::Duration;
 use millrace_node::{ConsumerEvent, Credit, OpenConsumer, SettleResults};
 use millrace_proto::encoded::consume_reply::Reply;
 use millrace_proto::{encoded, v1};
-use millrace_types::{ErrorCode, Refusal, SessionId};
+use millrace_types::{ErrorCode, Expression, Refusal, SessionId};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tonic::Status;
@@ -146,6 +146,10 @@ impl RemoteSession {
             Some(Reply::Results(results)) => ConsumerEvent::Settled(settled(results)),
             Some(Reply::Lost(v1::LeasesLost { tags })) => ConsumerEvent::LeasesLost(tags),
             Some(Reply::Drain(_)) => ConsumerEvent::Drain,
+            Some(Reply::CaughtUp(_)) => {
+                self.frames.caught_up();
+                ConsumerEvent::CaughtUp
+            }
             Some(Reply::Ping(_)) => return self.frames.asked(),
             // The frame repeats the first one, or comes from a later version. Neither needs an
             // action.
@@ -241,6 +245,7 @@ fn opening(open: &OpenConsumer) -> v1::ConsumeOpen {
         session_ttl: open.options.session_ttl.map(wire::duration),
         exclusive: open.options.exclusive,
         priority: open.options.priority,
+        selector: Expression::text_of(open.options.selector.as_ref()).to_owned(),
     }
 }
 

@@ -161,6 +161,7 @@ impl Member {
                         self.settling = self.settling.saturating_sub(1);
                     }
                     Some(ConsumerEvent::LeasesLost(_) | ConsumerEvent::Drain) => {}
+                    Some(ConsumerEvent::CaughtUp) => {}
                     Some(ConsumerEvent::Closed(_)) | None => return End::Closed,
                 },
                 () = fed => {}

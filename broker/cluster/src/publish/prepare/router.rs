@@ -124,7 +124,7 @@ impl<'a> Router<'a> {
         let keys = once(&message.subject).chain(more_keys);
         let keys: Vec<&str> = keys.map(String::as_str).collect();
         self.view
-            .routes(address, &keys, &message.headers, self.view.passage(message))
+            .routes(address, &keys, message, self.view.passage(message))
     }
 
     /// Checks the subjects of a message, and notes the exchange in it.

@@ -143,5 +143,6 @@ pub(super) fn open(
         policy: millrace_engine::FailurePolicy::Suspect,
         user: None,
         sharing: Default::default(),
+        selector: None,
     }
 }

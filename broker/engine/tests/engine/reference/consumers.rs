@@ -182,6 +182,7 @@ impl World {
             lease_ms: None,
             policy,
             sharing,
+            selector: None,
         });
         let outcome = &applied.outcome;
         let is_in_use = matches!(outcome, Outcome::Refused(it) if it.code == ErrorCode::InUse);

@@ -109,6 +109,7 @@ impl Channel {
                 session_ttl: Some(SESSION_TTL),
                 exclusive: consume.exclusive,
                 priority: asked.priority,
+                selector: None,
             },
         };
         let (client, caller) = (&self.client, self.client.caller());

@@ -190,7 +190,9 @@ impl Subscription {
                     None => Ok(()),
                 }
             }
-            Some(ConsumerEvent::LeasesLost(_) | ConsumerEvent::Drain) => Ok(()),
+            Some(ConsumerEvent::LeasesLost(_) | ConsumerEvent::Drain | ConsumerEvent::CaughtUp) => {
+                Ok(())
+            }
             Some(ConsumerEvent::Closed(refusal)) => Err(self.ended(refusal).await),
             None => Err(Notice::Failed(Fault::shutdown())),
         }

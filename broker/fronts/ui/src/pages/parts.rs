@@ -388,5 +388,9 @@ pub(super) fn condition(binding: &v1::Binding) -> Markup {
             }
         }
         @if binding.headers.len() > 4 { small { " and more" } }
+        @if !binding.selector.is_empty() {
+            small { " where " }
+            code { (Short(&binding.selector, 80)) }
+        }
     }
 }

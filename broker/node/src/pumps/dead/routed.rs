@@ -20,7 +20,7 @@ use millrace_storage::records::push_record;
 use millrace_types::{Address, ErrorCode, LogId, MESSAGE_BYTES_MAX, Refusal, ShardId};
 use prost::Message as _;
 
-use super::super::death_counts::{is_cycle, routing_headers};
+use super::super::death_counts::{for_routing, is_cycle};
 use super::super::delayed::delayed_record;
 use super::super::numbered::{self, Halt};
 use super::super::{Job, PumpEnd, Pumps, STEP_BYTES_MAX, message};
@@ -227,7 +227,7 @@ fn targets(
     } else {
         &route.to
     };
-    let routes = view.routes(start, &keys, &routing_headers(letter), view.passage(letter))?;
+    let routes = view.routes(start, &keys, &for_routing(letter), view.passage(letter))?;
     let mut targets = routes.targets;
     targets.retain(|target| !is_cycle(&letter.death_counts, &target.to_string()));
     let owned = |all: Vec<&Address>| all.into_iter().cloned().collect();

@@ -13,7 +13,7 @@ use millrace_engine::{Shard, Way};
 use millrace_proto::v1::Message;
 use millrace_types::{Address, LiveSource, Refusal, ShardId, Wall};
 
-use super::super::death_counts::{is_cycle, routing_headers};
+use super::super::death_counts::{for_routing, is_cycle};
 use super::super::delayed::{self, delayed_record};
 use super::super::{PumpEnd, STEP_MESSAGES_MAX, numbered};
 use super::{confirm, read, refused};
@@ -127,7 +127,7 @@ impl<'a> Routes<'a> {
             false => view.routes(
                 exchange,
                 &[&message.subject],
-                &decoded.headers,
+                &decoded,
                 view.passage(&decoded),
             )?,
         };
@@ -171,9 +171,9 @@ fn due_routes<'a>(
     let keys = std::iter::once(&message.subject).chain(more_keys);
     let keys = Vec::from_iter(keys.map(String::as_str));
     if message.death.is_none() {
-        return view.routes(exchange, &keys, &message.headers, Passage::Due);
+        return view.routes(exchange, &keys, message, Passage::Due);
     }
-    let mut routes = view.routes(exchange, &keys, &routing_headers(message), Passage::Due)?;
+    let mut routes = view.routes(exchange, &keys, &for_routing(message), Passage::Due)?;
     (routes.targets).retain(|target| !is_cycle(&message.death_counts, &target.to_string()));
     Ok(routes)
 }

@@ -60,6 +60,9 @@ impl DataShard {
             connection.tell(Notice::Lost(begun.lost.to_vec()));
         }
         let session = connection.session;
+        if connection.selector.is_some() {
+            self.work.selecting.insert((connection.queue, session));
+        }
         if let Some(old) = self.work.connections.insert(session, connection) {
             old.tell(Notice::Closed(Refusal::new(
                 ErrorCode::SessionExpired,
@@ -68,6 +71,20 @@ impl DataShard {
             // The client may have attached again before the shard recorded everything that the old
             // connection had sent.
             self.note_all_sent(&old, epoch, now);
+        }
+    }
+
+    /// Makes the sessions with selectors look at the ready messages of a queue.
+    pub(super) fn wake_selecting(&self, queue: LogId) {
+        let from = self.work.selecting.range((queue, SessionId::default())..);
+        for (_, session) in from.take_while(|it| it.0 == queue) {
+            self.wake_dispatcher(*session);
+        }
+    }
+
+    pub(super) fn wake_dispatcher(&self, session: SessionId) {
+        if let Some(connection) = self.work.connections.get(&session) {
+            connection.wake_dispatcher();
         }
     }
 
@@ -316,6 +333,8 @@ impl DataShard {
     /// all sessions to the queue's current limit.
     pub(super) fn check_connections(&mut self, now: Instant) {
         self.fit_windows(now);
+        let connections = &self.work.connections;
+        (self.work.selecting).retain(|(_, session)| connections.contains_key(session));
         let (ttl, stall) = (
             self.node.options.session_ttl,
             self.node.options.consumer_stall,

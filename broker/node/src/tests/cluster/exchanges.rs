@@ -53,7 +53,9 @@ impl Cluster {
     /// The number of queues to which a node would send a message now.
     async fn routed(&self, node: usize) -> Result<usize, Refusal> {
         let view = self.broker(node).routing_view().await?;
-        Ok(view.route(&address(EXCHANGE), &["k"], &[])?.len())
+        Ok(view
+            .route(&address(EXCHANGE), &["k"], &Default::default())?
+            .len())
     }
 }
 

@@ -187,7 +187,10 @@ fn data_command(kinds: &mut Kinds, command: &Command) {
             Command::OpenSession { sharing: Sharing { priority: ..=-1 | 1.., .. }, .. },
             Command::NoteUse { usage: Some(Usage::Cancelled(_)), .. }, Command::NoteUse { .. },
         ],
-        5: [Command::Renumber { .. }, Command::ExpireRestored, Command::Transaction { .. }],
+        5: [
+            Command::Renumber { .. }, Command::ExpireRestored, Command::Transaction { .. },
+            Command::Pick { .. },
+        ],
         3: [
             Command::OpenSession { lease_ms: Some(LEASE_UNTIMED), .. },
             Command::OpenSession { lease_ms: Some(_), .. },
@@ -306,7 +309,7 @@ fn queue_spec(kinds: &mut Kinds, spec: &QueueSpec) {
             1: [topic, partitions, filters], 3: [start], 4: [period, times],
         );
         for filter in filters {
-            settings!(kinds, Filter = filter, 1: [pattern, headers, any]);
+            settings!(kinds, Filter = filter, 1: [pattern, headers, any], 5: [selector]);
             for condition in headers {
                 settings!(kinds, HeaderCondition = condition, 1: [name, value]);
             }

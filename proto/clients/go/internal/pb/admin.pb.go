@@ -810,7 +810,7 @@ type RouteRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Address of an exchange or stored topic.
 	Address string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
-	// Only its subject and headers count.
+	// Its payload does not count.
 	Message *Message `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
 	// Fills in `RouteResponse.bindings`.
 	Explain       bool `protobuf:"varint,3,opt,name=explain,proto3" json:"explain,omitempty"`

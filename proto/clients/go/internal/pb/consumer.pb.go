@@ -211,7 +211,7 @@ func (x PeekedMessage_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PeekedMessage_State.Descriptor instead.
 func (PeekedMessage_State) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{26, 0}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{28, 0}
 }
 
 // At most 10000 tags, and 10000 copies of messages with 16 MiB for 1024 queues and partitions.
@@ -722,6 +722,7 @@ type ConsumeFrame struct {
 	//	*ConsumeFrame_Settle
 	//	*ConsumeFrame_Pong
 	//	*ConsumeFrame_Close
+	//	*ConsumeFrame_Drain
 	Frame isConsumeFrame_Frame `protobuf_oneof:"frame"`
 	// May be set in any frame: tags of deliveries that the client has begun to handle since its last
 	// frame and has not settled. If the client vanishes, these deliveries count as failed, and those
@@ -823,6 +824,15 @@ func (x *ConsumeFrame) GetClose() *ConsumeClose {
 	return nil
 }
 
+func (x *ConsumeFrame) GetDrain() *ConsumeDrain {
+	if x != nil {
+		if x, ok := x.Frame.(*ConsumeFrame_Drain); ok {
+			return x.Drain
+		}
+	}
+	return nil
+}
+
 func (x *ConsumeFrame) GetBegun() [][]byte {
 	if x != nil {
 		return x.Begun
@@ -878,6 +888,10 @@ type ConsumeFrame_Close struct {
 	Close *ConsumeClose `protobuf:"bytes,5,opt,name=close,proto3,oneof"`
 }
 
+type ConsumeFrame_Drain struct {
+	Drain *ConsumeDrain `protobuf:"bytes,10,opt,name=drain,proto3,oneof"`
+}
+
 func (*ConsumeFrame_Open) isConsumeFrame_Frame() {}
 
 func (*ConsumeFrame_Credit) isConsumeFrame_Frame() {}
@@ -887,6 +901,8 @@ func (*ConsumeFrame_Settle) isConsumeFrame_Frame() {}
 func (*ConsumeFrame_Pong) isConsumeFrame_Frame() {}
 
 func (*ConsumeFrame_Close) isConsumeFrame_Frame() {}
+
+func (*ConsumeFrame_Drain) isConsumeFrame_Frame() {}
 
 type ConsumeOpen struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -923,7 +939,11 @@ type ConsumeOpen struct {
 	// and so are others while it lasts. `Receive` still works.
 	Exclusive bool `protobuf:"varint,32,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
 	// The session gets a message only if no session with a higher priority has room for it.
-	Priority      int32 `protobuf:"zigzag32,33,opt,name=priority,proto3" json:"priority,omitempty"`
+	Priority int32 `protobuf:"zigzag32,33,opt,name=priority,proto3" json:"priority,omitempty"`
+	// A new session gets only the messages that fulfil this condition, written as `Binding.selector`.
+	// Refused at a queue with order by key or a single consumer. Needs feature level 5: brokers before
+	// version 0.4.0 ignore it.
+	Selector      string `protobuf:"bytes,34,opt,name=selector,proto3" json:"selector,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1047,6 +1067,13 @@ func (x *ConsumeOpen) GetPriority() int32 {
 		return x.Priority
 	}
 	return 0
+}
+
+func (x *ConsumeOpen) GetSelector() string {
+	if x != nil {
+		return x.Selector
+	}
+	return ""
 }
 
 // Messages and bytes that the server may send in addition to the credit granted before. If the next
@@ -1429,6 +1456,82 @@ func (*ConsumeClose) Descriptor() ([]byte, []int) {
 	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{14}
 }
 
+// Asks for the messages that are ready now, as far as credit and window allow, and then for
+// `CaughtUp`. Until that, further credit is held back and another drain is ignored. Needs feature
+// level 5.
+type ConsumeDrain struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConsumeDrain) Reset() {
+	*x = ConsumeDrain{}
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConsumeDrain) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConsumeDrain) ProtoMessage() {}
+
+func (x *ConsumeDrain) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConsumeDrain.ProtoReflect.Descriptor instead.
+func (*ConsumeDrain) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{15}
+}
+
+// Ends a drain, behind its deliveries. Credit for messages from before the drain is void.
+type CaughtUp struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CaughtUp) Reset() {
+	*x = CaughtUp{}
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CaughtUp) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CaughtUp) ProtoMessage() {}
+
+func (x *CaughtUp) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CaughtUp.ProtoReflect.Descriptor instead.
+func (*CaughtUp) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{16}
+}
+
 type ConsumeReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Reply:
@@ -1439,6 +1542,7 @@ type ConsumeReply struct {
 	//	*ConsumeReply_Ping
 	//	*ConsumeReply_Lost
 	//	*ConsumeReply_Drain
+	//	*ConsumeReply_CaughtUp
 	Reply         isConsumeReply_Reply `protobuf_oneof:"reply"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1446,7 +1550,7 @@ type ConsumeReply struct {
 
 func (x *ConsumeReply) Reset() {
 	*x = ConsumeReply{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[15]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1458,7 +1562,7 @@ func (x *ConsumeReply) String() string {
 func (*ConsumeReply) ProtoMessage() {}
 
 func (x *ConsumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[15]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1471,7 +1575,7 @@ func (x *ConsumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeReply.ProtoReflect.Descriptor instead.
 func (*ConsumeReply) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{15}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ConsumeReply) GetReply() isConsumeReply_Reply {
@@ -1535,6 +1639,15 @@ func (x *ConsumeReply) GetDrain() *Drain {
 	return nil
 }
 
+func (x *ConsumeReply) GetCaughtUp() *CaughtUp {
+	if x != nil {
+		if x, ok := x.Reply.(*ConsumeReply_CaughtUp); ok {
+			return x.CaughtUp
+		}
+	}
+	return nil
+}
+
 type isConsumeReply_Reply interface {
 	isConsumeReply_Reply()
 }
@@ -1564,6 +1677,10 @@ type ConsumeReply_Drain struct {
 	Drain *Drain `protobuf:"bytes,6,opt,name=drain,proto3,oneof"`
 }
 
+type ConsumeReply_CaughtUp struct {
+	CaughtUp *CaughtUp `protobuf:"bytes,7,opt,name=caught_up,json=caughtUp,proto3,oneof"`
+}
+
 func (*ConsumeReply_Opened) isConsumeReply_Reply() {}
 
 func (*ConsumeReply_Deliveries) isConsumeReply_Reply() {}
@@ -1575,6 +1692,8 @@ func (*ConsumeReply_Ping) isConsumeReply_Reply() {}
 func (*ConsumeReply_Lost) isConsumeReply_Reply() {}
 
 func (*ConsumeReply_Drain) isConsumeReply_Reply() {}
+
+func (*ConsumeReply_CaughtUp) isConsumeReply_Reply() {}
 
 type ConsumeOpened struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1592,7 +1711,7 @@ type ConsumeOpened struct {
 
 func (x *ConsumeOpened) Reset() {
 	*x = ConsumeOpened{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[16]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1604,7 +1723,7 @@ func (x *ConsumeOpened) String() string {
 func (*ConsumeOpened) ProtoMessage() {}
 
 func (x *ConsumeOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[16]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1617,7 +1736,7 @@ func (x *ConsumeOpened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumeOpened.ProtoReflect.Descriptor instead.
 func (*ConsumeOpened) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{16}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ConsumeOpened) GetSession() []byte {
@@ -1657,7 +1776,7 @@ type Deliveries struct {
 
 func (x *Deliveries) Reset() {
 	*x = Deliveries{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[17]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1669,7 +1788,7 @@ func (x *Deliveries) String() string {
 func (*Deliveries) ProtoMessage() {}
 
 func (x *Deliveries) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[17]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1682,7 +1801,7 @@ func (x *Deliveries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deliveries.ProtoReflect.Descriptor instead.
 func (*Deliveries) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{17}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Deliveries) GetDeliveries() []*Delivery {
@@ -1700,7 +1819,7 @@ type Ping struct {
 
 func (x *Ping) Reset() {
 	*x = Ping{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[18]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1712,7 +1831,7 @@ func (x *Ping) String() string {
 func (*Ping) ProtoMessage() {}
 
 func (x *Ping) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[18]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1725,7 +1844,7 @@ func (x *Ping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ping.ProtoReflect.Descriptor instead.
 func (*Ping) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{18}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{20}
 }
 
 type LeasesLost struct {
@@ -1737,7 +1856,7 @@ type LeasesLost struct {
 
 func (x *LeasesLost) Reset() {
 	*x = LeasesLost{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[19]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1749,7 +1868,7 @@ func (x *LeasesLost) String() string {
 func (*LeasesLost) ProtoMessage() {}
 
 func (x *LeasesLost) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[19]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1762,7 +1881,7 @@ func (x *LeasesLost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasesLost.ProtoReflect.Descriptor instead.
 func (*LeasesLost) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{19}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *LeasesLost) GetTags() [][]byte {
@@ -1794,7 +1913,7 @@ type ReceiveRequest struct {
 
 func (x *ReceiveRequest) Reset() {
 	*x = ReceiveRequest{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[20]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1806,7 +1925,7 @@ func (x *ReceiveRequest) String() string {
 func (*ReceiveRequest) ProtoMessage() {}
 
 func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[20]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1819,7 +1938,7 @@ func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveRequest.ProtoReflect.Descriptor instead.
 func (*ReceiveRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{20}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReceiveRequest) GetAddress() string {
@@ -1882,7 +2001,7 @@ type ReceiveResponse struct {
 
 func (x *ReceiveResponse) Reset() {
 	*x = ReceiveResponse{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[21]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1894,7 +2013,7 @@ func (x *ReceiveResponse) String() string {
 func (*ReceiveResponse) ProtoMessage() {}
 
 func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[21]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1907,7 +2026,7 @@ func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveResponse.ProtoReflect.Descriptor instead.
 func (*ReceiveResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{21}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ReceiveResponse) GetDeliveries() []*Delivery {
@@ -1935,7 +2054,7 @@ type SettleRequest struct {
 
 func (x *SettleRequest) Reset() {
 	*x = SettleRequest{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[22]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1947,7 +2066,7 @@ func (x *SettleRequest) String() string {
 func (*SettleRequest) ProtoMessage() {}
 
 func (x *SettleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[22]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1960,7 +2079,7 @@ func (x *SettleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest.ProtoReflect.Descriptor instead.
 func (*SettleRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{22}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SettleRequest) GetAddress() string {
@@ -1987,7 +2106,7 @@ type SettleResponse struct {
 
 func (x *SettleResponse) Reset() {
 	*x = SettleResponse{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[23]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1999,7 +2118,7 @@ func (x *SettleResponse) String() string {
 func (*SettleResponse) ProtoMessage() {}
 
 func (x *SettleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[23]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2012,7 +2131,7 @@ func (x *SettleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleResponse.ProtoReflect.Descriptor instead.
 func (*SettleResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{23}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SettleResponse) GetRefused() []*SettleRefusal {
@@ -2042,7 +2161,7 @@ type PeekRequest struct {
 
 func (x *PeekRequest) Reset() {
 	*x = PeekRequest{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[24]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2054,7 +2173,7 @@ func (x *PeekRequest) String() string {
 func (*PeekRequest) ProtoMessage() {}
 
 func (x *PeekRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[24]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2067,7 +2186,7 @@ func (x *PeekRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeekRequest.ProtoReflect.Descriptor instead.
 func (*PeekRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{24}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PeekRequest) GetAddress() string {
@@ -2102,7 +2221,7 @@ type PeekResponse struct {
 
 func (x *PeekResponse) Reset() {
 	*x = PeekResponse{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[25]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2114,7 +2233,7 @@ func (x *PeekResponse) String() string {
 func (*PeekResponse) ProtoMessage() {}
 
 func (x *PeekResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[25]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2127,7 +2246,7 @@ func (x *PeekResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeekResponse.ProtoReflect.Descriptor instead.
 func (*PeekResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{25}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PeekResponse) GetMessages() []*PeekedMessage {
@@ -2160,7 +2279,7 @@ type PeekedMessage struct {
 
 func (x *PeekedMessage) Reset() {
 	*x = PeekedMessage{}
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[26]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2172,7 +2291,7 @@ func (x *PeekedMessage) String() string {
 func (*PeekedMessage) ProtoMessage() {}
 
 func (x *PeekedMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[26]
+	mi := &file_millrace_go_client_v1_consumer_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2185,7 +2304,7 @@ func (x *PeekedMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeekedMessage.ProtoReflect.Descriptor instead.
 func (*PeekedMessage) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{26}
+	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PeekedMessage) GetMessage() *Message {
@@ -2281,20 +2400,22 @@ const file_millrace_go_client_v1_consumer_proto_rawDesc = "" +
 	"\x05lease\x18\a \x01(\v2\x19.google.protobuf.DurationR\x05lease\x126\n" +
 	"\ttime_left\x18( \x01(\v2\x19.google.protobuf.DurationR\btimeLeft\x12H\n" +
 	"\x12first_delivered_at\x18\x1e \x01(\v2\x1a.google.protobuf.TimestampR\x10firstDeliveredAt\x12!\n" +
-	"\flast_attempt\x18) \x01(\bR\vlastAttempt\"\xc9\x03\n" +
+	"\flast_attempt\x18) \x01(\bR\vlastAttempt\"\x86\x04\n" +
 	"\fConsumeFrame\x128\n" +
 	"\x04open\x18\x01 \x01(\v2\".millrace_go_client.v1.ConsumeOpenH\x00R\x04open\x12>\n" +
 	"\x06credit\x18\x02 \x01(\v2$.millrace_go_client.v1.ConsumeCreditH\x00R\x06credit\x12<\n" +
 	"\x06settle\x18\x03 \x01(\v2\".millrace_go_client.v1.SettleBatchH\x00R\x06settle\x121\n" +
 	"\x04pong\x18\x04 \x01(\v2\x1b.millrace_go_client.v1.PongH\x00R\x04pong\x12;\n" +
-	"\x05close\x18\x05 \x01(\v2#.millrace_go_client.v1.ConsumeCloseH\x00R\x05close\x12\x14\n" +
+	"\x05close\x18\x05 \x01(\v2#.millrace_go_client.v1.ConsumeCloseH\x00R\x05close\x12;\n" +
+	"\x05drain\x18\n" +
+	" \x01(\v2#.millrace_go_client.v1.ConsumeDrainH\x00R\x05drain\x12\x14\n" +
 	"\x05begun\x18\x06 \x03(\fR\x05begun\x12\x1f\n" +
 	"\vclient_gone\x18\a \x01(\bR\n" +
 	"clientGone\x12'\n" +
 	"\rin_flight_max\x18\b \x01(\rH\x01R\vinFlightMax\x88\x01\x01\x12\x16\n" +
 	"\x06cancel\x18\t \x01(\bR\x06cancelB\a\n" +
 	"\x05frameB\x10\n" +
-	"\x0e_in_flight_max\"\xaf\x04\n" +
+	"\x0e_in_flight_max\"\xcb\x04\n" +
 	"\vConsumeOpen\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1a\n" +
 	"\bconsumer\x18\x02 \x01(\tR\bconsumer\x12\x18\n" +
@@ -2309,7 +2430,8 @@ const file_millrace_go_client_v1_consumer_proto_rawDesc = "" +
 	"\vsession_ttl\x18\x1f \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"sessionTtl\x12\x1c\n" +
 	"\texclusive\x18  \x01(\bR\texclusive\x12\x1a\n" +
-	"\bpriority\x18! \x01(\x11R\bpriority\"A\n" +
+	"\bpriority\x18! \x01(\x11R\bpriority\x12\x1a\n" +
+	"\bselector\x18\" \x01(\tR\bselector\"A\n" +
 	"\rConsumeCredit\x12\x1a\n" +
 	"\bmessages\x18\x01 \x01(\rR\bmessages\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"\xc8\x02\n" +
@@ -2341,7 +2463,10 @@ const file_millrace_go_client_v1_consumer_proto_rawDesc = "" +
 	"\x03tag\x18\x01 \x01(\fR\x03tag\x122\n" +
 	"\x05error\x18\x02 \x01(\v2\x1c.millrace_go_client.v1.ErrorR\x05error\"\x06\n" +
 	"\x04Pong\"\x0e\n" +
-	"\fConsumeClose\"\x80\x03\n" +
+	"\fConsumeClose\"\x0e\n" +
+	"\fConsumeDrain\"\n" +
+	"\n" +
+	"\bCaughtUp\"\xc0\x03\n" +
 	"\fConsumeReply\x12>\n" +
 	"\x06opened\x18\x01 \x01(\v2$.millrace_go_client.v1.ConsumeOpenedH\x00R\x06opened\x12C\n" +
 	"\n" +
@@ -2350,7 +2475,8 @@ const file_millrace_go_client_v1_consumer_proto_rawDesc = "" +
 	"\aresults\x18\x03 \x01(\v2$.millrace_go_client.v1.SettleResultsH\x00R\aresults\x121\n" +
 	"\x04ping\x18\x04 \x01(\v2\x1b.millrace_go_client.v1.PingH\x00R\x04ping\x127\n" +
 	"\x04lost\x18\x05 \x01(\v2!.millrace_go_client.v1.LeasesLostH\x00R\x04lost\x124\n" +
-	"\x05drain\x18\x06 \x01(\v2\x1c.millrace_go_client.v1.DrainH\x00R\x05drainB\a\n" +
+	"\x05drain\x18\x06 \x01(\v2\x1c.millrace_go_client.v1.DrainH\x00R\x05drain\x12>\n" +
+	"\tcaught_up\x18\a \x01(\v2\x1f.millrace_go_client.v1.CaughtUpH\x00R\bcaughtUpB\a\n" +
 	"\x05reply\"\xb8\x01\n" +
 	"\rConsumeOpened\x12\x18\n" +
 	"\asession\x18\x01 \x01(\fR\asession\x12:\n" +
@@ -2439,7 +2565,7 @@ func file_millrace_go_client_v1_consumer_proto_rawDescGZIP() []byte {
 }
 
 var file_millrace_go_client_v1_consumer_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_millrace_go_client_v1_consumer_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_millrace_go_client_v1_consumer_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_millrace_go_client_v1_consumer_proto_goTypes = []any{
 	(FailurePolicy)(0),            // 0: millrace_go_client.v1.FailurePolicy
 	(Settlement_Outcome)(0),       // 1: millrace_go_client.v1.Settlement.Outcome
@@ -2459,84 +2585,88 @@ var file_millrace_go_client_v1_consumer_proto_goTypes = []any{
 	(*SettleRefusal)(nil),         // 15: millrace_go_client.v1.SettleRefusal
 	(*Pong)(nil),                  // 16: millrace_go_client.v1.Pong
 	(*ConsumeClose)(nil),          // 17: millrace_go_client.v1.ConsumeClose
-	(*ConsumeReply)(nil),          // 18: millrace_go_client.v1.ConsumeReply
-	(*ConsumeOpened)(nil),         // 19: millrace_go_client.v1.ConsumeOpened
-	(*Deliveries)(nil),            // 20: millrace_go_client.v1.Deliveries
-	(*Ping)(nil),                  // 21: millrace_go_client.v1.Ping
-	(*LeasesLost)(nil),            // 22: millrace_go_client.v1.LeasesLost
-	(*ReceiveRequest)(nil),        // 23: millrace_go_client.v1.ReceiveRequest
-	(*ReceiveResponse)(nil),       // 24: millrace_go_client.v1.ReceiveResponse
-	(*SettleRequest)(nil),         // 25: millrace_go_client.v1.SettleRequest
-	(*SettleResponse)(nil),        // 26: millrace_go_client.v1.SettleResponse
-	(*PeekRequest)(nil),           // 27: millrace_go_client.v1.PeekRequest
-	(*PeekResponse)(nil),          // 28: millrace_go_client.v1.PeekResponse
-	(*PeekedMessage)(nil),         // 29: millrace_go_client.v1.PeekedMessage
-	(*durationpb.Duration)(nil),   // 30: google.protobuf.Duration
-	(*Message)(nil),               // 31: millrace_go_client.v1.Message
-	(*timestamppb.Timestamp)(nil), // 32: google.protobuf.Timestamp
-	(*Error)(nil),                 // 33: millrace_go_client.v1.Error
-	(*Drain)(nil),                 // 34: millrace_go_client.v1.Drain
+	(*ConsumeDrain)(nil),          // 18: millrace_go_client.v1.ConsumeDrain
+	(*CaughtUp)(nil),              // 19: millrace_go_client.v1.CaughtUp
+	(*ConsumeReply)(nil),          // 20: millrace_go_client.v1.ConsumeReply
+	(*ConsumeOpened)(nil),         // 21: millrace_go_client.v1.ConsumeOpened
+	(*Deliveries)(nil),            // 22: millrace_go_client.v1.Deliveries
+	(*Ping)(nil),                  // 23: millrace_go_client.v1.Ping
+	(*LeasesLost)(nil),            // 24: millrace_go_client.v1.LeasesLost
+	(*ReceiveRequest)(nil),        // 25: millrace_go_client.v1.ReceiveRequest
+	(*ReceiveResponse)(nil),       // 26: millrace_go_client.v1.ReceiveResponse
+	(*SettleRequest)(nil),         // 27: millrace_go_client.v1.SettleRequest
+	(*SettleResponse)(nil),        // 28: millrace_go_client.v1.SettleResponse
+	(*PeekRequest)(nil),           // 29: millrace_go_client.v1.PeekRequest
+	(*PeekResponse)(nil),          // 30: millrace_go_client.v1.PeekResponse
+	(*PeekedMessage)(nil),         // 31: millrace_go_client.v1.PeekedMessage
+	(*durationpb.Duration)(nil),   // 32: google.protobuf.Duration
+	(*Message)(nil),               // 33: millrace_go_client.v1.Message
+	(*timestamppb.Timestamp)(nil), // 34: google.protobuf.Timestamp
+	(*Error)(nil),                 // 35: millrace_go_client.v1.Error
+	(*Drain)(nil),                 // 36: millrace_go_client.v1.Drain
 }
 var file_millrace_go_client_v1_consumer_proto_depIdxs = []int32{
-	30, // 0: millrace_go_client.v1.CommitRequest.age:type_name -> google.protobuf.Duration
+	32, // 0: millrace_go_client.v1.CommitRequest.age:type_name -> google.protobuf.Duration
 	12, // 1: millrace_go_client.v1.CommitRequest.settlements:type_name -> millrace_go_client.v1.Settlement
 	4,  // 2: millrace_go_client.v1.CommitRequest.publishes:type_name -> millrace_go_client.v1.CommitPublish
 	5,  // 3: millrace_go_client.v1.CommitRequest.cursors:type_name -> millrace_go_client.v1.CommitCursors
-	31, // 4: millrace_go_client.v1.CommitPublish.message:type_name -> millrace_go_client.v1.Message
+	33, // 4: millrace_go_client.v1.CommitPublish.message:type_name -> millrace_go_client.v1.Message
 	6,  // 5: millrace_go_client.v1.CommitCursors.cursors:type_name -> millrace_go_client.v1.CommitCursor
-	31, // 6: millrace_go_client.v1.Delivery.message:type_name -> millrace_go_client.v1.Message
-	32, // 7: millrace_go_client.v1.Delivery.enqueued_at:type_name -> google.protobuf.Timestamp
-	30, // 8: millrace_go_client.v1.Delivery.lease:type_name -> google.protobuf.Duration
-	30, // 9: millrace_go_client.v1.Delivery.time_left:type_name -> google.protobuf.Duration
-	32, // 10: millrace_go_client.v1.Delivery.first_delivered_at:type_name -> google.protobuf.Timestamp
+	33, // 6: millrace_go_client.v1.Delivery.message:type_name -> millrace_go_client.v1.Message
+	34, // 7: millrace_go_client.v1.Delivery.enqueued_at:type_name -> google.protobuf.Timestamp
+	32, // 8: millrace_go_client.v1.Delivery.lease:type_name -> google.protobuf.Duration
+	32, // 9: millrace_go_client.v1.Delivery.time_left:type_name -> google.protobuf.Duration
+	34, // 10: millrace_go_client.v1.Delivery.first_delivered_at:type_name -> google.protobuf.Timestamp
 	10, // 11: millrace_go_client.v1.ConsumeFrame.open:type_name -> millrace_go_client.v1.ConsumeOpen
 	11, // 12: millrace_go_client.v1.ConsumeFrame.credit:type_name -> millrace_go_client.v1.ConsumeCredit
 	13, // 13: millrace_go_client.v1.ConsumeFrame.settle:type_name -> millrace_go_client.v1.SettleBatch
 	16, // 14: millrace_go_client.v1.ConsumeFrame.pong:type_name -> millrace_go_client.v1.Pong
 	17, // 15: millrace_go_client.v1.ConsumeFrame.close:type_name -> millrace_go_client.v1.ConsumeClose
-	11, // 16: millrace_go_client.v1.ConsumeOpen.credit:type_name -> millrace_go_client.v1.ConsumeCredit
-	30, // 17: millrace_go_client.v1.ConsumeOpen.lease:type_name -> google.protobuf.Duration
-	0,  // 18: millrace_go_client.v1.ConsumeOpen.failure_policy:type_name -> millrace_go_client.v1.FailurePolicy
-	30, // 19: millrace_go_client.v1.ConsumeOpen.session_ttl:type_name -> google.protobuf.Duration
-	1,  // 20: millrace_go_client.v1.Settlement.outcome:type_name -> millrace_go_client.v1.Settlement.Outcome
-	30, // 21: millrace_go_client.v1.Settlement.delay:type_name -> google.protobuf.Duration
-	30, // 22: millrace_go_client.v1.Settlement.lease:type_name -> google.protobuf.Duration
-	12, // 23: millrace_go_client.v1.SettleBatch.settlements:type_name -> millrace_go_client.v1.Settlement
-	15, // 24: millrace_go_client.v1.SettleResults.refused:type_name -> millrace_go_client.v1.SettleRefusal
-	33, // 25: millrace_go_client.v1.SettleRefusal.error:type_name -> millrace_go_client.v1.Error
-	19, // 26: millrace_go_client.v1.ConsumeReply.opened:type_name -> millrace_go_client.v1.ConsumeOpened
-	20, // 27: millrace_go_client.v1.ConsumeReply.deliveries:type_name -> millrace_go_client.v1.Deliveries
-	14, // 28: millrace_go_client.v1.ConsumeReply.results:type_name -> millrace_go_client.v1.SettleResults
-	21, // 29: millrace_go_client.v1.ConsumeReply.ping:type_name -> millrace_go_client.v1.Ping
-	22, // 30: millrace_go_client.v1.ConsumeReply.lost:type_name -> millrace_go_client.v1.LeasesLost
-	34, // 31: millrace_go_client.v1.ConsumeReply.drain:type_name -> millrace_go_client.v1.Drain
-	30, // 32: millrace_go_client.v1.ConsumeOpened.session_ttl:type_name -> google.protobuf.Duration
-	8,  // 33: millrace_go_client.v1.Deliveries.deliveries:type_name -> millrace_go_client.v1.Delivery
-	30, // 34: millrace_go_client.v1.ReceiveRequest.wait:type_name -> google.protobuf.Duration
-	30, // 35: millrace_go_client.v1.ReceiveRequest.lease:type_name -> google.protobuf.Duration
-	0,  // 36: millrace_go_client.v1.ReceiveRequest.failure_policy:type_name -> millrace_go_client.v1.FailurePolicy
-	8,  // 37: millrace_go_client.v1.ReceiveResponse.deliveries:type_name -> millrace_go_client.v1.Delivery
-	12, // 38: millrace_go_client.v1.SettleRequest.settlements:type_name -> millrace_go_client.v1.Settlement
-	15, // 39: millrace_go_client.v1.SettleResponse.refused:type_name -> millrace_go_client.v1.SettleRefusal
-	29, // 40: millrace_go_client.v1.PeekResponse.messages:type_name -> millrace_go_client.v1.PeekedMessage
-	31, // 41: millrace_go_client.v1.PeekedMessage.message:type_name -> millrace_go_client.v1.Message
-	2,  // 42: millrace_go_client.v1.PeekedMessage.state:type_name -> millrace_go_client.v1.PeekedMessage.State
-	32, // 43: millrace_go_client.v1.PeekedMessage.enqueued_at:type_name -> google.protobuf.Timestamp
-	9,  // 44: millrace_go_client.v1.Consumer.Consume:input_type -> millrace_go_client.v1.ConsumeFrame
-	23, // 45: millrace_go_client.v1.Consumer.Receive:input_type -> millrace_go_client.v1.ReceiveRequest
-	25, // 46: millrace_go_client.v1.Consumer.Settle:input_type -> millrace_go_client.v1.SettleRequest
-	27, // 47: millrace_go_client.v1.Consumer.Peek:input_type -> millrace_go_client.v1.PeekRequest
-	3,  // 48: millrace_go_client.v1.Committer.Commit:input_type -> millrace_go_client.v1.CommitRequest
-	18, // 49: millrace_go_client.v1.Consumer.Consume:output_type -> millrace_go_client.v1.ConsumeReply
-	24, // 50: millrace_go_client.v1.Consumer.Receive:output_type -> millrace_go_client.v1.ReceiveResponse
-	26, // 51: millrace_go_client.v1.Consumer.Settle:output_type -> millrace_go_client.v1.SettleResponse
-	28, // 52: millrace_go_client.v1.Consumer.Peek:output_type -> millrace_go_client.v1.PeekResponse
-	7,  // 53: millrace_go_client.v1.Committer.Commit:output_type -> millrace_go_client.v1.CommitResponse
-	49, // [49:54] is the sub-list for method output_type
-	44, // [44:49] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	18, // 16: millrace_go_client.v1.ConsumeFrame.drain:type_name -> millrace_go_client.v1.ConsumeDrain
+	11, // 17: millrace_go_client.v1.ConsumeOpen.credit:type_name -> millrace_go_client.v1.ConsumeCredit
+	32, // 18: millrace_go_client.v1.ConsumeOpen.lease:type_name -> google.protobuf.Duration
+	0,  // 19: millrace_go_client.v1.ConsumeOpen.failure_policy:type_name -> millrace_go_client.v1.FailurePolicy
+	32, // 20: millrace_go_client.v1.ConsumeOpen.session_ttl:type_name -> google.protobuf.Duration
+	1,  // 21: millrace_go_client.v1.Settlement.outcome:type_name -> millrace_go_client.v1.Settlement.Outcome
+	32, // 22: millrace_go_client.v1.Settlement.delay:type_name -> google.protobuf.Duration
+	32, // 23: millrace_go_client.v1.Settlement.lease:type_name -> google.protobuf.Duration
+	12, // 24: millrace_go_client.v1.SettleBatch.settlements:type_name -> millrace_go_client.v1.Settlement
+	15, // 25: millrace_go_client.v1.SettleResults.refused:type_name -> millrace_go_client.v1.SettleRefusal
+	35, // 26: millrace_go_client.v1.SettleRefusal.error:type_name -> millrace_go_client.v1.Error
+	21, // 27: millrace_go_client.v1.ConsumeReply.opened:type_name -> millrace_go_client.v1.ConsumeOpened
+	22, // 28: millrace_go_client.v1.ConsumeReply.deliveries:type_name -> millrace_go_client.v1.Deliveries
+	14, // 29: millrace_go_client.v1.ConsumeReply.results:type_name -> millrace_go_client.v1.SettleResults
+	23, // 30: millrace_go_client.v1.ConsumeReply.ping:type_name -> millrace_go_client.v1.Ping
+	24, // 31: millrace_go_client.v1.ConsumeReply.lost:type_name -> millrace_go_client.v1.LeasesLost
+	36, // 32: millrace_go_client.v1.ConsumeReply.drain:type_name -> millrace_go_client.v1.Drain
+	19, // 33: millrace_go_client.v1.ConsumeReply.caught_up:type_name -> millrace_go_client.v1.CaughtUp
+	32, // 34: millrace_go_client.v1.ConsumeOpened.session_ttl:type_name -> google.protobuf.Duration
+	8,  // 35: millrace_go_client.v1.Deliveries.deliveries:type_name -> millrace_go_client.v1.Delivery
+	32, // 36: millrace_go_client.v1.ReceiveRequest.wait:type_name -> google.protobuf.Duration
+	32, // 37: millrace_go_client.v1.ReceiveRequest.lease:type_name -> google.protobuf.Duration
+	0,  // 38: millrace_go_client.v1.ReceiveRequest.failure_policy:type_name -> millrace_go_client.v1.FailurePolicy
+	8,  // 39: millrace_go_client.v1.ReceiveResponse.deliveries:type_name -> millrace_go_client.v1.Delivery
+	12, // 40: millrace_go_client.v1.SettleRequest.settlements:type_name -> millrace_go_client.v1.Settlement
+	15, // 41: millrace_go_client.v1.SettleResponse.refused:type_name -> millrace_go_client.v1.SettleRefusal
+	31, // 42: millrace_go_client.v1.PeekResponse.messages:type_name -> millrace_go_client.v1.PeekedMessage
+	33, // 43: millrace_go_client.v1.PeekedMessage.message:type_name -> millrace_go_client.v1.Message
+	2,  // 44: millrace_go_client.v1.PeekedMessage.state:type_name -> millrace_go_client.v1.PeekedMessage.State
+	34, // 45: millrace_go_client.v1.PeekedMessage.enqueued_at:type_name -> google.protobuf.Timestamp
+	9,  // 46: millrace_go_client.v1.Consumer.Consume:input_type -> millrace_go_client.v1.ConsumeFrame
+	25, // 47: millrace_go_client.v1.Consumer.Receive:input_type -> millrace_go_client.v1.ReceiveRequest
+	27, // 48: millrace_go_client.v1.Consumer.Settle:input_type -> millrace_go_client.v1.SettleRequest
+	29, // 49: millrace_go_client.v1.Consumer.Peek:input_type -> millrace_go_client.v1.PeekRequest
+	3,  // 50: millrace_go_client.v1.Committer.Commit:input_type -> millrace_go_client.v1.CommitRequest
+	20, // 51: millrace_go_client.v1.Consumer.Consume:output_type -> millrace_go_client.v1.ConsumeReply
+	26, // 52: millrace_go_client.v1.Consumer.Receive:output_type -> millrace_go_client.v1.ReceiveResponse
+	28, // 53: millrace_go_client.v1.Consumer.Settle:output_type -> millrace_go_client.v1.SettleResponse
+	30, // 54: millrace_go_client.v1.Consumer.Peek:output_type -> millrace_go_client.v1.PeekResponse
+	7,  // 55: millrace_go_client.v1.Committer.Commit:output_type -> millrace_go_client.v1.CommitResponse
+	51, // [51:56] is the sub-list for method output_type
+	46, // [46:51] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_consumer_proto_init() }
@@ -2554,23 +2684,25 @@ func file_millrace_go_client_v1_consumer_proto_init() {
 		(*ConsumeFrame_Settle)(nil),
 		(*ConsumeFrame_Pong)(nil),
 		(*ConsumeFrame_Close)(nil),
+		(*ConsumeFrame_Drain)(nil),
 	}
-	file_millrace_go_client_v1_consumer_proto_msgTypes[15].OneofWrappers = []any{
+	file_millrace_go_client_v1_consumer_proto_msgTypes[17].OneofWrappers = []any{
 		(*ConsumeReply_Opened)(nil),
 		(*ConsumeReply_Deliveries)(nil),
 		(*ConsumeReply_Results)(nil),
 		(*ConsumeReply_Ping)(nil),
 		(*ConsumeReply_Lost)(nil),
 		(*ConsumeReply_Drain)(nil),
+		(*ConsumeReply_CaughtUp)(nil),
 	}
-	file_millrace_go_client_v1_consumer_proto_msgTypes[25].OneofWrappers = []any{}
+	file_millrace_go_client_v1_consumer_proto_msgTypes[27].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_consumer_proto_rawDesc), len(file_millrace_go_client_v1_consumer_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   27,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

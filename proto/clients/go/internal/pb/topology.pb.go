@@ -1169,7 +1169,10 @@ type Binding struct {
 	// level 3: brokers of version 0.1.0 ignore it.
 	Start Binding_Start `protobuf:"varint,5,opt,name=start,proto3,enum=millrace_go_client.v1.Binding_Start" json:"start,omitempty"`
 	// With `START_AT`: the binding starts with the first message that was stored at this time or later.
-	StartAt       *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=start_at,json=startAt,proto3" json:"start_at,omitempty"`
+	StartAt *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=start_at,json=startAt,proto3" json:"start_at,omitempty"`
+	// A condition in the SQL of JMS that a message also has to fulfil, such as `region = 'eu'`. At most
+	// 4096 bytes. Needs feature level 5: brokers before version 0.4.0 ignore it.
+	Selector      string `protobuf:"bytes,7,opt,name=selector,proto3" json:"selector,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1244,6 +1247,13 @@ func (x *Binding) GetStartAt() *timestamppb.Timestamp {
 		return x.StartAt
 	}
 	return nil
+}
+
+func (x *Binding) GetSelector() string {
+	if x != nil {
+		return x.Selector
+	}
+	return ""
 }
 
 type HeaderMatch struct {
@@ -2213,14 +2223,15 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\vQueueLimits\x12!\n" +
 	"\fmax_messages\x18\x01 \x01(\x04R\vmaxMessages\x12\x1b\n" +
 	"\tmax_bytes\x18\x02 \x01(\x04R\bmaxBytes\x12*\n" +
-	"\x11max_message_bytes\x18\x03 \x01(\x04R\x0fmaxMessageBytes\"\xc2\x03\n" +
+	"\x11max_message_bytes\x18\x03 \x01(\x04R\x0fmaxMessageBytes\"\xde\x03\n" +
 	"\aBinding\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x18\n" +
 	"\apattern\x18\x02 \x01(\tR\apattern\x12<\n" +
 	"\aheaders\x18\x03 \x03(\v2\".millrace_go_client.v1.HeaderMatchR\aheaders\x12:\n" +
 	"\x05match\x18\x04 \x01(\x0e2$.millrace_go_client.v1.Binding.MatchR\x05match\x12:\n" +
 	"\x05start\x18\x05 \x01(\x0e2$.millrace_go_client.v1.Binding.StartR\x05start\x125\n" +
-	"\bstart_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\astartAt\"8\n" +
+	"\bstart_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\astartAt\x12\x1a\n" +
+	"\bselector\x18\a \x01(\tR\bselector\"8\n" +
 	"\x05Start\x12\x12\n" +
 	"\x0eSTART_EARLIEST\x10\x00\x12\r\n" +
 	"\tSTART_NOW\x10\x01\x12\f\n" +

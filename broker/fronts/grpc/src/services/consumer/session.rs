@@ -143,6 +143,7 @@ fn request(open: v1::ConsumeOpen) -> Result<OpenConsumer, Refusal> {
             session_ttl: ttl_ms.transpose()?.map(Duration::from_millis),
             exclusive: open.exclusive,
             priority: open.priority,
+            selector: argument::selector("selector", &open.selector)?,
         },
     })
 }
@@ -354,6 +355,7 @@ impl<'a> Session<'a> {
             None if changes => {}
             Some(Frame::Credit(credit)) => self.consumer.credit(convert::credit(credit)),
             Some(Frame::Settle(batch)) => return self.settle(batch).await,
+            Some(Frame::Drain(v1::ConsumeDrain {})) => return Ok(self.consumer.drain()),
             Some(Frame::Pong(v1::Pong {})) => {}
             Some(Frame::Close(v1::ConsumeClose {})) => self.input = SessionInput::Closed,
             Some(Frame::Open(_)) => {
@@ -418,6 +420,7 @@ impl<'a> Session<'a> {
                     self.send(Reply::Lost(v1::LeasesLost { tags })).await?;
                 }
             }
+            ConsumerEvent::CaughtUp => self.send(Reply::CaughtUp(v1::CaughtUp {})).await?,
             ConsumerEvent::Drain => {
                 let reason = "the node is going down".to_owned();
                 self.send(Reply::Drain(v1::Drain { reason })).await?;

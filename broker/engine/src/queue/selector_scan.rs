@@ -1,0 +1,174 @@
+//! The leader's search for the messages that a session's selector matches. It is no part of the
+//! replicated state.
+//!
+//! A pass walks the ready messages in the order of delivery. Each pass begins at the front, so it
+//! finds messages that have come back or become due. The results of the selector are only a cache:
+//! it lets a pass jump over a backlog that does not match, and what it forgets is read again.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use millrace_types::{Offset, SessionId};
+
+use super::Queue;
+use super::aside::Rank;
+use super::picking::{Eligibility, PICKS_MAX};
+
+/// Upper bound of the messages and ranges that one step looks at, on the shard's thread.
+const STEPS_MAX: usize = PICKS_MAX;
+/// Upper bound of the messages of one read.
+const READS_MAX: usize = 512;
+/// Matches that are named beyond the window, in case other sessions take the first ones.
+const SPARE_PICKS: usize = 32;
+/// With `RANGES_MAX`, this keeps the cache of a session below about 600 KiB.
+const MATCHES_MAX: usize = 2_048;
+const RANGES_MAX: usize = 16_384;
+const FRONT: (Rank, Offset) = (Rank::MIN, Offset::new(0));
+
+/// The search of one session.
+#[derive(Clone, Debug, Default)]
+pub struct SelectorScan {
+    /// The next place of the pass; `None` at the front.
+    cursor: Option<(Rank, Offset)>,
+    /// The end of the queue when the pass began. Later messages are left to the next pass.
+    end: Option<Offset>,
+    matches: BTreeSet<Offset>,
+    /// The ends of ranges without a match, by their first offsets.
+    rejected: BTreeMap<Offset, Offset>,
+    /// The range from which `join_ranges` goes on.
+    joined: Offset,
+}
+
+/// What the leader has to do before the next step.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ScanStep {
+    /// Evaluate these messages, or at least the first, and call `note` for each.
+    Read(Vec<Offset>),
+    /// Propose `Command::Pick`, and call `restart` if it has leased a message.
+    Pick(Vec<Offset>),
+    /// Nothing.
+    Continue,
+    /// Wait for a change: the pass is over, or the session can take no more.
+    Done,
+}
+
+impl SelectorScan {
+    /// Goes on with the pass, or begins one.
+    pub fn step(&mut self, queue: &Queue, session: SessionId) -> ScanStep {
+        let session = queue.sessions.get(session);
+        let Some(session) = session.filter(|it| queue.room_for_picks(it) > 0) else {
+            self.restart();
+            return ScanStep::Done;
+        };
+        self.join_ranges(queue);
+        let wanted = queue.room_for_picks(session) + SPARE_PICKS;
+        let (mut at, end) = (
+            self.cursor.unwrap_or(FRONT),
+            *self.end.get_or_insert(queue.end()),
+        );
+        let (mut picks, mut unread, mut is_over) = (Vec::new(), Vec::new(), false);
+        for _ in 0..STEPS_MAX {
+            let Some((rank, offset)) = queue.ledger.next_ready(at) else {
+                is_over = true;
+                break;
+            };
+            at = (rank, offset.plus(1));
+            if offset >= end {
+                at = (rank + 1, Offset::default());
+            } else if let Some(until) = self.rejected_until(offset) {
+                at = (rank, until);
+            } else if !self.matches.contains(&offset) {
+                unread.push(offset);
+            } else if unread.is_empty() {
+                match queue.eligibility(session, offset) {
+                    Eligibility::Take => picks.push(offset),
+                    Eligibility::Skip => {}
+                    Eligibility::Stop => {
+                        is_over = true;
+                        break;
+                    }
+                }
+            }
+            if unread.is_empty() {
+                self.cursor = Some(at);
+            }
+            let unread_max = if picks.is_empty() { READS_MAX } else { 1 };
+            if picks.len() >= wanted || unread.len() >= unread_max {
+                break;
+            }
+        }
+        if !picks.is_empty() {
+            ScanStep::Pick(picks)
+        } else if !unread.is_empty() {
+            self.shrink();
+            ScanStep::Read(unread)
+        } else if is_over {
+            self.restart();
+            ScanStep::Done
+        } else {
+            ScanStep::Continue
+        }
+    }
+
+    /// Records the selector's result for a message that `ScanStep::Read` has named.
+    pub fn note(&mut self, offset: Offset, result: Option<bool>) {
+        if result == Some(true) {
+            self.matches.insert(offset);
+            return;
+        }
+        let before = self.rejected.range(..offset).next_back();
+        let first = before
+            .filter(|it| *it.1 == offset)
+            .map_or(offset, |it| *it.0);
+        self.rejected.insert(first, offset.plus(1));
+    }
+
+    /// Makes the next step begin a new pass.
+    pub const fn restart(&mut self) {
+        self.cursor = None;
+        self.end = None;
+    }
+
+    fn rejected_until(&self, offset: Offset) -> Option<Offset> {
+        let (_, end) = self.rejected.range(..=offset).next_back()?;
+        (offset < *end).then_some(*end)
+    }
+
+    /// Joins some ranges between which the queue has no message any more.
+    fn join_ranges(&mut self, queue: &Queue) {
+        let mut steps = 0;
+        while steps < STEPS_MAX {
+            let mut ranges = self.rejected.range(self.joined..);
+            let (Some((&first, &gap)), Some((&next, &end))) = (ranges.next(), ranges.next()) else {
+                self.joined = Offset::default();
+                return;
+            };
+            steps += 1;
+            let mut between = queue
+                .ledger
+                .spans()
+                .offsets(gap)
+                .take_while(|it| *it < next);
+            let has_message = between.any(|offset| {
+                steps += 1;
+                queue.ledger.view(offset).is_some()
+            });
+            if has_message {
+                self.joined = next;
+            } else {
+                self.rejected.remove(&next);
+                self.rejected.insert(first, end);
+            }
+        }
+    }
+
+    /// Runs before a read, so that the next step has all results of that read.
+    fn shrink(&mut self) {
+        while self.matches.len() > MATCHES_MAX {
+            self.matches.pop_first();
+        }
+        while self.rejected.len() > RANGES_MAX {
+            self.rejected.pop_last();
+        }
+    }
+}
