@@ -53,6 +53,7 @@ mod subscriptions;
 mod support;
 mod suspects;
 mod topics;
+mod transactions;
 mod transfers;
 mod usage;
 mod waiting;

@@ -66,5 +66,6 @@ pub(super) fn commands() -> Vec<Command> {
             expired: Default::default(),
         },
         Command::ExpireRestored,
+        Command::Transaction { transaction: None },
     ]
 }

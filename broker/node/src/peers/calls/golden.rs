@@ -305,3 +305,43 @@ fn the_calls_of_a_cut_stay_what_they_are() {
     let questions = calls.map(|call| Question::Cut { cut: 77, call });
     compare("golden.cuts", &questions, answers);
 }
+
+#[test]
+fn the_calls_about_transactions_stay_what_they_are() {
+    use millrace_engine::transaction::{
+        ProducerEpoch, Ticket, TransactionChange, TransactionOutcome,
+    };
+
+    use super::transacting::{TransactionCall, TransactionReply, TransactionSearch};
+    let key = millrace_types::DedupKey::new([7; 16]);
+    let ticket = Ticket {
+        coordinator: SHARD,
+        key,
+        serial: 9,
+    };
+    let calls = [
+        TransactionCall::Change(key, TransactionChange::Abort(ticket)),
+        TransactionCall::Describe(key),
+        TransactionCall::List(TransactionSearch {
+            namespace: Some("shop".into()),
+            is_unfinished: true,
+            after: Some(key),
+        }),
+        TransactionCall::Unknown(SHARD, vec![ticket]),
+        TransactionCall::OpenIn(LOG),
+    ];
+    let replies = [
+        TransactionReply::Changed(TransactionOutcome {
+            ticket,
+            producer: ProducerEpoch { id: 4, epoch: 5 },
+            is_finishing: true,
+            must_repeat: false,
+        }),
+        TransactionReply::Found(Vec::new()),
+        TransactionReply::Unknown(vec![ticket]),
+        TransactionReply::Open(vec![(ticket, Offset::new(6))]),
+    ];
+    let questions = calls.map(|call| Question::Transaction(SHARD, Box::new(call)));
+    let answers = replies.map(|reply| encode_answer(&Ok(reply)));
+    compare("golden.transactions", &questions, answers.into());
+}
