@@ -262,6 +262,9 @@ impl CatalogueCommand {
                 field: "resuming a restored cluster",
             }),
             Self::SetShards { .. } => Some(growth::RAISING),
+            Self::Exchange {
+                exchange: Some(ExchangeCommand::Replace { .. }),
+            } => Some(exchanges::REPLACING),
             Self::BeginEmpty { .. } => Some(Needs {
                 level: EMPTY_SHARD_LEVEL,
                 field: "beginning a lost shard empty",

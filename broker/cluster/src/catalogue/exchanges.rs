@@ -2,6 +2,7 @@
 //! it is published.
 
 mod bindings;
+mod bound_queues;
 
 use bytes::Bytes;
 use millrace_engine::catalogue::{ExchangeCommand, Origin};

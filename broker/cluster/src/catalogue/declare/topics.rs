@@ -113,9 +113,13 @@ fn changed(
 ) -> Result<Declared, Refusal> {
     let mut object = v1::TopologyObject::decode(existing.clone()).map_err(unreadable)?;
     if let Some(Spec::Topic(spec)) = &mut object.spec {
-        let (before, was_exchange) = (spec.partitions, spec.exchange.is_some());
+        let (before, mut fixed) = (spec.partitions, spec.clone());
         change(spec)?;
-        if was_exchange || spec.exchange.is_some() {
+        // Of an exchange, only the data of its front can change.
+        if let (Some(old), Some(new)) = (&mut fixed.exchange, &spec.exchange) {
+            old.client_data = new.client_data.clone();
+        }
+        if (fixed.exchange.is_some() || spec.exchange.is_some()) && fixed != *spec {
             let text = "cannot be changed; delete the exchange and declare it again";
             return Err(invalid("topic.exchange", text).with("address", object.address));
         }

@@ -207,12 +207,25 @@ impl CatalogueLayer {
             let known = || self.broker().routed_everywhere(revision);
             return self.awaiting_catalogue(caller, known).await;
         }
+        self.admit_bindings(caller, &made, &removed).await?;
+        let command = ExchangeCommand::Bind { made, removed };
+        let bind = || self.broker().change_exchanges(command.clone());
+        self.awaiting_catalogue(caller, bind).await
+    }
+
+    /// Checks the rights to make and remove bindings.
+    pub(super) async fn admit_bindings(
+        &self,
+        caller: &Caller,
+        made: &Bindings,
+        removed: &Bindings,
+    ) -> Result<(), Refusal> {
         let (binder, unbinder) = (&caller.doing("bind"), &caller.doing("unbind"));
-        for one in &removed {
+        for one in removed {
             self.admit_owner(unbinder, &one.destination).await?;
             self.check_owner(caller, &one.destination)?;
         }
-        for one in &made {
+        for one in made {
             self.admit_owner(binder, &one.destination).await?;
             self.check_owner(caller, &one.destination)?;
             self.quota(one.destination.namespace())?;
@@ -227,9 +240,7 @@ impl CatalogueLayer {
                     .await?;
             }
         }
-        let command = ExchangeCommand::Bind { made, removed };
-        let bind = || self.broker().change_exchanges(command.clone());
-        self.awaiting_catalogue(caller, bind).await
+        Ok(())
     }
 
     /// A current revision that has all of these bindings, if there is one. Programs repeat their

@@ -16,12 +16,18 @@ use super::super::placed::PlacedState;
 use super::super::room::within;
 use super::super::{Catalogue, DELTA_OBJECTS_MAX};
 use super::ListenerChange;
+use crate::codec::fields::Needs;
 use crate::exchange::{DeclaredExchange, ExchangeBinding, ExchangeType, WEIGHT_MAX};
 
 /// Upper bound of the bindings of all exchanges in a namespace, for those that clients make.
 pub const NAMESPACE_BINDINGS_MAX: usize = 100_000;
 /// The same for the whole cluster. A usual binding takes about 400 bytes on each node.
 pub const EXCHANGE_BINDINGS_MAX: usize = 500_000;
+
+pub(in super::super) const REPLACING: Needs = Needs {
+    level: millrace_types::SELECTORS_LEVEL,
+    field: "replacing bindings",
+};
 
 /// A client's change of exchanges. Each can be repeated. Variants keep their positions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +49,14 @@ pub enum ExchangeCommand {
     },
     /// Changes which nodes and inboxes get the messages of exchanges.
     Listen(ListenerChange),
+    /// As `Bind`, but refused with `REVISION_CONFLICT` unless `removed` has exactly the bindings
+    /// that clients have made between the named exchanges and destinations.
+    Replace {
+        /// The bindings that these pairs have afterwards.
+        made: Vec<Arc<ExchangeBinding>>,
+        /// The bindings that the client has read.
+        removed: Vec<Arc<ExchangeBinding>>,
+    },
 }
 
 impl Catalogue {
@@ -53,6 +67,10 @@ impl Catalogue {
     ) -> Result<bool, Refusal> {
         match command {
             ExchangeCommand::Bind { made, removed } => self.bind_exchanges(made, removed, now),
+            ExchangeCommand::Replace { made, removed } => {
+                self.check_unchanged(made, removed)?;
+                self.bind_exchanges(made, removed, now)
+            }
             ExchangeCommand::Listen(change) => self.change_listeners(change, now),
             ExchangeCommand::Delete {
                 exchange,
@@ -108,6 +126,25 @@ impl Catalogue {
         }
         let unbound = gone.into_iter().map(|binding| binding.source.clone());
         Ok(self.change_for_client(now, |change| change.rebound(unbound)))
+    }
+
+    fn check_unchanged(
+        &self,
+        made: &[Arc<ExchangeBinding>],
+        removed: &[Arc<ExchangeBinding>],
+    ) -> Result<(), Refusal> {
+        let named = made.iter().chain(removed);
+        let mut present = BTreeSet::new();
+        for (source, to) in BTreeSet::from_iter(named.map(|it| (&it.source, &it.destination))) {
+            let routes = self.topology.client_routes_to(to);
+            present.extend(routes.filter(|it| it.source == *source));
+        }
+        // A repeated command finds what it has made.
+        if present == BTreeSet::from_iter(removed) || present == BTreeSet::from_iter(made) {
+            return Ok(());
+        }
+        let text = "another client has changed these bindings meanwhile";
+        Err(Refusal::new(ErrorCode::RevisionConflict, text))
     }
 
     fn check_route(&self, binding: &ExchangeBinding) -> Result<(), Refusal> {
