@@ -272,6 +272,16 @@ impl Delivery {
         Settling(settled)
     }
 
+    /// Stops keeping a lease that a commit has settled.
+    pub(crate) fn note_committed(&self) {
+        if !self.handle.is_settled.swap(true, Ordering::Relaxed) {
+            self.handle.cohort.leave();
+        }
+        let forget = Command::Forget(self.handle.tag.clone());
+        // Sending fails only if the driver has ended.
+        drop(self.handle.commands.send(forget));
+    }
+
     /// Takes the message out, to be settled by its tag. The consumer no longer extends the lease.
     #[must_use]
     pub fn into_received(self) -> Received {

@@ -26,6 +26,7 @@ mod admin;
 mod backoff;
 mod client;
 mod client_sessions;
+mod commit;
 mod connections;
 mod consumer;
 mod control;
@@ -54,6 +55,7 @@ mod token;
 
 pub use admin::Admin;
 pub use client::{Client, ClientOptions};
+pub use commit::{Commit, Committed, GroupClaim};
 pub use consumer::{Consumer, ConsumerOptions, Delivery, Failure, Settling, WorkOptions};
 pub use control::Control;
 pub use error::{Applied, Error};

@@ -2,6 +2,7 @@
 
 pub(crate) mod client_sessions;
 pub(crate) mod clients;
+pub(crate) mod commit;
 pub(crate) mod consumer;
 pub(crate) mod groups;
 pub(crate) mod queue_consumer;

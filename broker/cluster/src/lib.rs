@@ -66,6 +66,7 @@ pub use catalogue::lookup::{QueueDeclaration, QueueSearch};
 pub use catalogue::owner::QueueOwner;
 pub use consume::ConsumeLayer;
 pub use consume::client_sessions::ClientSession;
+pub use consume::commit::Commit;
 pub use consume::consumer::{Consumer, LeaderChange};
 pub use consume::groups::{FoundCursors, GroupEvent, GroupReader, ReadInGroup};
 pub use consume::queue_consumer::QueueConsumer;
@@ -82,7 +83,9 @@ pub use publish::PublishLayer;
 pub use publish::last_values::LastValues;
 pub use publish::live::{LiveOptions, LivePublisher, SubjectWatch};
 pub use publish::publisher::{Decided, Decision, Publisher};
-pub use publish::repeating::{Confirmation, CopyCount, RepeatingPublisher, Shortfall};
+pub use publish::repeating::{
+    CommitMessage, Confirmation, CopyCount, RepeatingPublisher, Shortfall,
+};
 pub use publish::replies::{AnswerEvent, AnswerStream, is_requester_behind};
 pub use publish::{Acknowledge, Entries, Partitioning, Publish, Published};
 
@@ -98,6 +101,10 @@ pub use millrace_node::{
     BeatReply, JoinGroup, JoinedMember, MemberBeat, MemberCall, MemberClaim, MemberReply,
     NamedBytes, NewCursor, OwnedPartition, OwnedPartitions, Presence, SyncGroup, TopicNames,
 };
+
+/// Arguments and results of commits.
+pub use millrace_engine::commit::COMMIT_COPIES_MAX;
+pub use millrace_node::{CommitCursors, Committed, WhenFull, within_commit};
 
 /// Arguments and results of the calls of a client's session.
 pub use millrace_node::{

@@ -20,9 +20,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    Address, BACKUP_LEVEL, COMPACTION_LEVEL, Count, EXCHANGES_LEVEL, Expression, GROUPS_LEVEL,
-    LIVE_LEVEL, LogId, Offset, PATTERNS_LEVEL, RESTORE_LEVEL, RULES_LEVEL, SELECTORS_LEVEL,
-    SESSION_LEASE_LEVEL, STREAMS_LEVEL, SessionId, Stamp, TRANSACTIONS_LEVEL, Wall,
+    Address, BACKUP_LEVEL, COMPACTION_LEVEL, Count, DedupKey, EXCHANGES_LEVEL, Expression,
+    GROUPS_LEVEL, LIVE_LEVEL, LogId, Offset, PATTERNS_LEVEL, RESTORE_LEVEL, RULES_LEVEL,
+    SELECTORS_LEVEL, SESSION_LEASE_LEVEL, STREAMS_LEVEL, SessionId, Stamp, TRANSACTIONS_LEVEL,
+    Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -533,6 +534,10 @@ impl Command {
                 outbox_change: Some(change),
             } => needs.max(change.needs()),
             Self::Pick { .. } => Some(Needs::SELECTOR),
+            Self::Group {
+                group_change: Some(change),
+                ..
+            } if matches!(**change, GroupChange::Advance(..)) => Some(crate::commit::NEEDS),
             Self::ExpireRestored => Some(Needs {
                 level: RENUMBER_LEVEL,
                 field: "expiring restored messages",
@@ -565,6 +570,9 @@ pub struct BatchHeader {
     /// For a partition: the body is one batch of Kafka, and not a record for each message.
     #[serde(skip)]
     pub is_packed: bool,
+    /// In `AcceptDead`: the messages with dedup ids, by their ascending index in the batch.
+    #[serde(skip)]
+    pub dedup_ids: Box<[(Count, DedupKey)]>,
 }
 
 numbered! { struct BatchHeader {
@@ -572,4 +580,5 @@ numbered! { struct BatchHeader {
     20: details since RULES_LEVEL,
     90: produced since STREAMS_LEVEL,
     140: is_packed since STREAMS_LEVEL,
+    420: dedup_ids since TRANSACTIONS_LEVEL,
 } }

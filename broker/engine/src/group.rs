@@ -9,6 +9,7 @@ mod change;
 mod cursors;
 mod fault;
 mod generation;
+mod inputs;
 mod membership;
 mod name;
 mod table;

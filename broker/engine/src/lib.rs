@@ -14,6 +14,7 @@ mod chunks;
 pub mod client_sessions;
 mod codec;
 pub mod command;
+pub mod commit;
 mod dedup;
 pub mod exchange;
 pub mod group;

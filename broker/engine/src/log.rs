@@ -1,6 +1,7 @@
 //! The behaviour that queues and partitions share: both store batches, recognise retried ones, and
 //! can become orphans.
 
+use alloc::collections::BTreeSet;
 use core::ops::Range;
 
 use millrace_types::{
@@ -9,7 +10,7 @@ use millrace_types::{
 };
 
 use crate::ahead::Ahead;
-use crate::command::{BatchHeader, Dedup};
+use crate::command::{BatchHeader, Dedup, DedupId};
 use crate::dedup::{Attempt, DedupReach, Seen, Time};
 use crate::outcome::{BodyChange, Effect, Outcome};
 use crate::refusal;
@@ -106,6 +107,57 @@ pub(crate) trait Log {
             seen.note(&attempt, first);
         }
         self.append(publish.batch, stamp, changes)
+    }
+
+    /// The outcome of a numbered batch that cannot be stored whole because of its dedup ids.
+    /// Duplicates at its beginning count as arrived.
+    fn find_duplicates(
+        &self,
+        number: u64,
+        batch: &BatchHeader,
+        of_shard: usize,
+        stamp: Stamp,
+    ) -> Option<Outcome> {
+        let ((address, seen), time) = (self.seen(), self.dedup_time(stamp));
+        let (mut new, mut skipped) = (BTreeSet::new(), 0);
+        for &(at, key) in &batch.dedup_ids {
+            let (id, at) = (DedupId::Message(key), u64::from(at));
+            let dedup = &Dedup { id, age_ms: 0 };
+            match seen.look(&Attempt {
+                address,
+                dedup,
+                count: 1,
+                of_shard,
+                time,
+            }) {
+                Ok(Some(_)) if at == skipped => skipped += 1,
+                _ if skipped > 0 => break,
+                Ok(None) if new.insert(key) => {}
+                Ok(_) => return Some(Outcome::Cursor(Offset::new(number.saturating_add(at)))),
+                Err(refusal) => return Some(Outcome::Refused(refusal)),
+            }
+        }
+        (skipped > 0).then(|| Outcome::Numbered(number.saturating_add(skipped)))
+    }
+
+    /// Remembers the dedup ids of a numbered batch, if its outcome says that it was stored.
+    fn note_ids(&mut self, batch: &BatchHeader, outcome: Outcome, stamp: Stamp) -> Outcome {
+        let (time, (address, seen)) = (self.dedup_time(stamp), self.seen_mut());
+        if let Outcome::Appended(offsets) = &outcome {
+            for &(at, key) in &batch.dedup_ids {
+                let id = DedupId::Message(key);
+                let dedup = &Dedup { id, age_ms: 0 };
+                let attempt = Attempt {
+                    address,
+                    dedup,
+                    count: 1,
+                    of_shard: 0,
+                    time,
+                };
+                seen.note(&attempt, offsets.start.plus(at.into()));
+            }
+        }
+        outcome
     }
 
     /// Whether a publish is no retry and is certain to be stored, even after the commands `ahead`.

@@ -6,7 +6,7 @@
 //! skips the numbers that it has passed, and any leader may repeat any step.
 //!
 //! The messages of delayed exchanges enter when they are due. Dead letters for a full queue join
-//! its lane directly.
+//! its lane directly, and so do the messages of commits.
 
 mod change;
 mod delays;
@@ -25,6 +25,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::chunks::Chunks;
 use crate::command::dead_letter_lane;
+use crate::commit::{CommitDecision, ExchangeWay};
 use crate::held::HeldBodies;
 use crate::outcome::{Effect, Outcome};
 use crate::refusal::QUEUE_FULL_RETRY_MS;
@@ -101,6 +102,8 @@ enum Cause {
     Publish(u64),
     /// A message that has waited in the delayed exchange with this hash.
     Due(u64),
+    /// A message of a commit, which has made the copies for queues and partitions itself.
+    Commit(ExchangeWay),
 }
 
 impl Unrouted {
@@ -115,7 +118,16 @@ impl Unrouted {
     pub const fn will_due(&self) -> Option<Wall> {
         match self.cause {
             Cause::Will(due) => Some(due),
-            Cause::Publish(_) | Cause::Due(_) => None,
+            Cause::Publish(_) | Cause::Due(_) | Cause::Commit(_) => None,
+        }
+    }
+
+    /// What the exchange does with the message of a commit; `None` for other messages.
+    #[must_use]
+    pub const fn committed(&self) -> Option<ExchangeWay> {
+        match self.cause {
+            Cause::Commit(way) => Some(way),
+            Cause::Will(_) | Cause::Publish(_) | Cause::Due(_) => None,
         }
     }
 
@@ -181,7 +193,7 @@ impl Outbox {
                     own.entry(hash).and_modify(|last| *last = Some(number));
                 }
                 (Cause::Will(_), None) => drop(unknown.insert(&message.exchange, number)),
-                (Cause::Due(_), None) => {}
+                (Cause::Due(_) | Cause::Commit(_), None) => {}
             }
         }
         let each = clients.iter().zip(hashes).map(|((exchange, _), hash)| {
@@ -212,6 +224,25 @@ impl Outbox {
     #[must_use]
     pub fn bytes_for(&self, log: LogId) -> u64 {
         self.lanes.bytes_of(log) + self.lanes.bytes_of(dead_letter_lane(log))
+    }
+
+    pub(crate) fn lane_end(&self, log: LogId) -> Option<u64> {
+        self.lanes.end_of(log)
+    }
+
+    /// Number and size of the messages in one lane.
+    pub(crate) fn lane_load(&self, log: LogId) -> (u64, u64) {
+        (self.lanes.messages_of(log), self.lanes.bytes_of(log))
+    }
+
+    /// The same for all lanes.
+    pub(crate) fn lanes_load(&self) -> (u64, u64) {
+        (self.lanes.messages(), self.lanes.bytes())
+    }
+
+    /// True if the unrouted messages would fill a lane.
+    pub(crate) fn is_routing_behind(&self) -> bool {
+        self.unrouted.len() as u64 >= LANE_MESSAGES_MAX || self.unrouted_bytes >= LANE_BYTES_MAX
     }
 
     /// True if a lane has reached one of its limits.
@@ -287,7 +318,47 @@ impl Outbox {
         changes: &mut Changes,
     ) {
         let first = held.append(letters.sizes.iter().copied(), changes);
-        for share in &letters.shares {
+        self.fill_lanes(letters.shares.iter(), first, wall, held, changes);
+        held.drop_unheld(first..held.end(), changes);
+    }
+
+    /// Does the same for the records of a commit.
+    pub(crate) fn take_commit(
+        &mut self,
+        commit: &CommitDecision,
+        wall: Wall,
+        held: &mut HeldBodies,
+        changes: &mut Changes,
+    ) {
+        let first = held.append(commit.sizes.iter().copied(), changes);
+        let shares = commit.shares.iter().map(|(_, share)| share);
+        self.fill_lanes(shares, first, wall, held, changes);
+        for copy in &commit.exchanges {
+            let body = first.plus(copy.position.into());
+            if let Some(bytes) = held.size(body) {
+                held.hold(body);
+                let message = Unrouted {
+                    exchange: copy.exchange.clone(),
+                    body,
+                    bytes,
+                    cause: Cause::Commit(copy.way),
+                    origin: WillOrigin::default(),
+                };
+                self.enter(message, wall, changes);
+            }
+        }
+        held.drop_unheld(first..held.end(), changes);
+    }
+
+    fn fill_lanes<'a>(
+        &mut self,
+        shares: impl Iterator<Item = &'a LaneShare>,
+        first: Offset,
+        wall: Wall,
+        held: &mut HeldBodies,
+        changes: &mut Changes,
+    ) {
+        for share in shares {
             for body in share.positions.iter().map(|at| first.plus((*at).into())) {
                 if let Some(bytes) = held.size(body) {
                     held.hold(body);
@@ -295,7 +366,6 @@ impl Outbox {
                 }
             }
         }
-        held.drop_unheld(first..held.end(), changes);
     }
 
     /// Notes whose will the latest message is.

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::client_sessions::{ClientNews, ClientOutcome};
 use crate::command::{Blame, LeaseId};
+use crate::commit::CommitReceipt;
 use crate::transaction::{Ticket, TransactionOutcome};
 
 /// Everything that applying one entry results in.
@@ -49,6 +50,9 @@ pub enum Outcome {
     Settled(Vec<Result<(), Refusal>>),
     /// The `Transfer` was not applied because it started at another offset than the cursor, or was
     /// made for another configuration of the queue. The value is the present cursor.
+    ///
+    /// For `AcceptDead`: only the messages below this number can be taken at once, because the next
+    /// one has a known dedup id. Nothing was stored.
     Cursor(Offset),
     /// For a refused `AcceptDead` and for `RecallDead`: one past the last dead letter that has
     /// arrived. For `ConfirmDead` and `RedirectDead`: the number of the first unconfirmed dead
@@ -61,6 +65,8 @@ pub enum Outcome {
     Clients(ClientOutcome),
     /// The coordinator's reply to a `Command::Transaction`.
     Transaction(TransactionOutcome),
+    /// A commit has succeeded.
+    Committed(CommitReceipt),
     /// The outcome of each part of a `PublishMany`, in their order. It never leaves the leader's
     /// node.
     #[serde(skip)]

@@ -26,6 +26,7 @@ mod outbox;
 mod overdue;
 mod parked;
 mod picking;
+mod pins;
 mod refused;
 mod runs;
 mod selector_scan;

@@ -7,6 +7,7 @@
 mod advance;
 mod clients;
 mod clock;
+mod commit;
 mod compacting;
 mod cuts;
 mod hold;
@@ -30,7 +31,8 @@ use millrace_types::{Elapsed, LogId, LogIndex, Offset, SessionId, ShardId, Stamp
 
 use crate::chunks::Chunks;
 use crate::client_sessions::ClientTable;
-use crate::command::{Command, Entry, SentLeases, is_outbox_source};
+use crate::command::{Command, Entry, SentLeases};
+use crate::commit::CommitTable;
 use crate::group::GroupTable;
 use crate::guard::ClockGuard;
 use crate::held::HeldBodies;
@@ -86,6 +88,7 @@ pub struct Shard {
     clients: ClientTable,
     outbox: Outbox,
     delays: Delays,
+    commits: CommitTable,
     held: HeldBodies,
     last_values: LastValueTable,
     /// The ids of the latest cuts.
@@ -147,6 +150,7 @@ impl Shard {
             clients: ClientTable::default(),
             outbox: Outbox::default(),
             delays: Delays::default(),
+            commits: CommitTable::default(),
             held: HeldBodies::default(),
             last_values: LastValueTable::default(),
             cuts: Vec::new(),
@@ -325,24 +329,13 @@ impl Shard {
     }
 
     fn move_dead(&mut self, command: &Command, changes: &mut Changes) -> Outcome {
-        let stamp = self.stamp;
         match command {
             Command::AcceptDead {
                 queue,
                 source,
                 number,
                 batch,
-            } => {
-                let stored = self.partition_stamp();
-                if is_outbox_source(*source)
-                    && let Some(partition) = own(&mut self.partitions, *queue)
-                {
-                    return partition.accept_numbered(*source, *number, batch, stored, changes);
-                }
-                self.on_queue(*queue, changes, |q, changes| {
-                    q.accept_dead(*source, *number, batch, stamp, changes)
-                })
-            }
+            } => self.accept_numbered(*queue, *source, *number, batch, changes),
             Command::ConfirmDead { queue, number } => {
                 self.on_queue(*queue, changes, |q, _| q.confirm_dead(*number, &[]))
             }
@@ -584,6 +577,7 @@ impl Shard {
         let next = [self.deadlines.first(), self.forgetting.first()];
         let next = next.into_iter().flatten().map(|(deadline, _)| deadline);
         next.chain(self.next_appointment())
+            .chain(self.commits.ids.next_deadline())
             .chain(self.delays.next_deadline(self.stamp))
             .chain(self.clients.next_deadline(self.stamp.elapsed))
             .chain(self.transactions.next_deadline(self.stamp.elapsed))

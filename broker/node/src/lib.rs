@@ -31,6 +31,7 @@ mod backups;
 mod broker;
 mod catalogue;
 mod client_sessions;
+mod commits;
 mod consumer;
 mod disk;
 #[cfg(feature = "test-util")]
@@ -100,6 +101,8 @@ pub use client_sessions::managing::{
     ClientDetails, ClientPage, ClientSearch, ClientSummary, ClientTotals,
 };
 pub use client_sessions::session::ClientSession;
+pub use commits::copies::{CommitCopies, within as within_commit};
+pub use commits::{CommitCursors, Committed, PlannedCommit, WhenFull};
 pub use consumer::handover::Handover;
 pub use consumer::{Consumer, ConsumerEvent, ConsumerEvents, SettleResults};
 pub use disk::recovery::sole_member;

@@ -3,6 +3,7 @@
 //! until it has caught up or cannot go on, and then ends. All state is in the engine (cursors,
 //! numbers), so a pump can be lost at any point and started again.
 
+mod commits;
 pub(crate) mod compact;
 mod dead;
 mod death_counts;
@@ -89,6 +90,8 @@ pub(super) enum Job {
     Finish(Ticket),
     /// Ask the coordinators about the transactions that stay open in this shard.
     Overdue(ShardId),
+    /// End the commits with inputs in several shards that are left over in this one.
+    Commits { shard: ShardId },
     /// Pass on the wills and messages in the outbox of this shard.
     Outbox {
         shard: ShardId,
@@ -190,6 +193,8 @@ impl WaitingPumps {
 struct RunningPump {
     /// Whether new work may have arrived since the pump started, so that it has to run again.
     again: bool,
+    /// For a lane: its target has all messages below this number.
+    arrived: u64,
     stop: CancellationToken,
 }
 
@@ -202,6 +207,7 @@ impl Job {
             | Self::Overdue(shard)
             | Self::Shared { shard, .. }
             | Self::Dead { shard, .. }
+            | Self::Commits { shard }
             | Self::Remove { shard, .. }
             | Self::Outbox { shard, .. }
             | Self::Forget { shard, .. } => shard,
@@ -465,7 +471,7 @@ async fn run(node: Arc<Node>, job: Job) {
             // There is one for each shard, and wills must not wait for pumps whose target is away.
             Job::Outbox { lane: None, .. } => None,
             // Pumps keep their permits while they wait for disk space.
-            Job::Finish(_) | Job::Overdue(_) => None,
+            Job::Finish(_) | Job::Overdue(_) | Job::Commits { .. } => None,
             // The semaphore is never closed.
             _ => node.pumps.permits.acquire().await.ok(),
         };
@@ -492,6 +498,10 @@ async fn step(node: &Arc<Node>, job: Job) -> PumpEnd {
         Job::Shared { shard, partition } => transfer::run_shared(node, shard, partition).await,
         Job::Finish(ticket) => transactions::finish(node, ticket).await,
         Job::Overdue(shard) => transactions::check_overdue(node, shard).await,
+        Job::Commits { shard } => match commits::run(node, shard).await {
+            Ok(()) => PumpEnd::CaughtUp,
+            Err(refusal) => PumpEnd::refused(&refusal),
+        },
         Job::Dead { shard, queue } => dead::run(node, shard, queue).await,
         Job::Forget { shard, queue } => forget::run(node, shard, queue).await,
         Job::Remove { shard, queue } => remove::run(node, shard, queue).await,

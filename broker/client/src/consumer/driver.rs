@@ -41,6 +41,8 @@ pub(super) enum Command {
     Settle(Request),
     /// The delivery with this tag was dropped without a settlement: do not extend its lease.
     Abandon(Bytes),
+    /// A commit has settled the delivery with this tag.
+    Forget(Bytes),
     /// Send the pending settlements, release all other leases, and end the session.
     Close {
         /// Notified when the session has ended.
@@ -327,6 +329,7 @@ impl SessionDriver {
                     }
                     self.settlements.add(request);
                 }
+                Some(Command::Forget(tag)) => self.leases.remove(&tag),
                 Some(Command::Abandon(tag)) => self.leases.let_end(&tag),
                 Some(Command::Close { done }) => {
                     self.closing = Closing::Asked { done: Some(done) };

@@ -22,6 +22,7 @@ use tonic::Code;
 
 use super::{Position, StoredMessage};
 use crate::client::Client;
+use crate::commit::GroupClaim;
 use crate::error::{Applied, Error};
 use crate::feature_level;
 use held::HeldPartitions;
@@ -109,6 +110,7 @@ impl Client {
             }
         }
         let member = GroupWorker {
+            member: Arc::new(open.clone()),
             link: GroupLink::new(self.clone(), open, &options),
             handler,
             options,
@@ -165,6 +167,8 @@ struct GroupWorker<H> {
     handler: H,
     options: GroupOptions,
     link: GroupLink,
+    /// Names the member in commits.
+    member: Arc<SubscribeOpen>,
     held: HeldPartitions,
     tasks: JoinSet<Result<(), HandlerError>>,
     /// The message of each task.
@@ -235,7 +239,9 @@ where
             return;
         };
         let (partition, offset) = (message.partition, message.offset);
-        let Err(error) = result else {
+        // A message that a commit has passed cannot be handled again.
+        let is_committed = message.claim.as_ref().is_some_and(|it| it.is_committed());
+        let Some(error) = result.err().filter(|_| !is_committed) else {
             return self.held.succeed(partition, Instant::now());
         };
         let failures = self.held.fail(partition, Instant::now());
@@ -269,8 +275,12 @@ where
             LinkEvent::Reply(Reply::Assigned(assigned)) => self.held.assign(assigned),
             LinkEvent::Reply(Reply::Revoke(revoke)) => self.held.revoke(revoke.partition),
             LinkEvent::Reply(Reply::Messages(messages)) => {
-                let messages = messages.messages.into_iter();
-                messages.for_each(|message| self.held.add(message.into()));
+                for mut message in messages.messages.into_iter().map(StoredMessage::from) {
+                    let epoch = self.held.epoch(message.partition);
+                    let claim = GroupClaim::new(Arc::clone(&self.member), epoch);
+                    message.claim = Some(Arc::new(claim));
+                    self.held.add(message);
+                }
             }
             LinkEvent::Reply(Reply::Ping(_)) => self.is_pinged = true,
             LinkEvent::Reply(_) => {}

@@ -7,6 +7,7 @@ use millrace_http2::CompactCodec;
 use millrace_proto::v1::admin_client::AdminClient;
 use millrace_proto::v1::answers_client::AnswersClient;
 use millrace_proto::v1::client_sessions_client::ClientSessionsClient;
+use millrace_proto::v1::committer_client::CommitterClient;
 use millrace_proto::v1::consumer_client::ConsumerClient;
 use millrace_proto::v1::groups_client::GroupsClient;
 use millrace_proto::v1::live_client::LiveClient;
@@ -166,6 +167,10 @@ impl Route {
 
     pub(crate) fn publisher(&self) -> PublisherClient<Line> {
         PublisherClient::new(self.line()).max_decoding_message_size(REPLY_BYTES_MAX)
+    }
+
+    pub(crate) fn committer(&self) -> CommitterClient<Line> {
+        CommitterClient::new(self.line())
     }
 
     pub(crate) fn consumer(&self) -> ConsumerClient<Line> {

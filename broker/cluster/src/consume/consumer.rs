@@ -284,6 +284,13 @@ impl Consumer {
         Ok(())
     }
 
+    /// Notes that a commit has settled these messages.
+    pub fn forget(&mut self, tags: &[Bytes]) {
+        if let SessionLink::Following(following) = &mut self.way {
+            following.forget(tags);
+        }
+    }
+
     /// Notes that the client has begun to handle these messages. If the client vanishes, only these
     /// count as failed, and not the others that it holds.
     pub fn begin(&mut self, tags: &[Bytes]) {

@@ -178,6 +178,11 @@ impl QueueConsumer {
         }
     }
 
+    /// See [`Consumer::forget`].
+    pub fn forget(&mut self, tags: &[bytes::Bytes]) {
+        self.listed.iter_mut().for_each(|it| it.forget(tags));
+    }
+
     /// See [`Consumer::touch`].
     pub fn touch(&mut self) {
         self.listed.iter_mut().for_each(Consumer::touch);

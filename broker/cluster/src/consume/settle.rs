@@ -58,7 +58,7 @@ impl ConsumeLayer {
 
     /// Checks the right to the queue of some tags. The refusal does not name a queue that is hidden
     /// from the caller.
-    async fn admit_tags(&self, caller: &Caller, queue: &Address) -> Result<(), Refusal> {
+    pub(super) async fn admit_tags(&self, caller: &Caller, queue: &Address) -> Result<(), Refusal> {
         match self.admit(caller, Verb::Consume, queue).await {
             Err(refusal) if refusal.code == ErrorCode::NoSuchQueue => {
                 let text = "the caller has no permission to the queue of this delivery";

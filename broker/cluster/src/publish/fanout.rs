@@ -308,7 +308,7 @@ impl Fanout {
     }
 }
 
-fn unroutable(exchange: &Address, message: &v1::Message) -> Refusal {
+pub(super) fn unroutable(exchange: &Address, message: &v1::Message) -> Refusal {
     let subject = &message.subject;
     let text = format!("no binding of {exchange} takes a message with the subject {subject:?}");
     Refusal::new(ErrorCode::Unroutable, text).with("address", exchange.to_string())

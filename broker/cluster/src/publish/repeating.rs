@@ -8,6 +8,7 @@
 //! takes the messages that fit. Messages are stored even if the publisher is dropped meanwhile. An
 //! idle publisher has no task, and no call to another node.
 
+mod committing;
 mod confirmation;
 mod held_back;
 mod lane;
@@ -40,6 +41,7 @@ use sending::NodeLanes;
 use single::{ShardCopies, SingleMessage};
 use to_memory::MemoryLanes;
 
+pub use committing::CommitMessage;
 pub use confirmation::Confirmation;
 pub(crate) use round::PublishRound;
 pub use shortfall::{CopyCount, Shortfall};

@@ -33,7 +33,7 @@ pub enum Usage {
 }
 
 /// Settles or extends one lease.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settlement {
     /// The session, or the id of the `Receive` call, that owns the lease.
     pub owner: SessionId,
@@ -50,7 +50,7 @@ pub struct Settlement {
 numbered! { struct Settlement { 1: lease_ms since SESSION_LEASE_LEVEL } }
 
 /// What a consumer does with a lease.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Settle {
     /// The message was handled and leaves the queue.
     Accept,

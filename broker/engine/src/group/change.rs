@@ -58,6 +58,8 @@ pub enum GroupChange {
     /// Sets the first cursors of a group in some topics, whoever the members are. A topic in which
     /// the group has a cursor stays as it is.
     Start(GroupCursors),
+    /// Like `Commit`, but no cursor moves back: a commit of the member may have passed it.
+    Advance(Option<Committer>, GroupCursors),
 }
 
 /// The member that commits.

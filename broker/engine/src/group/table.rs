@@ -12,9 +12,9 @@ use core::ops::Bound;
 use millrace_types::{Elapsed, ErrorCode, Refusal, Stamp};
 
 use super::{
-    COMMIT_CURSORS_MAX, CURSOR_TEXT_BYTES_MAX, CursorKey, Group, GroupChange, GroupCursors,
-    GroupFault, GroupName, MEMBERS_BYTES_MAX, MEMBERS_MAX, Membership, NAMESPACE_GROUP_BYTES_MAX,
-    NAMESPACE_GROUPS_MAX, SHARD_GROUP_BYTES_MAX, cursors,
+    COMMIT_CURSORS_MAX, CURSOR_TEXT_BYTES_MAX, Committer, CursorKey, Group, GroupChange,
+    GroupCursors, GroupFault, GroupName, MEMBERS_BYTES_MAX, MEMBERS_MAX, Membership,
+    NAMESPACE_GROUP_BYTES_MAX, NAMESPACE_GROUPS_MAX, SHARD_GROUP_BYTES_MAX, cursors,
 };
 use crate::command::Command;
 use crate::outcome::Outcome;
@@ -167,6 +167,9 @@ impl GroupTable {
                 present.admit(by.as_ref(), cursors).map_err(fault)?;
                 return self.commit(name, cursors, removed, at);
             }
+            GroupChange::Advance(by, cursors) => {
+                return self.advance(name, by.as_ref(), cursors, at);
+            }
             GroupChange::Start(cursors) => return self.start(name, cursors, at),
             GroupChange::Forget(keys) => return self.forget(name, keys),
             GroupChange::Delete if present.len() > 0 => Err(GroupFault::HasMembers),
@@ -210,7 +213,19 @@ impl GroupTable {
         self.commit(name, &new, &[], at)
     }
 
-    fn commit(
+    fn advance(
+        &mut self,
+        name: &GroupName,
+        by: Option<&Committer>,
+        new: &GroupCursors,
+        at: Stamp,
+    ) -> Result<(), Refusal> {
+        self.admit_committer(name, by, new)?;
+        let ahead = self.not_behind(name, new.clone());
+        self.commit(name, &ahead, &[], at)
+    }
+
+    pub(crate) fn commit(
         &mut self,
         name: &GroupName,
         new: &GroupCursors,

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::fields::Needs;
 use crate::command::{Dedup, dead_letter_lane, outbox_source};
+use crate::commit::{self, CommitStep};
 
 /// Feature level from which on outboxes take dead letters and the messages of delayed exchanges.
 pub const OUTBOX_LEVEL: u32 = 5;
@@ -39,12 +40,15 @@ pub enum OutboxChange {
     ForgetDelayed(Address),
     /// Makes the leader hand over the dead letters of a queue that is about to be deleted.
     Evacuate(LogId),
+    /// Takes one step of a commit.
+    Commit(CommitStep),
 }
 
 impl OutboxChange {
     pub(crate) const fn needs(&self) -> Option<Needs> {
         let field = match self {
             Self::Routed { .. } | Self::Arrived { .. } => return None,
+            Self::Commit(_) => return Some(commit::NEEDS),
             Self::HandOver(_) | Self::Evacuate(_) => "dead letters in the outbox",
             Self::Delay(_) | Self::ForgetDelayed(_) => "delayed messages of an exchange",
         };

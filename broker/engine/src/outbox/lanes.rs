@@ -74,6 +74,14 @@ impl Lanes {
         self.lanes.get(&log).map_or(0, |lane| lane.bytes)
     }
 
+    pub(super) fn messages_of(&self, log: LogId) -> u64 {
+        self.lanes.get(&log).map_or(0, |lane| lane.messages)
+    }
+
+    pub(super) fn end_of(&self, log: LogId) -> Option<u64> {
+        self.lanes.get(&log).map(|lane| lane.next)
+    }
+
     pub(super) fn is_full(&self, log: LogId) -> bool {
         let lane = self.lanes.get(&log);
         lane.is_some_and(|it| it.messages >= LANE_MESSAGES_MAX || it.bytes >= LANE_BYTES_MAX)

@@ -2,7 +2,7 @@
 //! it. Only a publish can be refused: messages that the broker moves have been acknowledged, and
 //! wait at their source.
 
-use millrace_types::{LogId, Refusal, Stamp, Wall};
+use millrace_types::{LogId, Offset, Refusal, Stamp, Wall};
 
 use super::Queue;
 use crate::command::{BatchHeader, dead_letter_lane, is_outbox_source, queue_of_source};
@@ -111,6 +111,31 @@ impl Queue {
             Ok(()) => Admission::Take,
             Err(refusal) => not_now(refusal),
         }
+    }
+
+    /// Checks the copies of a commit, which accepts these messages before the copies enter.
+    pub(crate) fn check_demand(
+        &self,
+        copies: &BatchHeader,
+        accepted: &[Offset],
+    ) -> Result<(), Refusal> {
+        if self.frozen {
+            return Err(refusal::orphaned(&self.address));
+        }
+        if self.paused().stops_publishing() {
+            return Err(refusal::paused(&self.address));
+        }
+        if self.displaces() {
+            return self.check_leaving();
+        }
+        let mut load = self.counted_load();
+        if !self.spec.rules.excludes_in_flight {
+            for (_, lease) in accepted.iter().filter_map(|it| self.lease_of(*it)) {
+                let (messages, bytes) = (1, lease.weight);
+                load = load.without(Load { messages, bytes });
+            }
+        }
+        self.check_fits(&load, copies)
     }
 
     /// Refuses a batch that would break the order of a key.

@@ -153,7 +153,7 @@ impl Queue {
         }
         for follower in self.ledger.followers_of(offset).to_vec() {
             // A lease that is due has a verdict of its own.
-            let leased = self.lease_of(follower);
+            let leased = self.lease_of(follower).filter(|(_, it)| !it.is_pinned());
             let Some((exception, lease)) = leased.filter(|(_, it)| it.deadline > stamp.elapsed)
             else {
                 continue;

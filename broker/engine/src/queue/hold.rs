@@ -3,7 +3,7 @@
 
 use alloc::vec::Vec;
 
-use millrace_types::{Elapsed, Offset, Wall};
+use millrace_types::{Elapsed, Offset, Wall, mutant};
 
 use super::Queue;
 use crate::restored::HoldStage;
@@ -44,9 +44,11 @@ impl Queue {
     }
 
     /// Ends all leases and sessions, because their consumers belong to another cluster. No delivery
-    /// counts as failed or lost.
+    /// counts as failed or lost. Pinned leases stay, because their commit may be decided.
     pub(crate) fn drop_consumers(&mut self, now: Elapsed) {
-        let leased: Vec<_> = self.ledger.leases().map(|(offset, ..)| offset).collect();
+        let leases = self.ledger.leases();
+        let leases = leases.filter(|(.., it)| !it.is_pinned() || mutant!(RestoreReleasesPin));
+        let leased: Vec<_> = leases.map(|(offset, ..)| offset).collect();
         for offset in leased {
             self.release(offset);
         }

@@ -130,7 +130,7 @@ impl Queue {
     }
 
     /// The refusal for a lease that has ended. It says whether the queue still has the message.
-    fn stale(&self, held: LeaseId) -> Refusal {
+    pub(super) fn stale(&self, held: LeaseId) -> Refusal {
         let is_held = self.ledger.view(held.offset).is_some();
         let state = if is_held { "held" } else { "gone" };
         refusal::stale(&self.address, held).with("message", state)

@@ -1,6 +1,10 @@
 //! Passes commands and the time to the outbox of a shard, and to the delayed messages before it.
 
-use super::{Changes, Shard};
+use millrace_types::LogId;
+
+use super::{Changes, Shard, own};
+use crate::command::{BatchHeader, is_outbox_source};
+use crate::log::Log as _;
 use crate::outbox::{Delays, HandOver, OutboxChange};
 use crate::outcome::Outcome;
 use crate::queue::Queue;
@@ -26,9 +30,48 @@ impl Shard {
             Some(OutboxChange::ForgetDelayed(exchange)) => {
                 Outcome::Numbered(self.delays.forget(exchange, held, changes))
             }
+            Some(OutboxChange::Commit(step)) => {
+                self.commit(step, changes).unwrap_or_else(Outcome::Refused)
+            }
             _ => self.outbox.apply(change, now.wall, held, changes),
         };
+        if let Some(OutboxChange::Arrived { log, .. }) = change
+            && self.outbox.lane_end(*log).is_none()
+        {
+            self.commits.lanes.remove(log);
+        }
         self.release_delayed(changes);
+        outcome
+    }
+
+    /// Applies `Command::AcceptDead`.
+    pub(super) fn accept_numbered(
+        &mut self,
+        log: LogId,
+        source: LogId,
+        number: u64,
+        batch: &BatchHeader,
+        changes: &mut Changes,
+    ) -> Outcome {
+        let (stamp, stored, before) = (self.stamp, self.partition_stamp(), self.dedup_ids_of(log));
+        if let Some(to) = self.log(log)
+            && let Some(outcome) = to.find_duplicates(number, batch, self.dedup_ids, stamp)
+        {
+            return outcome;
+        }
+        let outcome = match own(&mut self.partitions, log).filter(|_| is_outbox_source(source)) {
+            Some(partition) => {
+                let outcome = partition.accept_numbered(source, number, batch, stored, changes);
+                partition.note_ids(batch, outcome, stamp)
+            }
+            None => self.on_queue(log, changes, |queue, changes| {
+                let outcome = queue.accept_dead(source, number, batch, stamp, changes);
+                queue.note_ids(batch, outcome, stamp)
+            }),
+        };
+        if !batch.dedup_ids.is_empty() {
+            self.recount(log, before);
+        }
         outcome
     }
 

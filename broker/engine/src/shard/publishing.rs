@@ -113,6 +113,9 @@ impl Shard {
     /// Drops expired dedup ids from memory, up to the limit of one entry.
     pub(super) fn forget(&mut self) {
         let (stamp, mut budget) = (self.stamp, FORGOTTEN_MAX);
+        if (self.commits.ids.next_deadline()).is_some_and(|at| at <= stamp.elapsed) {
+            self.commits.ids.forget(stamp.elapsed);
+        }
         while budget > 0
             && let Some((at, log)) = self.forgetting.first()
             && at <= stamp.elapsed

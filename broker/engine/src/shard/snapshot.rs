@@ -17,6 +17,7 @@ use super::{Logs, Shard};
 use crate::client_sessions::{ClientTable, StoredClients};
 use crate::codec::fields::numbered;
 use crate::codec::{self, DecodeError};
+use crate::commit::CommitTable;
 use crate::group::{GroupMap, GroupTable};
 use crate::guard::ClockGuard;
 use crate::held::HeldBodies;
@@ -68,6 +69,8 @@ pub struct FrozenShard {
     #[serde(skip)]
     pub(super) delays: Delays,
     #[serde(skip)]
+    pub(super) commits: CommitTable,
+    #[serde(skip)]
     pub(super) clients: StoredClients,
     #[serde(skip)]
     pub(super) cuts: Vec<u64>,
@@ -92,6 +95,7 @@ numbered! { struct FrozenShard {
     270: hold since BACKUP_LEVEL,
     340: first_offset since EMPTY_SHARD_LEVEL,
     400: delays since OUTBOX_LEVEL,
+    420: commits since TRANSACTIONS_LEVEL,
     500: transactions since TRANSACTIONS_LEVEL,
     501: participations since TRANSACTIONS_LEVEL,
 } }
@@ -130,6 +134,7 @@ impl FrozenShard {
         shard.departed = self.departed;
         shard.outbox = self.outbox;
         shard.delays = self.delays.thaw()?;
+        shard.commits = self.commits.thaw();
         shard.cuts = self.cuts;
         shard.first_offset = self.first_offset;
         self.producers.check()?;

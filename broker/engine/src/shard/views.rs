@@ -187,6 +187,7 @@ impl Shard {
             participations: self.participations.freeze(),
             clients: self.clients.freeze(),
             outbox: self.outbox.clone(),
+            commits: self.commits.clone(),
             delays: self.delays.clone(),
             semantics: self.semantics,
             hold: self.hold,

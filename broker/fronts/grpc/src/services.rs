@@ -3,6 +3,7 @@
 mod admin;
 mod answers;
 mod client_sessions;
+mod committer;
 mod consumer;
 mod credit;
 mod groups;
@@ -32,6 +33,7 @@ use millrace_proto::encoded::consumer_server::ConsumerServer;
 use millrace_proto::encoded::stream_reader_server::StreamReaderServer;
 use millrace_proto::v1::admin_server::AdminServer;
 use millrace_proto::v1::client_sessions_server::ClientSessionsServer;
+use millrace_proto::v1::committer_server::CommitterServer;
 use millrace_proto::v1::groups_server::GroupsServer;
 use millrace_proto::v1::live_server::LiveServer;
 use millrace_proto::v1::messages_server::MessagesServer;
@@ -68,9 +70,11 @@ pub struct Front {
 pub fn client_routes(front: &Front) -> Routes {
     let publisher = PublisherServer::new(publisher::PublisherService(front.clone()));
     let consumer = ConsumerServer::new(consumer::ConsumerService(front.clone()));
+    let committer = CommitterServer::new(committer::CommitterService(front.clone()));
     let live = LiveServer::new(live::LiveService(front.clone()));
     let sessions = client_sessions::ClientSessionsService(front.clone());
     let routes = Routes::new(publisher.max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX))
+        .add_service(committer.max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX))
         .add_service(consumer.max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX))
         .add_service(StreamReaderServer::new(stream::StreamReaderService(
             front.clone(),

@@ -31,7 +31,8 @@ use schema::Schema;
 
 /// Path prefixes of publishes. They have their own share of memory, because they may wait for a
 /// long time and must not delay settlements.
-const PUBLISHES: [&str; 2] = [
+const PUBLISHES: [&str; 3] = [
+    "/millrace.v1.Committer/",
     "/millrace.v1.Publisher/",
     "/millrace.v1.Live/PublishLastValue",
 ];

@@ -86,18 +86,22 @@ impl Broker {
         PublishFuture(Box::pin(futures::future::join_all(answers)))
     }
 
-    /// Checks that a batch delays nothing, or that there is memory for it.
-    pub(super) fn check_delays(
+    /// Checks that records delay nothing, or that there is memory for them. Those for an exchange
+    /// wait in it.
+    ///
+    /// # Errors
+    /// `LIMIT_REACHED`.
+    pub fn check_delays(
         &self,
         address: &Address,
         object: &Object<'_>,
-        batch: &Batch,
+        records: &bytes::Bytes,
     ) -> Result<(), Refusal> {
         let limit = self.node.clients.delays_refused_at.load(Ordering::Relaxed);
-        if limit == 0 || !address.is_queue() {
+        if limit == 0 || !(address.is_queue() || object.is_exchange()) {
             return Ok(());
         }
-        if !delays_all(object) && !marks::has_due_time(&batch.records) {
+        if address.is_queue() && !delays_all(object) && !marks::has_due_time(records) {
             return Ok(());
         }
         self.check_delay_memory(address)

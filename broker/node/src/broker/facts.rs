@@ -344,6 +344,10 @@ pub struct Stats {
     pub dead_lettered_messages: u64,
     /// Delayed messages that had no route when they were due, or whose exchange was deleted.
     pub delayed_dropped: u64,
+    /// Commits that this node has decided.
+    pub commits: u64,
+    /// Transactions of AMQP that were applied in two steps.
+    pub split_commits: u64,
     /// Messages that were trimmed from a partition before a binding had read them.
     pub missed_messages: u64,
     /// Missed messages by queue; only queues that missed any.

@@ -354,7 +354,11 @@ impl Broker {
         Ok(found.into_iter().map(facts).collect())
     }
 
-    async fn change_group(&self, name: &GroupName, change: GroupChange) -> Result<(), Refusal> {
+    pub(crate) async fn change_group(
+        &self,
+        name: &GroupName,
+        change: GroupChange,
+    ) -> Result<(), Refusal> {
         let command = Command::group(name.clone(), change);
         self.order_for_group(name, command).await
     }

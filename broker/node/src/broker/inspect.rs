@@ -410,6 +410,8 @@ impl Broker {
             compaction_passes: figures.compaction_passes.get(),
             dead_lettered_messages: figures.dead_lettered_messages.get(),
             delayed_dropped: figures.delayed_dropped.get(),
+            commits: figures.commits.get(),
+            split_commits: figures.split_commits.get(),
             missed_messages: figures.missed_messages.get(),
             missed_by_queue: figures.missed.by_queue(),
             snapshots_sent: figures.snapshots_sent.get(),

@@ -178,7 +178,7 @@ impl Broker {
         batch: Batch,
     ) -> Result<Checked, Refusal> {
         let object = view.require(address)?;
-        let (partition, shard, log) = self.place(address, &object, &batch)?;
+        let (partition, shard, log) = self.place(address, &object, &batch.records)?;
         check(address, &object, &batch)?;
         self.check_delays(address, &object, &batch)?;
         let declared = object.address.cloned();

@@ -48,7 +48,7 @@ impl Broker {
                 Err(refusal) => unknown = Some(refusal),
             }
         }
-        let gone = || Refusal::new(ErrorCode::StaleDelivery, text);
+        let gone = || Refusal::new(ErrorCode::StaleDelivery, text).with("queue", "removed");
         let groups = by_log.into_iter().map(|(log, positions)| {
             let queue = log.ok_or_else(tag::invalid).and_then(|log| {
                 let address = found.remove(&log);

@@ -35,6 +35,10 @@ pub(crate) struct Figures {
     pub(crate) dead_lettered_messages: Counter,
     /// Delayed messages that had no route when they were due, or whose exchange was deleted.
     pub(crate) delayed_dropped: Counter,
+    /// Commits that this node has decided.
+    pub(crate) commits: Counter,
+    /// Transactions of AMQP that were applied in two steps.
+    pub(crate) split_commits: Counter,
     /// Messages that were trimmed before a binding had read them.
     pub(crate) missed_messages: Counter,
     /// Messages that were trimmed before a binding had read them, by queue.

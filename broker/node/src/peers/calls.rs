@@ -203,6 +203,8 @@ pub(crate) enum Question {
     Loads,
     /// A call about the transactions of a shard. Answer: `TransactionReply`.
     Transaction(ShardId, Box<transacting::TransactionCall>),
+    /// A question of a commit to the leader of a shard. Answer: `()`.
+    Commit(ShardId, crate::commits::calls::CommitCall),
 }
 
 impl Question {
@@ -212,6 +214,7 @@ impl Question {
             Self::Propose { command, .. } => command.needs(),
             Self::Configure { commands, .. } => commands.iter().filter_map(Command::needs).max(),
             Self::Catalogue(command) => command.needs(),
+            Self::Commit(..) => Some(millrace_engine::commit::NEEDS),
             Self::Offer { .. } => Some(crate::inboxes::NEEDS),
             Self::Sessions { .. } => Some(crate::client_sessions::NEEDS),
             Self::Transaction(..) => Some(millrace_engine::transaction::NEEDS),

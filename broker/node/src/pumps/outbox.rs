@@ -4,6 +4,7 @@
 //!
 //! Every receiver skips the numbers that it has passed, so any leader may repeat any step.
 
+mod arrival;
 mod lane;
 mod routing;
 mod wills;
@@ -32,7 +33,7 @@ pub(super) async fn run(node: &Arc<Node>, shard: ShardId, lane: Option<LogId>) -
     }
 }
 
-/// Like `read_records`, for messages that are no dead letters.
+/// Like `read_records`, for messages that have not been routed.
 async fn read(
     node: &Node,
     shard: ShardId,
@@ -40,7 +41,11 @@ async fn read(
 ) -> Result<Vec<LiveMessage>, PumpEnd> {
     let records = read_records(node, shard, bodies).await?.into_iter();
     let messages: Option<_> = records.map(LiveMessage::decode).collect();
-    messages.ok_or_else(|| PumpEnd::Stuck("a held body cannot be decoded".into()))
+    messages.ok_or_else(undecodable)
+}
+
+fn undecodable() -> PumpEnd {
+    PumpEnd::Stuck("a held body cannot be decoded".into())
 }
 
 /// Reads as many of these bodies, with their sizes, as fit into a step; at least one.

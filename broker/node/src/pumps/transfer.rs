@@ -479,6 +479,7 @@ impl Lane<'_> {
             },
             produced: None,
             is_packed: false,
+            dedup_ids: Box::default(),
         });
         let command = Command::Transfer {
             queue: self.queue,

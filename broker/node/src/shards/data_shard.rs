@@ -4,6 +4,7 @@
 
 mod client_exchanges;
 mod client_hosts;
+mod committing;
 mod compacting;
 mod connections;
 mod coordinating;
@@ -232,6 +233,7 @@ impl DataShard {
                 | Command::ConfirmRouted { queue, number, .. } => self.count_dead(*queue, *number),
                 Command::Outbox { outbox_change } => match outbox_change.as_deref() {
                     Some(OutboxChange::HandOver(it)) => self.count_dead(it.queue, it.end),
+                    Some(OutboxChange::Commit(step)) => self.count_finished(step),
                     Some(OutboxChange::Evacuate(it)) => Pumps::evacuate(&self.node, self.id, *it),
                     _ => {}
                 },
@@ -300,6 +302,9 @@ impl DataShard {
                 if let Outcome::Done | Outcome::Appended(_) = outcome {
                     self.node.catalogue.logs.set_cursor(*queue, *partition, *to);
                 }
+            }
+            Command::AcceptDead { queue, .. } if self.publish_extent(*queue) => {
+                self.work.waking.add(*queue);
             }
             Command::PublishMany { parts } => self.note_parts(parts, outcome),
             Command::Advance { partition, .. } => {

@@ -92,6 +92,16 @@ pub(super) const NODE: [Metric<Stats>; 29] = [
         |s| count(s.delayed_dropped),
     ),
     counter(
+        "commits",
+        "Atomic commits of settlements, publishes and cursors that this broker has decided",
+        |s| count(s.commits),
+    ),
+    counter(
+        "nonatomic_commits",
+        "AMQP transactions whose messages were stored before their acknowledgements",
+        |s| count(s.split_commits),
+    ),
+    counter(
         "missed_messages",
         "Messages that retention trimmed before a binding had looked at them: lost for its queue",
         |s| count(s.missed_messages),

@@ -63,6 +63,11 @@ impl HeldPartitions {
         self.partitions.entry(assigned.partition).or_insert(work);
     }
 
+    /// The epoch since which the member owns a partition.
+    pub(super) fn epoch(&self, partition: u32) -> u32 {
+        self.partitions.get(&partition).map_or(0, |work| work.epoch)
+    }
+
     pub(super) fn add(&mut self, message: StoredMessage) {
         let partition = message.partition;
         let work = self.partitions.get_mut(&partition);

@@ -161,6 +161,10 @@ impl Following {
         self.contact.was_cut_off(Instant::now())
     }
 
+    pub(super) fn forget(&mut self, tags: &[Bytes]) {
+        self.ledger.forget(tags);
+    }
+
     pub(super) fn is_busy(&self) -> bool {
         self.ledger.is_busy()
     }

@@ -110,6 +110,14 @@ impl Ledger {
         lost
     }
 
+    /// Removes tags that a commit has settled.
+    pub(super) fn forget(&mut self, tags: &[Bytes]) {
+        for tag in tags {
+            self.held.remove(tag);
+            self.begun.remove(tag);
+        }
+    }
+
     /// Tags that the client holds.
     pub(super) fn held(&self) -> Vec<Bytes> {
         self.held.iter().cloned().collect()

@@ -50,6 +50,7 @@ pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenShard, &[u8])> {
         clients: Default::default(),
         outbox: Default::default(),
         delays: Default::default(),
+        commits: Default::default(),
         cuts: Default::default(),
         first_offset: Default::default(),
     };

@@ -34,6 +34,8 @@ pub(super) enum Order {
     Settle(SettleTag),
     /// Answers when earlier settlements have taken effect, or have failed with a [`Notice`].
     Flush(oneshot::Sender<()>),
+    /// A commit has settled this lease.
+    Forget(Bytes),
     /// Keeps the lease of a `basic.get`.
     Hold(Bytes),
     /// Changes the prefetch count.
@@ -53,7 +55,7 @@ pub(super) enum Notice {
 #[derive(Debug)]
 pub(super) struct Unacked {
     holder: HolderId,
-    lease: Bytes,
+    pub(super) lease: Bytes,
     since: Instant,
 }
 
@@ -178,6 +180,13 @@ impl Holders {
     pub(super) fn settle(&mut self, taken: BTreeMap<u64, Unacked>, verdict: Verdict) {
         for one in taken.into_values() {
             self.order(one.holder, Order::Settle(settlement(one.lease, verdict)));
+        }
+    }
+
+    /// Tells the holders that a commit has settled these deliveries.
+    pub(super) fn forget(&mut self, taken: BTreeMap<u64, Unacked>) {
+        for one in taken.into_values() {
+            self.order(one.holder, Order::Forget(one.lease));
         }
     }
 

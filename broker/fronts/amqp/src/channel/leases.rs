@@ -39,6 +39,7 @@ pub(super) async fn hold(mut post: Post) {
         for order in orders {
             match order {
                 Order::Hold(tag) => drop(held.insert(tag)),
+                Order::Forget(tag) => drop(held.remove(&tag)),
                 Order::Settle(tag) => {
                     held.remove(&tag.tag);
                     tags.push(tag);

@@ -8,7 +8,7 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use millrace_cluster::argument::{Destination, destination, invalid};
 use millrace_cluster::{
-    AnswerAddress, CopyCount, Entries, ReplySubject, Shortfall, is_requester_behind,
+    AnswerAddress, CommitMessage, CopyCount, Entries, ReplySubject, Shortfall, is_requester_behind,
 };
 use millrace_proto::v1;
 use millrace_types::{Address, Refusal};
@@ -131,6 +131,24 @@ impl Outgoing {
             }
         };
         (self, copies)
+    }
+
+    /// The publishes of a commit for a message that was not sent yet. A reply has none.
+    pub(super) fn commit_messages(&self) -> Vec<CommitMessage> {
+        let (addresses, more_keys) = match &self.target {
+            Target::Queue(queue) => (std::slice::from_ref(queue), &[][..]),
+            Target::Exchange(exchange, keys) => (std::slice::from_ref(exchange), &keys[..]),
+            Target::Queues(queues) => (&queues[..], &[][..]),
+            Target::Inbox(_) => return Vec::new(),
+        };
+        let publish = |address: &Address| {
+            Some(CommitMessage {
+                more_keys: more_keys.to_vec(),
+                is_optional: true,
+                ..CommitMessage::new(address.clone(), self.message.as_deref()?.clone())
+            })
+        };
+        addresses.iter().filter_map(publish).collect()
     }
 
     fn message_again(&self, client: &Client) -> Result<v1::Message, Fault> {

@@ -26,7 +26,7 @@ use crate::outbox::Traffic;
 use crate::wire::{MethodId, Reply};
 
 /// Pause before a blocked publish is sent again.
-const RETRY_AFTER: Duration = Duration::from_millis(250);
+pub(super) const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// Time for which acks wait behind publishes that are not admitted.
 const ADMISSION_WAIT_MAX: Duration = Duration::from_secs(1);
 
@@ -275,7 +275,7 @@ impl Publishes {
         }
     }
 
-    fn give_back(&self, outgoing: &Outgoing) {
+    pub(super) fn give_back(&self, outgoing: &Outgoing) {
         let (publish, content) = (&outgoing.incoming.publish, &outgoing.incoming.content);
         let reply = Reply::Return {
             exchange: &publish.exchange,

@@ -164,6 +164,10 @@ impl Subscription {
                 self.held = self.held.saturating_sub(1);
                 self.gathered.push(tag);
             }
+            Order::Forget(tag) => {
+                self.held = self.held.saturating_sub(1);
+                self.consumer.forget(&[tag]);
+            }
             Order::Flush(done) => self.flushes.push(done),
             Order::Window(messages) if !self.wishes.no_ack => self.consumer.set_window(messages),
             Order::Window(_) | Order::Hold(_) => {}

@@ -1,7 +1,7 @@
 //! The `StreamReader` service: reads topics. Reading removes no messages, and the broker stores
 //! positions only for readers in a group.
 
-mod member;
+pub(super) mod member;
 mod subscription;
 
 use millrace_cluster::argument::{self, Bounded};

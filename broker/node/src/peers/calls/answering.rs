@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use millrace_engine::Way;
 use millrace_engine::catalogue::{CatalogueCommand, Roster};
 use millrace_engine::command::Command;
+use millrace_engine::commit::CommitStep;
 use millrace_engine::outcome::Outcome;
 use millrace_storage::{Limits, ReadError, records};
 use millrace_types::{BATCH_MESSAGES_MAX, ErrorCode, LogId, NodeId, Offset, Refusal, ShardId};
@@ -48,15 +49,13 @@ impl Node {
                 encoded(self.take_orders(shard, commands).await)
             }
             Question::Catalogue(command) => encoded(self.take_catalogue_order(command).await),
+            Question::Commit(shard, call) => encoded(self.answer_for_commit(shard, call).await),
             Question::Offer {
                 shard,
                 source,
-                exchange,
+                exchange: to,
                 numbers,
-            } => {
-                let taken = self.take_offer(shard, source, &exchange, numbers, body);
-                encoded(taken.await)
-            }
+            } => encoded(self.take_offer(shard, source, &to, numbers, body).await),
             Question::Sessions { shard, call } => {
                 encoded(self.answer_session_call(shard, call, body).await)
             }
@@ -246,6 +245,9 @@ impl Node {
 
 /// Checks that the records match their command, because the engine and the store rely on it.
 fn check_body(command: &Command, body: &[u8]) -> Result<(), Refusal> {
+    if let Some(CommitStep::Decide(commit)) = command.commit_step() {
+        return crate::held::check_records(commit.sizes.iter().copied(), body);
+    }
     let batch = match command {
         Command::Clients {
             client_command: Some(command),

@@ -156,6 +156,10 @@ fn held_sizes(shard: &Shard) -> Vec<(String, u64)> {
     let mut sizes = Vec::from_iter(namespaces.map(|(name, used)| (name.to_owned(), used.bytes)));
     let delayed = shard.delays().exchanges();
     sizes.extend(delayed.map(|(it, bytes)| (it.namespace().to_owned(), bytes)));
+    // `sizes_of` has the lanes to this shard's own logs.
+    let is_own = |log| shard.queue(log).is_some() || shard.partition(log).is_some();
+    let lanes = shard.commits().lanes().filter(|(log, _)| !is_own(*log));
+    sizes.extend(lanes.map(|(log, name)| (name.to_owned(), shard.outbox().bytes_for(log))));
     sizes.extend(shard.clients().namespaces().map(|(name, used)| {
         let bytes = used.inbox_bytes + used.will_bytes;
         (name.to_owned(), bytes.min(shard.held().bytes()))

@@ -45,7 +45,7 @@ pub(super) async fn offer(
     });
     let (is_empty, has_room) = lane.await.map_err(|it| (first, PumpEnd::refused(&it)))?;
     let sent = match is_empty {
-        true => numbered::send(node, target, outbox.source, &letters).await,
+        true => numbered::send(node, target, outbox.source, &letters, &[]).await,
         // The letters must not overtake those in the lane.
         false => Err((first, PumpEnd::StillFull)),
     };

@@ -2,14 +2,21 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use millrace_engine::Shard;
+use millrace_engine::command::DedupId;
 use millrace_engine::outbox::{OutboxChange, TargetKind};
+use millrace_proto::v1;
 use millrace_types::{LogId, ShardId};
+use prost::Message as _;
 
+use super::super::numbered::MessageFacts;
 use super::super::{Job, PumpEnd, STEP_MESSAGES_MAX, numbered};
-use super::{confirm, read, read_records, refused};
+use super::{confirm, read_records, refused, undecodable};
 use crate::catalogue::view::CatalogueView;
+use crate::commits::copies::COMMITTED;
 use crate::node::Node;
+use crate::{LiveMessage, produced_time};
 
 /// Sends the first messages of a lane, and removes those that have arrived.
 pub(super) async fn step(node: &Arc<Node>, shard: ShardId, log: LogId) -> Result<(), PumpEnd> {
@@ -24,25 +31,48 @@ pub(super) async fn step(node: &Arc<Node>, shard: ShardId, log: LogId) -> Result
         return confirm(node, shard, OutboxChange::Arrived { log, end }).await;
     }
     let bodies = Vec::from_iter(waiting.iter().map(|it| (it.body, it.bytes))).into_iter();
-    let records = if target.kind == TargetKind::DeadLetters {
-        read_records(node, shard, bodies).await?
-    } else {
-        let messages = read(node, shard, bodies).await?;
-        messages.into_iter().map(|it| it.record).collect()
-    };
-    let records = Vec::from_iter(waiting.iter().map(|it| it.number).zip(records));
     let lane = Some(log);
-    node.pumps
-        .expect_room(target.log, Job::Outbox { shard, lane });
-    let sent = numbered::send(node, target, target.source(shard), &records).await;
+    let job = Job::Outbox { shard, lane };
+    node.pumps.note_arrived(job, first.number);
+    let records = read_records(node, shard, bodies).await?;
+    let mut records = Vec::from_iter(waiting.iter().map(|it| it.number).zip(records));
+    let facts = match target.kind {
+        TargetKind::DeadLetters => Vec::new(),
+        TargetKind::Queue | TargetKind::Partition => {
+            unpack(&mut records).ok_or_else(undecodable)?
+        }
+    };
+    node.pumps.expect_room(target.log, job);
+    let sent = numbered::send(node, target, target.source(shard), &records, &facts).await;
     let end = match &sent {
         Ok(()) => records.last().map_or(0, |(number, _)| number + 1),
         Err((missing, _)) => *missing,
     };
     if end > first.number {
+        node.pumps.note_arrived(job, end);
         confirm(node, shard, OutboxChange::Arrived { log, end }).await?;
     }
     sent.map_err(|(_, ended)| ended)
+}
+
+/// Replaces held bodies by their encoded messages. Returns the facts of those from commits.
+fn unpack(records: &mut [(u64, Bytes)]) -> Option<Vec<MessageFacts>> {
+    let mut facts = Vec::new();
+    for (number, record) in records {
+        if record.first() != Some(&COMMITTED) {
+            *record = LiveMessage::decode(record.clone())?.record;
+            continue;
+        }
+        *record = record.slice(1..);
+        let message = v1::Message::decode(record.clone()).ok()?;
+        let dedup_id = Some(&message.dedup_id).filter(|id| !id.is_empty());
+        facts.push(MessageFacts {
+            number: *number,
+            dedup_id: dedup_id.map(|id| DedupId::of_message(id).key()),
+            produced: message.produced_at.as_ref().map(produced_time),
+        });
+    }
+    Some(facts)
 }
 
 /// True if a target is gone for good. An earlier leader may have routed by a newer catalogue than

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use millrace_engine::command::outbox_source;
+use millrace_engine::commit::ExchangeWay;
 use millrace_engine::exchange::Passage;
 use millrace_engine::outbox::{LaneShare, LaneTarget, OutboxChange, TargetKind, Unrouted};
 use millrace_engine::{Shard, Way};
@@ -96,6 +97,18 @@ pub(super) async fn step(node: &Arc<Node>, shard: ShardId) -> Result<(), PumpEnd
 }
 
 impl<'a> Routes<'a> {
+    /// A commit has routed its message. For a delay, the record is one of `delayed_record`.
+    fn add_committed(&mut self, to: &'a Address, way: ExchangeWay, number: u64, it: LiveMessage) {
+        match way {
+            ExchangeWay::Listeners => self
+                .live
+                .entry(to)
+                .or_default()
+                .push((number, Arc::new(it))),
+            ExchangeWay::Delay => self.delayed.push((to, number, it.record)),
+        }
+    }
+
     fn add(
         &mut self,
         view: &'a CatalogueView,
@@ -108,6 +121,10 @@ impl<'a> Routes<'a> {
         if !view.require(exchange).is_ok_and(|it| it.is_exchange()) {
             // It was removed, and its bindings and last values with it.
             self.dropped += u64::from(entry.was_delayed());
+            return Ok(());
+        }
+        if let Some(way) = entry.committed() {
+            self.add_committed(exchange, way, number, message);
             return Ok(());
         }
         // The time to live of a will begins when it is sent, and not at the connect.

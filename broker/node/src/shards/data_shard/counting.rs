@@ -33,6 +33,9 @@ impl DataShard {
 
     /// Counts a command that was just applied.
     pub(super) fn count(&mut self, command: &Command, outcome: &Outcome) {
+        if let Some(step) = command.commit_step() {
+            return self.note_commit(step, outcome);
+        }
         let tallies = &mut self.work.tallies;
         match (command, outcome) {
             (Command::Publish { log, batch, .. }, _) => {
@@ -93,7 +96,7 @@ impl DataShard {
         }
     }
 
-    fn count_settled(
+    pub(super) fn count_settled(
         &mut self,
         queue: LogId,
         settlements: &[Settlement],

@@ -76,7 +76,9 @@ impl DataShard {
             | Command::Clients { .. } => self.node.check_fence(self.id, now),
             Command::Outbox {
                 outbox_change: Some(change),
-            } if matches!(**change, OutboxChange::Delay(_)) => self.node.check_fence(self.id, now),
+            } if matches!(**change, OutboxChange::Delay(_) | OutboxChange::Commit(_)) => {
+                self.node.check_fence(self.id, now)
+            }
             _ => Ok(()),
         }
     }

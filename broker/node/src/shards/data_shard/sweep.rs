@@ -92,6 +92,10 @@ impl DataShard {
         if self.log.leads() {
             self.forget();
             self.remove_ghosts(now);
+            if !self.shard().commits().is_idle() {
+                self.work.sweep.found = true;
+                Pumps::retry(&self.node, Job::Commits { shard: self.id });
+            }
         }
         let (effects, mut last) = self.shard().outstanding(self.work.sweep.after, LOGS_MAX);
         let mut left = BOUND_MAX;

@@ -6,10 +6,10 @@ use std::time::Duration;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use millrace_engine::group::{Committer, GroupFault, GroupName};
 use millrace_node::{
-    BeatReply, MemberBeat, MemberClaim, NewCursor, OwnedPartition, OwnedPartitions, Position,
-    Presence, Read, ReadAnswer, TopicNames,
+    BeatReply, CommitCursors, MemberBeat, MemberClaim, NewCursor, OwnedPartition, OwnedPartitions,
+    Position, Presence, Read, ReadAnswer, TopicNames,
 };
-use millrace_types::{ErrorCode, LogId, Offset, Refusal};
+use millrace_types::{ErrorCode, LogId, Offset, Refusal, TRANSACTIONS_LEVEL};
 use tokio::time::sleep;
 
 use super::holdings::{NextRead, PartitionOffsets};
@@ -143,6 +143,22 @@ impl ReadingMember {
             instance: self.wanted.instance.clone(),
             generation: epoch,
         };
+        let broker = self.cluster.broker();
+        if broker.feature_level() >= TRANSACTIONS_LEVEL {
+            // The stream ends when its caller loses the right to the group or to the topic.
+            let handled = cursors.iter().map(|(&partition, &next)| {
+                (
+                    (self.wanted.address.clone(), partition),
+                    Offset::new(0)..Offset::new(next),
+                )
+            });
+            let cursors = CommitCursors {
+                group: self.group().clone(),
+                by: Some(by),
+                handled: handled.collect(),
+            };
+            return broker.advance_cursors(&cursors).await.map_err(retryable);
+        }
         let cursors = cursors.iter().map(|(&partition, &offset)| NewCursor {
             topic: self.wanted.address.clone(),
             partition,

@@ -177,7 +177,7 @@ fn wanted(open: v1::SubscribeOpen) -> Result<ReadInGroup, Refusal> {
 }
 
 /// Reads `group/NAMESPACE/NAME`, or `NAME` in the namespace of the topic.
-fn group(text: &str, topic: &Address) -> Result<GroupName, Refusal> {
+pub(crate) fn group(text: &str, topic: &Address) -> Result<GroupName, Refusal> {
     let full = text
         .strip_prefix("group/")
         .and_then(|it| it.split_once('/'));

@@ -1,0 +1,217 @@
+//! Settles deliveries, publishes messages and moves a group's cursors in one call: all or nothing.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use millrace_proto::v1::{self, Message};
+use tokio::time::{Instant, sleep};
+use tonic::Code;
+
+use crate::backoff::Backoff;
+use crate::client::Client;
+use crate::consumer::Delivery;
+use crate::error::{Applied, Error};
+use crate::message::wire_duration;
+use crate::queue::{Settle, wire_settlement};
+use crate::reader::StoredMessage;
+use crate::routing::Route;
+
+/// How long a commit is repeated. Brokers know its outcome for five minutes.
+const REPEAT_FOR: Duration = Duration::from_secs(120);
+
+/// The parts of a commit. Nothing happens before [`Commit::send`].
+#[derive(Debug)]
+pub struct Commit<'a> {
+    client: &'a Client,
+    request: v1::CommitRequest,
+    deliveries: Vec<&'a Delivery>,
+    claims: Vec<Arc<GroupClaim>>,
+    /// Why the parts make no commit.
+    mistake: Option<&'static str>,
+    /// When the first attempt was sent that may have committed.
+    doubtful_since: Option<Instant>,
+}
+
+/// The result of a commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Committed {
+    /// An earlier attempt had already committed.
+    pub duplicate: bool,
+    /// False if the messages are still on their way, because a target is full or has no leader.
+    pub arrived: bool,
+}
+
+/// The right of a group's member to commit one message.
+#[derive(Debug)]
+pub struct GroupClaim {
+    member: Arc<v1::SubscribeOpen>,
+    epoch: u32,
+    is_committed: AtomicBool,
+}
+
+impl GroupClaim {
+    pub(crate) const fn new(member: Arc<v1::SubscribeOpen>, epoch: u32) -> Self {
+        let is_committed = AtomicBool::new(false);
+        Self {
+            member,
+            epoch,
+            is_committed,
+        }
+    }
+
+    /// True if the group's cursor is known to have passed the message.
+    pub(crate) fn is_committed(&self) -> bool {
+        self.is_committed.load(Ordering::Relaxed)
+    }
+}
+
+impl PartialEq for GroupClaim {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.member, self.epoch) == (&other.member, other.epoch)
+    }
+}
+
+impl Client {
+    /// Begins a commit. Needs feature level 5.
+    #[must_use]
+    pub fn commit(&self) -> Commit<'_> {
+        Commit {
+            client: self,
+            request: v1::CommitRequest::default(),
+            deliveries: Vec::new(),
+            claims: Vec::new(),
+            mistake: None,
+            doubtful_since: None,
+        }
+    }
+}
+
+impl<'a> Commit<'a> {
+    /// Removes a message from its queue.
+    pub fn accept(&mut self, delivery: &'a Delivery) -> &mut Self {
+        self.settle(delivery, &Settle::Accept)
+    }
+
+    /// Settles a message in any way but [`Settle::Extend`].
+    pub fn settle(&mut self, delivery: &'a Delivery, settle: &Settle) -> &mut Self {
+        self.deliveries.push(delivery);
+        self.settle_tag(delivery.tag.clone(), settle)
+    }
+
+    /// Settles a message that was taken without a consumer.
+    pub fn settle_tag(&mut self, tag: Bytes, settle: &Settle) -> &mut Self {
+        self.request
+            .settlements
+            .push(wire_settlement(vec![tag], settle));
+        self
+    }
+
+    /// Publishes to a queue, a topic or an exchange.
+    pub fn publish(&mut self, address: impl Into<String>, message: Message) -> &mut Self {
+        self.request.publishes.push(v1::CommitPublish {
+            address: address.into(),
+            message: Some(message),
+            ..v1::CommitPublish::default()
+        });
+        self
+    }
+
+    /// Moves the group's cursor past a message that a handler of [`Client::read_group`] has got.
+    pub fn advance(&mut self, message: &StoredMessage) -> &mut Self {
+        let Some(claim) = &message.claim else {
+            self.mistake = Some("the message was not read in a group");
+            return self;
+        };
+        let member = &claim.member;
+        let all = self
+            .request
+            .cursors
+            .get_or_insert_with(|| v1::CommitCursors {
+                group: member.group.clone(),
+                member: member.member.clone(),
+                instance: member.instance.clone(),
+                ..v1::CommitCursors::default()
+            });
+        if all.member != member.member {
+            self.mistake = Some("a commit takes the messages of one member of one group");
+        }
+        all.epoch = all.epoch.max(claim.epoch);
+        all.cursors.push(v1::CommitCursor {
+            topic: member.address.clone(),
+            partition: message.partition,
+            first: message.offset,
+            next: message.offset + 1,
+        });
+        self.claims.push(Arc::clone(claim));
+        self
+    }
+
+    /// Sends the commit, and repeats it for up to two minutes while its outcome is unknown.
+    ///
+    /// # Errors
+    /// With `Applied::No`, nothing was applied, and `metadata["part"]` names the cause. After
+    /// `Applied::Unknown`, it is safe to call this again without adding parts.
+    pub async fn send(&mut self) -> Result<Committed, Error> {
+        if self.doubtful_since.is_none() {
+            let mut id = [0; 16];
+            let no_id = getrandom::fill(&mut id)
+                .err()
+                .map(|_| "there are no random numbers");
+            if let Some(text) = self.mistake.or(no_id) {
+                let (code, text) = (Code::InvalidArgument, text.to_owned());
+                return Err(Error::local(Error::INVALID_OPTION, code, Applied::No, text));
+            }
+            self.request.id = Bytes::copy_from_slice(&id);
+        }
+        let result = self.repeat().await;
+        if result.is_ok() {
+            self.deliveries.iter().for_each(|it| it.note_committed());
+        }
+        let is_passed = |error: &Error| {
+            let part = error.metadata.get("part").map(String::as_str);
+            (error.reason.as_str(), part, self.claims.len())
+                == ("STALE_DELIVERY", Some("cursors"), 1)
+        };
+        if result.as_ref().err().is_none_or(is_passed) {
+            for claim in &self.claims {
+                claim.is_committed.store(true, Ordering::Relaxed);
+            }
+        }
+        result
+    }
+
+    async fn repeat(&mut self) -> Result<Committed, Error> {
+        let (until, mut backoff) = (Instant::now() + REPEAT_FOR, Backoff::new());
+        loop {
+            self.request.age = self.doubtful_since.map(|it| wire_duration(it.elapsed()));
+            // This future may be dropped while the attempt is on its way.
+            self.doubtful_since.get_or_insert_with(Instant::now);
+            let ask = |route: Route| {
+                let request = self.request.clone();
+                async move { route.committer().commit(request).await }
+            };
+            let error = match self.client.call(None, Duration::ZERO, ask).await {
+                Ok(v1::CommitResponse { duplicate, arrived }) => {
+                    return Ok(Committed { duplicate, arrived });
+                }
+                Err(error) => error,
+            };
+            let is_final = error.metadata.contains_key("outcome");
+            if is_final || error.applied == Applied::No && self.request.age.is_none() {
+                self.doubtful_since = None;
+            }
+            let is_temporary = error.code == Code::Unavailable
+                || error.reason == "OVERLOADED"
+                || error.applied == Applied::Unknown && error.reason != "RETRY_TOO_LATE";
+            if is_final || !is_temporary || Instant::now() >= until {
+                return Err(match self.doubtful_since {
+                    Some(_) => error.after_unknown(),
+                    None => error,
+                });
+            }
+            sleep(backoff.delay()).await;
+        }
+    }
+}

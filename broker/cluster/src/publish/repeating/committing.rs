@@ -1,0 +1,247 @@
+//! Plans the messages of a commit. Each passes the checks of a single publish, and becomes copies
+//! that the commit's home holds.
+
+use std::collections::BTreeMap;
+
+use bytes::Buf as _;
+use millrace_engine::commit::ExchangeWay;
+use millrace_engine::outbox::{LaneTarget, TargetKind};
+use millrace_node::{CatalogueView, CommitCopies, LiveMessage, PlannedCommit, WhenFull};
+use millrace_proto::v1;
+use millrace_types::{Address, Qos, Refusal};
+use prost::Message as _;
+
+use super::ADDRESSES_MAX;
+use super::single::{Destinations, MessageCopy, Sending, SingleMessage};
+use crate::auth::quotas::Payment;
+use crate::base::caller::Caller;
+use crate::base::reply_subject::ReplySubject;
+use crate::publish::fanout::unroutable;
+use crate::publish::prepare::{Entrance, Lookup, PublishRights, Publishable, Router};
+use crate::publish::{Amount, PublishLayer};
+
+/// A message that a commit publishes.
+#[derive(Clone, Debug)]
+pub struct CommitMessage {
+    /// A queue, a topic or an exchange.
+    pub address: Address,
+    /// The message.
+    pub message: v1::Message,
+    /// An exchange routes by these keys as well as by the subject.
+    pub more_keys: Vec<String>,
+    /// The partition of a topic, whatever the message's key is.
+    pub partition: Option<u32>,
+    /// True if the commit is refused when an exchange has no route for the message.
+    pub requires_route: bool,
+    /// True if a queue that does not exist counts as no route, and does not refuse the commit.
+    pub is_optional: bool,
+    /// Queues that a client has bound to the exchange with this key get this message instead.
+    /// Routing and their limits of size see the original.
+    pub substitute: Option<(String, v1::Message)>,
+}
+
+impl CommitMessage {
+    /// A message without options.
+    #[must_use]
+    pub const fn new(address: Address, message: v1::Message) -> Self {
+        Self {
+            address,
+            message,
+            more_keys: Vec::new(),
+            partition: None,
+            requires_route: false,
+            is_optional: false,
+            substitute: None,
+        }
+    }
+}
+
+/// Where the publishes of a commit go.
+#[derive(Default)]
+pub(crate) struct CommitRoutes {
+    /// The number of destinations of each publish.
+    pub(crate) counts: Vec<u32>,
+    /// The index of the first publish for each target.
+    first: BTreeMap<Address, usize>,
+}
+
+impl CommitRoutes {
+    /// Names the publish that the refusal of a target is about.
+    pub(crate) fn name_part(&self, refusal: Refusal) -> Refusal {
+        let address = refusal.metadata.get("address");
+        let address: Option<Address> = address.and_then(|it| it.parse().ok());
+        match address.and_then(|it| self.first.get(&it)) {
+            Some(at) if !refusal.metadata.contains_key("part") => of_publish(refusal, *at),
+            _ => refusal,
+        }
+    }
+}
+
+/// A message of a commit before its checks.
+struct Committing {
+    wanted: CommitMessage,
+    spread: u32,
+}
+
+impl Committing {
+    fn single(&mut self) -> SingleMessage<'_> {
+        SingleMessage {
+            address: &self.wanted.address,
+            message: &mut self.wanted.message,
+            sending: Sending::Keys(&self.wanted.more_keys),
+            spread: self.spread,
+        }
+    }
+}
+
+impl Publishable for Committing {
+    type Plan = Destinations;
+
+    fn lookup(&self) -> Lookup {
+        Lookup::Catalogue(self.wanted.partition)
+    }
+
+    fn reply_subjects(&self) -> Vec<ReplySubject> {
+        Vec::from_iter(ReplySubject::parse(&self.wanted.message.reply_to))
+    }
+
+    fn plan(
+        mut self,
+        cluster: &PublishLayer,
+        view: &CatalogueView,
+    ) -> Result<(Destinations, Amount), Refusal> {
+        let (mut all, amount) = self.single().plan(cluster, view)?;
+        let address = &self.wanted.address;
+        if let Some(partition) = self.wanted.partition.filter(|_| !address.is_queue()) {
+            for copy in &mut all.shards.copies {
+                (copy.shard, copy.log.id) = view.require_partition(address, partition)?;
+            }
+        }
+        Ok((all, amount))
+    }
+
+    fn route(
+        mut self,
+        cluster: &PublishLayer,
+        router: &mut Router<'_>,
+    ) -> Result<(Destinations, Amount), Refusal> {
+        let (mut all, mut amount) = self.single().route(cluster, router)?;
+        let wanted = self.wanted;
+        if let Some(refusal) = all.refusal() {
+            return Err(refusal.clone());
+        }
+        if wanted.requires_route && all.shards.copies.is_empty() && all.listened.is_empty() {
+            return Err(unroutable(&wanted.address, &wanted.message));
+        }
+        if let Some((key, mut message)) = wanted.substitute {
+            message.published_to = wanted.address.to_string();
+            let record = bytes::Bytes::from(message.encode_length_delimited_to_vec());
+            let topology = router.view.topology()?;
+            for copy in all
+                .shards
+                .copies
+                .iter_mut()
+                .filter(|it| it.log.address.is_queue())
+            {
+                let mut bindings = topology.client_routes_to(&copy.log.address);
+                if bindings.any(|it| it.source == wanted.address && it.selector.key == key) {
+                    amount.bytes = amount.bytes + record.len() as u64 - copy.record.len() as u64;
+                    copy.record = record.clone();
+                }
+            }
+        }
+        Ok((all, amount))
+    }
+}
+
+impl PublishLayer {
+    /// Adds the copies of all messages to a commit. `spread` chooses partitions where no key does.
+    pub(crate) async fn plan_commit(
+        &self,
+        caller: &Caller,
+        messages: Vec<CommitMessage>,
+        spread: u32,
+        commit: &mut PlannedCommit,
+    ) -> Result<CommitRoutes, Refusal> {
+        let rights = PublishRights::new(caller.clone(), ADDRESSES_MAX);
+        // Clients that cannot repeat a commit wait for their namespace's rate, as for a publish.
+        let entrance = &mut match (caller.retry_policy(), commit.when_full) {
+            (Some(_), WhenFull::Refuse) => Entrance::Repeating(&rights),
+            _ => Entrance::Stream(&rights),
+        };
+        let mut routes = CommitRoutes::default();
+        for (at, wanted) in messages.into_iter().enumerate() {
+            let (address, is_optional) = (wanted.address.clone(), wanted.is_optional);
+            let one = Committing { wanted, spread };
+            let prepared = self.prepare(entrance, &address, one, Payment::InParts);
+            let (all, view) = match prepared.await {
+                Ok(prepared) => prepared.into_parts(),
+                Err(refusal) if is_optional && is_missing_queue(&refusal) => {
+                    routes.counts.push(0);
+                    continue;
+                }
+                Err(refusal) => return Err(of_publish(refusal, at)),
+            };
+            for copy in &all.shards.copies {
+                routes.first.entry(copy.log.address.clone()).or_insert(at);
+            }
+            let count = all.shards.copies.len() + all.listened.len();
+            routes.counts.push(u32::try_from(count).unwrap_or(u32::MAX));
+            let added = self.add_copies(&view, all, &mut commit.copies);
+            added.map_err(|refusal| of_publish(refusal, at))?;
+        }
+        Ok(routes)
+    }
+
+    fn add_copies(
+        &self,
+        view: &CatalogueView,
+        all: Destinations,
+        copies: &mut CommitCopies,
+    ) -> Result<(), Refusal> {
+        let now = self.live_time();
+        let live = |it: &v1::Message| LiveMessage::new(it, Qos::AtLeastOnce, false, None, now);
+        for MessageCopy {
+            shard,
+            log,
+            mut record,
+        } in all.shards.copies
+        {
+            let object = view.require(&log.address)?;
+            self.broker().check_delays(&log.address, &object, &record)?;
+            if object.is_exchange() {
+                let mut delayed = live(&v1::Message::default());
+                delayed.record = record;
+                copies.add_to_exchange(log.address, ExchangeWay::Delay, &delayed)?;
+                continue;
+            }
+            let length = prost::decode_length_delimiter(&record[..]).unwrap_or_default();
+            record.advance(prost::length_delimiter_len(length));
+            let target = LaneTarget {
+                log: log.id,
+                home: shard,
+                kind: match log.address.is_queue() {
+                    true => TargetKind::Queue,
+                    false => TargetKind::Partition,
+                },
+            };
+            copies.add(&log.address, target, record)?;
+        }
+        if let Some(message) = all.message.filter(|it| !LiveMessage::is_delayed(it, now)) {
+            for exchange in all.listened {
+                copies.add_to_exchange(exchange, ExchangeWay::Listeners, &live(&message))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A queue that is hidden from the caller has the same code, but is not missing.
+fn is_missing_queue(refusal: &Refusal) -> bool {
+    refusal.code == millrace_types::ErrorCode::NoSuchQueue
+        && !refusal.metadata.contains_key("principal")
+}
+
+fn of_publish(refusal: Refusal, at: usize) -> Refusal {
+    refusal.with("part", format!("publishes[{at}]"))
+}
