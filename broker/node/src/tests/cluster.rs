@@ -29,6 +29,7 @@ mod shared_groups;
 mod snapshots;
 mod space;
 mod steering;
+mod transactions;
 mod watchers;
 
 use std::collections::{BTreeMap, BTreeSet};
