@@ -200,6 +200,8 @@ pub enum ListenerOption {
     ProxyProtocolFrom,
     /// Whether a topic is created at its first use.
     CreateTopics,
+    /// Whether a queue of JMS is created at its first use.
+    CreateQueues,
     /// Whether the web page shows the content of messages.
     Payloads,
     /// The names under which the web page answers, separated by commas.
@@ -225,6 +227,12 @@ impl ListenerKind {
         self.protocol == "kafka"
     }
 
+    /// True for the listener of both versions of AMQP.
+    #[must_use]
+    pub fn is_for_amqp(&self) -> bool {
+        self.protocol == "amqp"
+    }
+
     /// True for the listener of the web page.
     #[must_use]
     pub fn is_for_page(&self) -> bool {
@@ -248,6 +256,7 @@ impl ListenerKind {
             ListenerOption::MaxConnections => "max-connections",
             ListenerOption::ProxyProtocolFrom => "proxy-protocol-from",
             ListenerOption::CreateTopics => "create-topics",
+            ListenerOption::CreateQueues => "create-queues",
             ListenerOption::Payloads => "payloads",
             ListenerOption::Hosts => "hosts",
             ListenerOption::Anonymous => "anonymous",

@@ -43,7 +43,9 @@ impl clap::Args for ListenerOptions {
         let others = LISTENERS.iter().flat_map(|kind| {
             let own = addresses(kind).into_iter().chain(namespace(kind));
             let own = own.chain(limits(kind)).chain(create_topics(kind));
-            own.chain(page_options(kind)).chain(mqtt_options(kind))
+            own.chain(create_queues(kind))
+                .chain(page_options(kind))
+                .chain(mqtt_options(kind))
         });
         let all = limits(&GRPC).into_iter().chain(others);
         command.args(all.map(|arg| arg.help_heading("Listeners")))
@@ -205,6 +207,14 @@ fn limits(kind: &ListenerKind) -> [Arg; 3] {
     ]
 }
 
+fn create_queues(kind: &ListenerKind) -> Option<Arg> {
+    kind.is_for_amqp().then(|| {
+        option(kind, ListenerOption::CreateQueues, "BOOL")
+            .value_parser(value_parser!(bool))
+            .help("Whether a JMS queue is created when a client first uses it [default: true]")
+    })
+}
+
 fn create_topics(kind: &ListenerKind) -> Option<Arg> {
     kind.is_for_kafka().then(|| {
         option(kind, ListenerOption::CreateTopics, "BOOL")
@@ -227,9 +237,11 @@ fn settings(matches: &ArgMatches, kind: &'static ListenerKind) -> ListenerSettin
     let usual = ListenerSettings::of(kind);
     let connections_max = given(matches, kind, ListenerOption::MaxConnections);
     let creates_topics = given(matches, kind, ListenerOption::CreateTopics);
+    let creates_queues = given(matches, kind, ListenerOption::CreateQueues);
     ListenerSettings {
         kind,
         creates_topics: creates_topics.unwrap_or(usual.creates_topics),
+        creates_queues: creates_queues.unwrap_or(usual.creates_queues),
         advertised: None,
         proxies: all_given(matches, kind, ListenerOption::ProxyProtocolFrom),
         page: page_settings(matches, kind),

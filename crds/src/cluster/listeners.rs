@@ -57,6 +57,10 @@ pub struct Listener {
     /// brokers restart when it changes. Default: true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub create_topics: Option<bool>,
+    /// Whether a JMS queue is created when a client first uses it, if the client may declare it.
+    /// The brokers restart when it changes. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub create_queues: Option<bool>,
     /// DNS name or IP address at which clients reach the Service, such as that of its load
     /// balancer, or `localhost` for a forwarded port. The certificates of the brokers get it. The
     /// brokers restart when it changes.
@@ -199,6 +203,7 @@ fn narrowed(mut schema: Value, kind: &ListenerKind) -> Value {
     if let Some(fields) = schema["properties"].as_object_mut() {
         fields.retain(|name, _| match name.as_str() {
             "createTopics" => kind.is_for_kafka(),
+            "createQueues" => kind.is_for_amqp(),
             "advertisedHost" | "advertisedPort" => is_single,
             "service" | "brokers" => has_services,
             "payloads" | "hosts" | "anonymous" => kind.is_for_page(),

@@ -165,6 +165,7 @@ fn a_row_of_the_table_is_all_that_pods_services_and_policy_need() {
         max_connections: Some(9),
         proxy_protocol_from: vec!["10.1.0.0/16".to_owned()],
         create_topics: None,
+        create_queues: None,
         advertised_host: None,
         advertised_port: None,
         service: None,

@@ -57,6 +57,8 @@ pub struct ListenerSettings {
     pub proxies: Vec<ipnet::IpNet>,
     /// True if a topic is created at its first use, in a protocol that has this habit.
     pub creates_topics: bool,
+    /// The same for the queues of JMS.
+    pub creates_queues: bool,
     /// `HOST:PORT` at which clients reach the listener. The node sets it when it binds the port; it
     /// stays `None` for a port on all interfaces without an advertised address.
     pub advertised: Option<String>,
@@ -105,6 +107,7 @@ impl ListenerSettings {
             connections_max: crate::CONNECTIONS_DEFAULT,
             proxies: Vec::new(),
             creates_topics: true,
+            creates_queues: true,
             advertised: None,
             page: PageSettings::default(),
             mqtt: MqttSettings::default(),

@@ -36,6 +36,7 @@ pub(super) fn variables(desired: &Desired) -> Vec<EnvVar> {
             Addressing::Single => single_address(kind, listener),
         };
         let create_topics = listener.create_topics.map(|it| it.to_string());
+        let create_queues = listener.create_queues.map(|it| it.to_string());
         let anonymous = listener.anonymous.map(|it| it.word().to_owned());
         let hosts = kind.is_for_page().then(|| page_hosts(desired, listener));
         let origins = Some(listener.allowed_origins.join(",")).filter(|it| !it.is_empty());
@@ -55,6 +56,7 @@ pub(super) fn variables(desired: &Desired) -> Vec<EnvVar> {
             (ListenerOption::MaxConnections, connections),
             (ListenerOption::Advertise, advertised),
             (ListenerOption::CreateTopics, create_topics),
+            (ListenerOption::CreateQueues, create_queues),
             (
                 ListenerOption::Payloads,
                 listener.payloads.map(|it| it.to_string()),
