@@ -38,7 +38,7 @@ pub use auth::authorize::Lapse;
 pub use auth::authorize::subjects::SubjectRights;
 pub use auth::browser::{BrowserLogin, LoginCode};
 pub use auth::connections::{
-    Arrival, CloseRequest, Direction, NO_MAJORITY, OpenConnection, WhenCutOff,
+    Arrival, ClientId, CloseRequest, Direction, NO_MAJORITY, OpenConnection, WhenCutOff,
 };
 pub use auth::login::{LoggedIn, Login};
 pub use auth::quotas::{NamespaceQuotas, NamespaceUse, QuotaLimits};

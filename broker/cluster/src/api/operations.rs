@@ -12,7 +12,7 @@ use crate::admin::refused_topics::NoteCreation;
 use crate::admin::search::{CountCauses, ScanShard};
 use crate::api::cluster::Cluster;
 use crate::auth::browser::{FetchCookieKey, KeepBrowserSession, SpendFormTicket, TakeLoginCode};
-use crate::auth::connections::{EndConnection, FindConnections};
+use crate::auth::connections::{ContestClientId, EndConnection, FindConnections};
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
 use crate::catalogue::memory_queue::{ListMemoryQueue, PublishToMemory};
@@ -57,6 +57,7 @@ impl Cluster {
             UseQueue::NAME => serve::<UseQueue>(self, caller, call).await,
             LeaveQueue::NAME => serve::<LeaveQueue>(self, caller, call).await,
             FindConnections::NAME => serve::<FindConnections>(self, caller, call).await,
+            ContestClientId::NAME => serve::<ContestClientId>(self, caller, call).await,
             EndConnection::NAME => serve::<EndConnection>(self, caller, call).await,
             ListMemoryQueue::NAME => serve::<ListMemoryQueue>(self, caller, call).await,
             PublishToMemory::NAME => serve::<PublishToMemory>(self, caller, call).await,

@@ -1,6 +1,7 @@
 //! The table of the connections that clients have to this node, whatever their protocol. The
 //! acceptor adds and removes them, and a call that proves an identity names the user.
 
+mod client_ids;
 mod everywhere;
 mod majority;
 
@@ -21,6 +22,8 @@ use crate::auth::AuthLayer;
 use crate::base::caller::{Caller, ClientOrigin};
 use crate::base::system::lock;
 
+pub use client_ids::ClientId;
+pub(crate) use client_ids::ContestClientId;
 pub(crate) use everywhere::{ConnectionSearch, EndConnection, FindConnections};
 pub use majority::{NO_MAJORITY, WhenCutOff};
 
@@ -72,6 +75,7 @@ pub struct OpenConnection {
 #[derive(Debug)]
 pub(crate) struct ConnectionTable {
     rows: Mutex<ConnectionRows>,
+    client_ids: client_ids::ClientIds,
     last_id: AtomicU64,
     is_cut_off: AtomicBool,
 }
@@ -261,6 +265,7 @@ impl Default for ConnectionTable {
         let first = u64::try_from(now.unwrap_or_default().as_micros());
         Self {
             rows: Mutex::default(),
+            client_ids: Mutex::default(),
             is_cut_off: AtomicBool::new(false),
             last_id: AtomicU64::new(first.unwrap_or(0)),
         }
