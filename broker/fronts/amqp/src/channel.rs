@@ -31,6 +31,10 @@ use outgoing::Outgoing;
 use publishes::{PublishMode, Publishes};
 use transaction::Transaction;
 
+pub(crate) use holder::{is_late, release};
+pub(crate) use outgoing::to_inbox;
+pub(crate) use subscription::{SESSION_TTL, touch_ticks};
+
 /// Time for which a channel that has failed or lost its client goes on with earlier publishes.
 const SALVAGE_MAX: Duration = Duration::from_secs(5);
 

@@ -49,6 +49,8 @@ pub(crate) struct Fault {
     pub(crate) method: MethodId,
     /// The reason in metrics; `None` if the fault refuses nothing, or is counted already.
     reason: Option<ErrorCode>,
+    /// The error condition of AMQP 1.0, where code and reason do not tell it.
+    condition: Option<&'static str>,
 }
 
 impl Fault {
@@ -58,11 +60,23 @@ impl Fault {
             text: text.into(),
             method: MethodId::default(),
             reason: code.reason(),
+            condition: None,
         }
     }
 
     pub(crate) fn precondition(text: impl Into<String>) -> Self {
         Self::new(Code::PreconditionFailed, text)
+    }
+
+    pub(crate) fn invalid_field(text: impl Into<String>) -> Self {
+        Self::precondition(text).named("amqp:invalid-field")
+    }
+
+    pub(crate) fn not_supported(what: &str) -> Self {
+        Self::new(
+            Code::NotImplemented,
+            format!("{what} is not supported by Millrace"),
+        )
     }
 
     /// The fault of a node that drains.
@@ -89,6 +103,33 @@ impl Fault {
     pub(crate) fn uncounted(mut self) -> Self {
         self.reason = None;
         self
+    }
+
+    pub(crate) fn named(mut self, condition: &'static str) -> Self {
+        self.condition = Some(condition);
+        self
+    }
+
+    /// The error condition for a client of AMQP 1.0.
+    pub(crate) fn condition(&self) -> &'static str {
+        use ErrorCode::{InUse, LimitReached, MessageTooLarge, QueueFull, QuotaExceeded};
+        self.condition.unwrap_or(match (self.code, self.reason) {
+            (Code::ConnectionForced, _) => "amqp:connection:forced",
+            (_, Some(MessageTooLarge)) => "amqp:link:message-size-exceeded",
+            (Code::ResourceError, _) | (_, Some(LimitReached | QueueFull | QuotaExceeded)) => {
+                "amqp:resource-limit-exceeded"
+            }
+            (Code::ResourceLocked, _) | (_, Some(InUse)) => "amqp:resource-locked",
+            (Code::AccessRefused, _) => "amqp:unauthorized-access",
+            (Code::NotFound, _) => "amqp:not-found",
+            (Code::PreconditionFailed, _) => "amqp:precondition-failed",
+            (Code::FrameError | Code::UnexpectedFrame, _) => "amqp:connection:framing-error",
+            (Code::SyntaxError, _) => "amqp:decode-error",
+            (Code::CommandInvalid | Code::ChannelError, _) => "amqp:illegal-state",
+            (Code::NotAllowed, _) => "amqp:not-allowed",
+            (Code::NotImplemented, _) => "amqp:not-implemented",
+            (Code::InternalError, _) => "amqp:internal-error",
+        })
     }
 
     pub(crate) fn text(&self) -> &str {

@@ -60,7 +60,11 @@ impl<T> InboxSender<T> {
 impl<T> Inbox<T> {
     /// The next item; `None` at the end. Cancel-safe.
     pub(crate) async fn recv(&mut self) -> Option<T> {
-        poll_fn(|context| self.poll(context, VecDeque::pop_front)).await
+        poll_fn(|context| self.poll_recv(context)).await
+    }
+
+    pub(crate) fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Option<T>> {
+        self.poll(context, VecDeque::pop_front)
     }
 
     /// Up to `max` items; none at the end. Cancel-safe.

@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use crate::lock::lock;
-use crate::wire::{HEARTBEAT, Reply};
+use crate::wire::Reply;
 
 /// Consumers wait above this many unwritten bytes of deliveries, so that replies follow soon.
 const DELIVERY_BYTES_MAX: usize = 512 << 10;
@@ -50,6 +50,7 @@ struct Unwritten {
     bytes: [usize; 2],
     /// Longest time without a frame; `None` if the client wants no heartbeats.
     silence_max: Option<Duration>,
+    heartbeat: &'static [u8],
     /// True after the last frame of the connection.
     is_sealed: bool,
 }
@@ -91,23 +92,25 @@ impl Outbox {
     pub(crate) fn probe(&self) {
         let state = lock(&self.state);
         let is_useful = state.silence_max.is_some() && state.bytes == [0, 0];
+        let heartbeat = state.heartbeat;
         drop(state);
         if is_useful {
-            self.put(Traffic::Replies, |out| out.extend_from_slice(HEARTBEAT));
+            self.put(Traffic::Replies, |out| out.extend_from_slice(heartbeat));
         }
     }
 
-    pub(crate) fn beat_after(&self, silence: Duration) {
-        lock(&self.state).silence_max = Some(silence);
+    pub(crate) fn beat_after(&self, silence: Duration, heartbeat: &'static [u8]) {
+        let mut state = lock(&self.state);
+        (state.silence_max, state.heartbeat) = (Some(silence), heartbeat);
         self.filled.notify_one();
     }
 
     /// Takes no further frames after `last`. The writer ends when it has written all.
-    pub(crate) fn seal(&self, last: Option<Reply<'_>>) {
+    pub(crate) fn seal(&self, last: impl FnOnce(&mut BytesMut)) {
         let mut state = lock(&self.state);
-        if let Some(last) = last.filter(|_| !state.is_sealed) {
+        if !state.is_sealed {
             let before = state.frames.len();
-            last.encode(&mut state.frames, 0);
+            last(&mut state.frames);
             state.bytes[Traffic::Replies as usize] += state.frames.len() - before;
         }
         state.is_sealed = true;

@@ -315,14 +315,14 @@ pub(super) fn settlement(tag: Bytes, verdict: Verdict) -> SettleTag {
     SettleTag { tag, settle, lease }
 }
 
-pub(super) const fn release(tag: Bytes) -> SettleTag {
+pub(crate) const fn release(tag: Bytes) -> SettleTag {
     let (settle, lease) = (Settle::Release { delay_ms: 0 }, None);
     SettleTag { tag, settle, lease }
 }
 
 /// True if a settlement was refused because its lease or its queue is gone. AMQP has no word for
 /// that: the message is delivered again, if it still exists.
-pub(super) fn is_late(refusal: &Refusal) -> bool {
+pub(crate) fn is_late(refusal: &Refusal) -> bool {
     use ErrorCode::{NoSuchQueue, Orphaned, StaleDelivery};
     matches!(refusal.code, StaleDelivery | NoSuchQueue | Orphaned)
 }

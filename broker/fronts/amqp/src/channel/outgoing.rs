@@ -216,7 +216,11 @@ async fn to_queues(client: &Client, queues: &[Address], message: v1::Message) ->
 }
 
 /// Waits while the requester is behind, because most clients would not learn of a refusal.
-async fn to_inbox(client: &Client, inbox: AnswerAddress, message: v1::Message) -> CopyCount {
+pub(crate) async fn to_inbox(
+    client: &Client,
+    inbox: AnswerAddress,
+    message: v1::Message,
+) -> CopyCount {
     let entries = Entries::new(vec![message], Vec::new())?;
     loop {
         let results = client

@@ -9,7 +9,7 @@ use millrace_cluster::{
 };
 use millrace_types::{ErrorCode, Refusal};
 use tokio::sync::{Notify, oneshot, watch};
-use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, timeout};
 
 use super::holder::{Delivery, Notice, Order, Post, is_late, release, settlement};
 use crate::client::is_missing;
@@ -18,7 +18,7 @@ use crate::outbox::Traffic;
 use crate::wire::{Reply, Verdict};
 
 /// Time after which the messages of a consumer return if its broker has died.
-pub(super) const SESSION_TTL: Duration = Duration::from_secs(10);
+pub(crate) const SESSION_TTL: Duration = Duration::from_secs(10);
 const TOUCH_EVERY: Duration = Duration::from_secs(1);
 /// Ticks of all consumers fall on multiples of this, so that many share a wake-up and a packet.
 const TICK_GRID_MS: u64 = 50;
@@ -102,8 +102,7 @@ impl Subscription {
             }
             room
         };
-        let mut ticks = interval_at(first_tick(), TOUCH_EVERY);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let mut ticks = touch_ticks();
         while !(self.is_cancelled && self.held == 0 && self.is_flushed()) {
             let fed = async {
                 starved.notified().await;
@@ -288,8 +287,12 @@ impl Subscription {
     }
 }
 
-fn first_tick() -> Instant {
+/// The times at which a consumer tells its leader that it is alive.
+pub(crate) fn touch_ticks() -> Interval {
     static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
     let passed = u64::try_from(ORIGIN.elapsed().as_millis()).unwrap_or(0);
-    *ORIGIN + Duration::from_millis(passed.next_multiple_of(TICK_GRID_MS))
+    let first = *ORIGIN + Duration::from_millis(passed.next_multiple_of(TICK_GRID_MS));
+    let mut ticks = interval_at(first, TOUCH_EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    ticks
 }

@@ -1,4 +1,4 @@
-//! Opens a connection: protocol header, login, limits, and the virtual host.
+//! Opens a connection: login, limits, and the virtual host.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -15,10 +15,10 @@ use super::socket::FrameSource;
 use crate::client::{Alarms, Client, Terms, general_fault, patient};
 use crate::fault::{Code, Fault};
 use crate::names;
-use crate::outbox::{Outbox, Traffic};
+use crate::outbox::Outbox;
 use crate::pacer::Pacer;
 use crate::server::AmqpFront;
-use crate::wire::{FrameKind, Method, MethodId, PROTOCOL_HEADER, Reply, Table, Tuning, Value};
+use crate::wire::{FrameKind, HEARTBEAT, Method, MethodId, Reply, Table, Tuning, Value};
 
 /// RabbitMQ's defaults.
 const OFFER: Tuning = Tuning {
@@ -46,21 +46,21 @@ const OPEN: MethodId = MethodId(10, 40);
 
 /// A connection before its handshake.
 #[derive(Debug)]
-pub(super) struct Greeting {
-    pub(super) front: AmqpFront,
-    pub(super) settings: Arc<ListenerSettings>,
-    pub(super) link: Link,
-    pub(super) outbox: Arc<Outbox>,
-    pub(super) lost: CancellationToken,
+pub(crate) struct Greeting {
+    pub(crate) front: AmqpFront,
+    pub(crate) settings: Arc<ListenerSettings>,
+    pub(crate) link: Link,
+    pub(crate) outbox: Arc<Outbox>,
+    pub(crate) lost: CancellationToken,
 }
 
 /// A connection after its handshake.
 #[derive(Debug)]
-pub(super) struct Welcome {
-    pub(super) client: Arc<Client>,
+pub(crate) struct Welcome {
+    pub(crate) client: Arc<Client>,
     /// Has the connection's exclusive queues.
     pub(super) owner: QueueOwner,
-    pub(super) lapse: Lapse,
+    pub(crate) lapse: Lapse,
     /// The name that a new secret belongs to.
     pub(super) login_name: String,
 }
@@ -85,12 +85,6 @@ struct Habits {
 impl Greeting {
     /// The listener bounds the time that this takes.
     pub(super) async fn shake_hands(self, source: &mut FrameSource) -> Result<Welcome, Ending> {
-        if !source.has_protocol_header().await? {
-            let header = |out: &mut bytes::BytesMut| out.extend_from_slice(PROTOCOL_HEADER);
-            self.outbox.put(Traffic::Replies, header);
-            self.link.closing(&"the client does not speak AMQP 0-9-1");
-            return Err(Ending::Lost);
-        }
         let visitor = self.login(source).await?;
         self.outbox.reply(0, Reply::Tune(OFFER));
         let Method::TuneOk(asked) = method(source).await? else {
@@ -102,6 +96,22 @@ impl Greeting {
         };
         let terms = self.terms(&visitor, tuning, virtual_host)?;
         source.open(terms.frame_bytes_max);
+        let welcome = self.welcome(terms, visitor.logged_in, visitor.name).await?;
+        let client = &welcome.client;
+        if let Some(heartbeat) = client.terms.heartbeat {
+            client.outbox.beat_after(heartbeat / 2, HEARTBEAT);
+        }
+        client.outbox.reply(0, Reply::OpenOk);
+        Ok(welcome)
+    }
+
+    /// Ends the handshake of either version.
+    pub(crate) async fn welcome(
+        self,
+        terms: Terms,
+        logged_in: LoggedIn,
+        login_name: String,
+    ) -> Result<Welcome, Fault> {
         let cluster = self.front.cluster;
         // Where rights are enforced, a client can name a virtual host in which it has none.
         if cluster.access().mode() != Mode::Enforce
@@ -110,14 +120,10 @@ impl Greeting {
             memory.works_in(&terms.namespace);
         }
         let owner = cluster.queue_owner();
-        let caller = patient(visitor.logged_in.caller, &owner);
+        let caller = patient(logged_in.caller, &owner);
         let publisher = cluster.repeating_publisher(&caller).await;
         let publisher = publisher.map_err(|refusal| general_fault(&refusal).of(OPEN))?;
         self.link.greeted();
-        if let Some(heartbeat) = terms.heartbeat {
-            self.outbox.beat_after(heartbeat / 2);
-        }
-        self.outbox.reply(0, Reply::OpenOk);
         let client = Client {
             cluster,
             link: self.link,
@@ -134,8 +140,8 @@ impl Greeting {
         Ok(Welcome {
             client: Arc::new(client),
             owner,
-            lapse: visitor.logged_in.lapse,
-            login_name: visitor.name,
+            lapse: logged_in.lapse,
+            login_name,
         })
     }
 
@@ -209,20 +215,24 @@ impl Greeting {
         }
     }
 
+    /// The namespace that a virtual host stands for.
+    pub(crate) fn namespace(&self, logged_in: &LoggedIn, host: &str) -> Result<String, Fault> {
+        if matches!(host, "" | "/") {
+            let own = logged_in.principal.as_deref().and_then(|it| it.namespace());
+            return Ok(own.unwrap_or(&self.settings.namespace).to_owned());
+        }
+        names::namespace(host).ok_or_else(|| {
+            let text = format!(
+                "vhost {host} not found: a virtual host is / or a namespace, of up to 63 \
+                 characters [a-z0-9-]"
+            );
+            Fault::new(Code::NotAllowed, text).of(OPEN)
+        })
+    }
+
     fn terms(&self, visitor: &Visitor, tuning: Tuning, host: String) -> Result<Terms, Fault> {
         let principal = visitor.logged_in.principal.as_deref();
-        let namespace = if matches!(host.as_str(), "" | "/") {
-            let own = principal.and_then(|principal| principal.namespace());
-            own.unwrap_or(&self.settings.namespace).to_owned()
-        } else {
-            names::namespace(&host).ok_or_else(|| {
-                let text = format!(
-                    "vhost {host} not found: a virtual host is / or a namespace, of up to 63 \
-                     characters [a-z0-9-]"
-                );
-                Fault::new(Code::NotAllowed, text).of(OPEN)
-            })?
-        };
+        let namespace = self.namespace(&visitor.logged_in, &host)?;
         let heartbeat = Duration::from_secs(tuning.heartbeat_seconds.into());
         Ok(Terms {
             user: principal.map_or(&*visitor.name, |it| it.user()).to_owned(),
@@ -279,7 +289,7 @@ fn can(properties: &Table, capability: &str) -> bool {
 }
 
 /// The name and the password in a client's response. `EXTERNAL` has neither.
-fn credentials(mechanism: &str, response: Bytes) -> Option<(String, Bytes)> {
+pub(crate) fn credentials(mechanism: &str, response: Bytes) -> Option<(String, Bytes)> {
     match mechanism {
         "PLAIN" => {
             let mut parts = response.splitn(3, |byte| *byte == 0).skip(1);

@@ -7,12 +7,13 @@ use std::pin::pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Buf as _, BytesMut};
 use millrace_front::{Connection, Link};
 use tokio::io::{AsyncReadExt as _, ReadHalf};
 use tokio::time::timeout;
 
 use super::Ending;
+use crate::fault::Fault;
 use crate::wire::{Frame, FrameKind, Method, PROTOCOL_HEADER};
 
 /// Upper bound for a frame of the handshake. It has room for the longest token.
@@ -23,7 +24,7 @@ const BUFFER_BYTES: [usize; 2] = [2 << 10, 64 << 10];
 const ROOM_BYTES_MIN: usize = 1 << 10;
 
 #[derive(Debug)]
-pub(super) struct FrameSource {
+pub(crate) struct FrameSource {
     socket: ReadHalf<Connection>,
     link: Link,
     buffer: BytesMut,
@@ -35,7 +36,7 @@ pub(super) struct FrameSource {
 }
 
 impl FrameSource {
-    pub(super) fn new(socket: ReadHalf<Connection>, link: Link) -> Self {
+    pub(crate) fn new(socket: ReadHalf<Connection>, link: Link) -> Self {
         Self {
             socket,
             link,
@@ -47,24 +48,33 @@ impl FrameSource {
     }
 
     /// Ends the limits of the handshake.
-    pub(super) const fn open(&mut self, frame_bytes_max: usize) {
+    pub(crate) const fn open(&mut self, frame_bytes_max: usize) {
         self.is_open = true;
         self.frame_bytes_max = frame_bytes_max;
     }
 
-    /// Reads the first bytes of a connection, and returns whether they ask for AMQP 0-9-1.
-    pub(super) async fn has_protocol_header(&mut self) -> Result<bool, Ending> {
+    /// Reads the bytes by which a client names its protocol.
+    pub(crate) async fn protocol_header(&mut self) -> Result<[u8; 8], Ending> {
         while self.buffer.len() < PROTOCOL_HEADER.len() {
             self.fill(None).await?;
         }
-        Ok(self.buffer.split_to(PROTOCOL_HEADER.len())[..] == PROTOCOL_HEADER[..])
+        Ok(self.buffer.get_u64().to_be_bytes())
     }
 
     /// The next frame. The connection counts as lost if no byte arrives for `silence_max`.
     /// Cancel-safe.
     pub(super) async fn next(&mut self, silence_max: Option<Duration>) -> Result<Frame, Ending> {
+        self.next_with(Frame::split, silence_max).await
+    }
+
+    /// The same for the frames that `split` takes from a buffer, given their upper bound.
+    pub(crate) async fn next_with<T, E: Into<Fault>>(
+        &mut self,
+        split: impl Fn(&mut BytesMut, usize) -> Result<Option<T>, E>,
+        silence_max: Option<Duration>,
+    ) -> Result<T, Ending> {
         loop {
-            if let Some(frame) = Frame::split(&mut self.buffer, self.frame_bytes_max)? {
+            if let Some(frame) = split(&mut self.buffer, self.frame_bytes_max)? {
                 self.link.consumed_all();
                 return Ok(frame);
             }
@@ -90,7 +100,7 @@ impl FrameSource {
     }
 
     /// Drops bytes until the socket ends.
-    pub(super) async fn skip_to_end(&mut self) {
+    pub(crate) async fn skip_to_end(&mut self) {
         while self.fill(None).await.is_ok() {
             self.buffer.clear();
             self.link.consumed_all();

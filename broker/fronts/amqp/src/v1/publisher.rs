@@ -1,0 +1,340 @@
+//! A link on which the client publishes, from the arrival of each message to its outcome.
+//!
+//! While a disk is full, the link sends its oldest message again and gives no credit. If the client
+//! wants no outcomes, so does a quota, and refusals other than a full queue close the link.
+
+mod target;
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use fe2o3_amqp_types::definitions::Role;
+use fe2o3_amqp_types::messaging::{Accepted, DeliveryState, Outcome, Released, Target};
+use fe2o3_amqp_types::transaction::TransactionalState;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use millrace_cluster::{CopyCount, Shortfall};
+use millrace_proto::v1;
+use millrace_types::{Address, Applied, ErrorCode, Refusal};
+use tokio::time::{Instant, sleep};
+
+use super::address::{Node, NodeKind};
+use super::container::TEMPORARY_PREFIX;
+use super::link::is_fatal;
+use super::receiving::{Arrived, ReceivingEnd};
+use super::session::Parting;
+use super::transaction::{Enlistment, StagedSend};
+use crate::client::{general_fault, random_name};
+use crate::fault::{Code, Fault};
+use target::LinkTarget;
+
+/// A link gets credit for about this many bytes, judged by its latest messages.
+const WINDOW_BYTES: usize = 8 << 20;
+const WINDOW_MIN: u32 = 2;
+const WINDOW_MAX: u32 = 2048;
+/// The assumed size of messages before the first one.
+const FIRST_MESSAGE_BYTES: usize = 64 << 10;
+/// Pause before a blocked message is sent again.
+const RETRY_AFTER: Duration = Duration::from_millis(250);
+
+struct Publisher<'a> {
+    link: &'a mut ReceivingEnd,
+    target: Arc<LinkTarget>,
+    last_number: u64,
+    /// By number, so that a message that is sent again keeps its place.
+    waiting: BTreeMap<u64, Publication>,
+    admitting: Option<BoxFuture<'static, (Publication, Admission)>>,
+    undecided: FuturesUnordered<BoxFuture<'static, (Publication, Node, CopyCount)>>,
+    /// Number of messages that wait to be sent again. With any, only one message is under way.
+    blocked: usize,
+    /// The wait before the next attempt.
+    pause: Option<Duration>,
+    /// Delivery ids of stored messages that the client has not been told of.
+    accepted: Vec<u32>,
+    /// The size of the largest recent message.
+    message_bytes: usize,
+    /// Set once the link takes no further messages.
+    ending: Option<Result<Parting, Fault>>,
+}
+
+struct Publication {
+    arrived: Box<Arrived>,
+    number: u64,
+    since: Instant,
+    /// The result of earlier attempts.
+    short: Option<Box<Shortfall>>,
+}
+
+enum Admission {
+    Sent(Node, BoxFuture<'static, CopyCount>),
+    /// Kept for its transaction.
+    Staged(Enlistment, Box<Result<(Node, v1::Message), Fault>>),
+    Refused(Fault),
+}
+
+pub(super) async fn serve(link: &mut ReceivingEnd, mut target: Target) -> Result<Parting, Fault> {
+    let (container, kind) = (
+        Arc::clone(&link.end.container),
+        NodeKind::of(&target.capabilities),
+    );
+    let (client, mut temporary) = (&container.client, None::<Address>);
+    if target.dynamic && kind == NodeKind::Topic {
+        target.address = Some(random_name(TEMPORARY_PREFIX)?);
+    } else if target.dynamic {
+        let queue = client.pacer.run(|| container.temporary_queue()).await?;
+        (target.address, temporary) = (Some(queue.name().to_owned()), Some(queue));
+    }
+    let address = target.address.as_deref().filter(|it| !it.is_empty());
+    let node = address
+        .map(|it| Node::parse(&client.terms.namespace, it, kind))
+        .transpose()?;
+    let opened = client
+        .pacer
+        .run(|| LinkTarget::open(Arc::clone(&container), node))
+        .await?;
+    link.end.accept_target(target.into());
+    let mut publisher = Publisher {
+        link,
+        target: Arc::new(opened),
+        last_number: 0,
+        waiting: BTreeMap::new(),
+        admitting: None,
+        undecided: FuturesUnordered::new(),
+        blocked: 0,
+        pause: None,
+        accepted: Vec::new(),
+        message_bytes: FIRST_MESSAGE_BYTES,
+        ending: None,
+    };
+    let result = poll_fn(|context| publisher.poll(context)).await;
+    match temporary {
+        Some(queue) => Box::pin(container.end_temporary(&queue, result)).await,
+        None => result,
+    }
+}
+
+impl Publisher<'_> {
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<Parting, Fault>> {
+        loop {
+            match self.step(context) {
+                Ok(true) => {}
+                Ok(false) => break,
+                Err(fault) => self.fail(fault),
+            }
+        }
+        self.accepted.sort_unstable();
+        for run in self.accepted.chunk_by(|a, b| b - a == 1) {
+            let range = [run[0], run[run.len() - 1]];
+            self.link
+                .end
+                .session
+                .send_outcome(Role::Receiver, range, Accepted {}.into());
+        }
+        self.accepted = Vec::new();
+        let unfinished =
+            self.waiting.len() + usize::from(self.admitting.is_some()) + self.undecided.len();
+        if self.ending.is_none() && self.blocked == 0 {
+            let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+            let window = count(WINDOW_BYTES / self.message_bytes.max(1));
+            self.link
+                .grant(window.clamp(WINDOW_MIN, WINDOW_MAX), count(unfinished));
+        }
+        self.ending
+            .take_if(|_| unfinished == 0)
+            .map_or(Poll::Pending, Poll::Ready)
+    }
+
+    /// Sends nothing more. Messages that are under way still get their outcomes.
+    fn fail(&mut self, fault: Fault) {
+        // The client would not look at the `detach` of a session or connection that it has ended.
+        let is_left = matches!(
+            self.ending,
+            Some(Ok(Parting::SessionEnded | Parting::ConnectionClosed))
+        );
+        if is_left || is_fatal(&fault) {
+            self.link.end.client().fail(fault.clone());
+        }
+        self.waiting.clear();
+        self.admitting = None;
+        if !matches!(self.ending, Some(Err(_))) {
+            self.ending = Some(Err(fault));
+        }
+    }
+
+    /// Returns false if there is nothing to do now.
+    fn step(&mut self, context: &mut Context<'_>) -> Result<bool, Fault> {
+        if let Poll::Ready(Some((one, node, copies))) = self.undecided.poll_next_unpin(context) {
+            return self.decide(one, &node, copies).map(|()| true);
+        }
+        if self.admitting.is_none() && (self.blocked == 0 || self.undecided.is_empty()) {
+            let next = self.waiting.pop_first();
+            self.admitting = next.map(|(_, it)| {
+                it.admit(Arc::clone(&self.target), self.pause.take())
+                    .boxed()
+            });
+        }
+        if let Some(admitting) = &mut self.admitting
+            && let Poll::Ready((one, admission)) = admitting.poll_unpin(context)
+        {
+            self.admitting = None;
+            return self.admitted(one, admission).map(|()| true);
+        }
+        if self.ending.is_some() {
+            return Ok(false);
+        }
+        let Poll::Ready(item) = self.link.inbox.poll_recv(context) else {
+            return Ok(false);
+        };
+        match self.link.hear(item) {
+            Ok(None) => {}
+            Ok(Some(arrived)) => {
+                let bytes = arrived.content.as_ref().map_or(0, |it| it.len());
+                self.message_bytes = bytes.max(self.message_bytes - self.message_bytes / 8);
+                self.last_number += 1;
+                let (number, since) = (self.last_number, Instant::now());
+                self.waiting.insert(
+                    number,
+                    Publication {
+                        arrived,
+                        number,
+                        since,
+                        short: None,
+                    },
+                );
+            }
+            Err(parting) => self.ending = Some(Ok(parting)),
+        }
+        Ok(true)
+    }
+
+    fn admitted(&mut self, one: Publication, admission: Admission) -> Result<(), Fault> {
+        let id = one.arrived.id;
+        match admission {
+            Admission::Sent(node, copies) => self
+                .undecided
+                .push(copies.map(|it| (one, node, it)).boxed()),
+            Admission::Refused(fault) => {
+                self.blocked -= usize::from(one.short.is_some());
+                self.link.reject(id, fault)?;
+            }
+            Admission::Staged(enlistment, converted) => {
+                let outcome = Some(match &*converted {
+                    Ok(_) => Outcome::Accepted(Accepted {}),
+                    Err(fault) => Outcome::Rejected(self.link.rejection(fault)),
+                });
+                let state = TransactionalState {
+                    txn_id: enlistment.id.clone(),
+                    outcome,
+                };
+                self.link
+                    .settle(id, DeliveryState::TransactionalState(state));
+                let memory = one.arrived.memory;
+                enlistment.fill((*converted).map(|(node, message)| StagedSend {
+                    node,
+                    message,
+                    _memory: memory,
+                }));
+            }
+        }
+        Ok(())
+    }
+
+    fn decide(
+        &mut self,
+        mut one: Publication,
+        node: &Node,
+        copies: CopyCount,
+    ) -> Result<(), Fault> {
+        let (id, earlier) = (one.arrived.id, one.short.take());
+        self.blocked -= usize::from(earlier.is_some());
+        match Shortfall::sum(Ok(earlier.as_ref().map_or(0, |it| it.taken)), copies) {
+            // Qpid JMS throws an exception for `released`.
+            Ok(0) if matches!(node, Node::Exchange(..) | Node::Queue(_)) => {
+                self.link.settle(id, Released {}.into());
+            }
+            Ok(_) => {
+                self.link.end.client().link.count_published(1, one.since);
+                self.accepted.extend(id);
+            }
+            Err(short) if self.ending.is_none() && is_repeated(node, id, &short.refusal) => {
+                one.short = Some(
+                    earlier
+                        .filter(|_| short.missing.is_empty())
+                        .unwrap_or(short),
+                );
+                self.blocked += 1;
+                self.pause = Some(RETRY_AFTER);
+                self.waiting.insert(one.number, one);
+            }
+            Err(short) => self.refuse(id, node, &short)?,
+        }
+        Ok(())
+    }
+
+    fn refuse(&self, id: Option<u32>, node: &Node, short: &Shortfall) -> Result<(), Fault> {
+        let (client, mut refusal) = (self.link.end.client(), short.refusal.clone());
+        let (code, why) = (refusal.code, &short.refusal.message);
+        let is_dropped = match code {
+            // A reply is lost with its client, and must not end the link of the worker.
+            _ if matches!(node, Node::Inbox(_)) && code.is_retryable() => true,
+            _ if refusal.applied != Applied::No => {
+                let text = format!("it is unknown whether a message is stored: {why}");
+                return Err(Fault::new(Code::ConnectionForced, text).because(code));
+            }
+            ErrorCode::QueueFull => id.is_none(),
+            ErrorCode::MessageTooLarge => id.is_none() && short.taken > 0,
+            _ => false,
+        };
+        if is_dropped {
+            client.link.count_refusals(code, 1);
+            self.link.settle(id, Released {}.into());
+            return Ok(());
+        }
+        if short.taken > 0 {
+            refusal.message = format!("{why}; {} other targets have the message", short.taken);
+        }
+        let fault = match node.address() {
+            Some(address) => client.refused(address, &refusal),
+            None => general_fault(&refusal),
+        };
+        self.link.reject(id, fault)
+    }
+}
+
+impl Publication {
+    async fn admit(
+        mut self,
+        target: Arc<LinkTarget>,
+        pause: Option<Duration>,
+    ) -> (Self, Admission) {
+        if let Some(pause) = pause {
+            sleep(pause).await;
+        }
+        let converted = target.convert(self.arrived.content.clone()).await;
+        let admission = match (self.arrived.enlistment.take(), converted) {
+            (Some(enlistment), converted) => Admission::Staged(enlistment, Box::new(converted)),
+            (None, Err(fault)) => Admission::Refused(fault),
+            (None, Ok((node, message))) => {
+                let missing = self.short.as_ref().map_or(&[][..], |it| &it.missing);
+                let copies = target.send(&node, message, missing).await;
+                Admission::Sent(node, copies)
+            }
+        };
+        (self, admission)
+    }
+}
+
+/// True if the link waits until the targets that lack a message have stored it.
+fn is_repeated(node: &Node, id: Option<u32>, refusal: &Refusal) -> bool {
+    refusal.applied == Applied::No
+        && !matches!(node, Node::Inbox(_))
+        && match refusal.code {
+            ErrorCode::DiskFull | ErrorCode::Overloaded => true,
+            ErrorCode::QuotaExceeded | ErrorCode::Paused => id.is_none(),
+            _ => false,
+        }
+}
