@@ -11,6 +11,7 @@ pub(crate) mod redrive;
 pub(crate) mod refused_topics;
 pub(crate) mod route_test;
 pub(crate) mod search;
+mod transactions;
 
 use crate::consume::ConsumeLayer;
 use crate::forward::layer::layer;

@@ -11,6 +11,7 @@ pub(crate) mod receive;
 pub(crate) mod settle;
 pub(crate) mod shared_consumer;
 pub(crate) mod subscription;
+pub(crate) mod transactions;
 
 use crate::forward::layer::layer;
 use crate::publish::PublishLayer;

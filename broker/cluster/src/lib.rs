@@ -73,6 +73,7 @@ pub use consume::queue_consumer::QueueConsumer;
 pub use consume::receive::{ANSWER_BYTES_MAX, Received, SETTLE_TAGS_MAX, check_settle};
 pub use consume::shared_consumer::{SHARED_WINDOW_MAX, SharedConsumer, SharedDelivery, SharedTag};
 pub use consume::subscription::{PartitionRecords, Subscribe, Subscription};
+pub use consume::transactions::{TransactionClaim, transactional_id};
 pub use forward::ForwardLayer;
 pub use forward::operation::{OPERATION_BYTES_MAX, OPERATION_PATH, OperationCall};
 pub use forward::shared_stream::{
@@ -105,6 +106,13 @@ pub use millrace_node::{
 /// Arguments and results of commits.
 pub use millrace_engine::commit::COMMIT_COPIES_MAX;
 pub use millrace_node::{CommitCursors, Committed, WhenFull, within_commit};
+
+/// Arguments and results of the calls about transactions.
+pub use millrace_engine::transaction::{
+    Decision as TransactionDecision, Enlisting, EpochRule, Participant, ProducerEpoch, Ticket,
+    TransactionFault,
+};
+pub use millrace_node::Isolation;
 
 /// Arguments and results of the calls of a client's session.
 pub use millrace_node::{

@@ -19,8 +19,10 @@ pub(crate) const CHECKED_FROM: usize = 21;
 /// Place of the format, which is the same in all formats.
 const FORMAT_AT: usize = 16;
 pub(crate) const FORMAT: i8 = 2;
-/// The attributes of transactional batches and of control batches.
-const TRANSACTION_BITS: i16 = 0b11_0000;
+/// The attribute of a batch that belongs to a transaction.
+pub(crate) const TRANSACTIONAL: i16 = 1 << 4;
+/// The attribute of a marker, which only a broker may write.
+pub(crate) const CONTROL: i16 = 1 << 5;
 
 /// A batch whose header and checksum are right. Its records are not read yet.
 #[derive(Clone, Debug)]
@@ -70,7 +72,7 @@ impl KafkaBatch {
     /// Reads the records of one partition in a Produce request, which are exactly one batch.
     ///
     /// # Errors
-    /// If the header or the checksum is wrong, or the batch is part of a transaction.
+    /// If the header or the checksum is wrong, or it is a control batch.
     pub fn parse(bytes: Bytes) -> Result<Self, BatchError> {
         Self::read(bytes, |bytes, claimed| match crc32c::crc32c(bytes) {
             actual if actual == claimed => Ok(()),
@@ -105,12 +107,15 @@ impl KafkaBatch {
         let (_leader_epoch, _format) = (header.get_i32(), header.get_i8());
         verify(&bytes[CHECKED_FROM..], header.get_u32())?;
         let (attributes, last_offset_delta) = (header.get_i16(), header.get_i32());
-        if attributes & TRANSACTION_BITS != 0 {
-            return Err(BatchError::Transactional);
+        if attributes & CONTROL != 0 {
+            return Err(BatchError::Control);
         }
         let (base_timestamp, _max_timestamp) = (header.get_i64(), header.get_i64());
         let (id, epoch, sequence) = (header.get_i64(), header.get_i16(), header.get_i32());
         let producer = match (id.try_into(), epoch.try_into(), sequence.try_into()) {
+            (Err(_), _, _) if attributes & TRANSACTIONAL != 0 => {
+                return Err(BatchError::Malformed("a transaction needs a producer id"));
+            }
             (Err(_), _, _) => None,
             (Ok(id), Ok(epoch), Ok(sequence)) => Some(ProducerSequence {
                 id,
@@ -129,6 +134,12 @@ impl KafkaBatch {
             base_timestamp,
             bytes,
         })
+    }
+
+    /// True if the batch belongs to a transaction. It has a producer then.
+    #[must_use]
+    pub const fn is_transactional(&self) -> bool {
+        self.attributes & TRANSACTIONAL != 0
     }
 
     /// True if [`KafkaBatch::convert`] has to unpack the records first.

@@ -19,9 +19,9 @@ pub enum BatchError {
     /// A length, a count or a number is wrong.
     #[error("the batch is malformed: {0}")]
     Malformed(&'static str),
-    /// The batch belongs to a transaction, or is a control batch.
-    #[error("the batch is part of a transaction, and this broker has no transactions")]
-    Transactional,
+    /// The batch is the marker of a transaction.
+    #[error("it is a control batch, which only a broker may write")]
+    Control,
     /// The attributes name a compression that Kafka does not define.
     #[error("the batch has the unknown compression {0}")]
     Codec(i16),

@@ -6,7 +6,7 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use millrace_types::{BATCH_BYTES_MAX, MESSAGE_BYTES_MAX, Offset, PACKED_MESSAGES_MAX, Wall};
 use prost::Message as _;
 
-use crate::batch::{CHECKED_FROM, HEADER_BYTES, KafkaBatch, UNCOUNTED_BYTES};
+use crate::batch::{CHECKED_FROM, HEADER_BYTES, KafkaBatch, TRANSACTIONAL, UNCOUNTED_BYTES};
 use crate::codec::{CODEC_BITS, Codec};
 use crate::error::BatchError;
 use crate::message::{self, TIMES};
@@ -65,7 +65,7 @@ impl KafkaBatch {
     /// # Errors
     /// If a record is malformed, or the limit is exceeded.
     pub fn check(&self, limit: usize) -> Result<Option<PackableBatch>, BatchError> {
-        let is_usual = self.attributes & !CODEC_BITS == 0
+        let is_usual = self.attributes & !(CODEC_BITS | TRANSACTIONAL) == 0
             && i64::from(self.last_offset_delta) + 1 == i64::from(self.count)
             && self.count <= PACKED_MESSAGES_MAX
             && self.bytes.len() <= BATCH_BYTES_MAX as usize;

@@ -242,6 +242,7 @@ fn a_wrong_batch_is_refused_with_its_reason() {
         (22, 5, "compression 5"),
         (22, 1, "gzip"),
         (22, 16, "transaction"),
+        (22, 32, "control batch"),
         (43, 0, "negative"),
         (60, 0, "no records"),
         (60, 1, "number of records"),

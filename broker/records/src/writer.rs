@@ -5,7 +5,7 @@ use millrace_proto::v1;
 use millrace_types::{Offset, Wall};
 use prost::Message as _;
 
-use crate::batch::{CHECKED_FROM, FORMAT, HEADER_BYTES, UNCOUNTED_BYTES};
+use crate::batch::{CHECKED_FROM, CONTROL, FORMAT, HEADER_BYTES, TRANSACTIONAL, UNCOUNTED_BYTES};
 use crate::message;
 use crate::record::Record;
 use crate::wire::{nullable_bytes, put_length};
@@ -52,6 +52,26 @@ impl BatchWriter {
             attributes: APPEND_TIME,
             ..Self::default()
         }
+    }
+
+    /// A batch with the marker of an aborted transaction. Clients move past its offset and give
+    /// the application nothing.
+    #[must_use]
+    pub fn abort_marker(offset: Offset) -> Vec<u8> {
+        let mut writer = Self {
+            attributes: TRANSACTIONAL | CONTROL,
+            ..Self::default()
+        };
+        let marker = Record {
+            timestamp: 0,
+            // Version 0, and the type "abort".
+            key: Some(Bytes::from_static(&[0; 4])),
+            // Version 0, and the coordinator's epoch.
+            value: Some(Bytes::from_static(&[0; 6])),
+            headers: Bytes::from_static(&[0]),
+        };
+        writer.push_record(offset, &marker, usize::MAX);
+        writer.finish()
     }
 
     /// Makes room for records of about this size, so that the batch is not copied while it grows.
@@ -111,7 +131,12 @@ impl BatchWriter {
         }
         let length = u32::try_from(self.bytes.len() - UNCOUNTED_BYTES).unwrap_or(u32::MAX);
         let mut checked = &mut self.bytes[CHECKED_FROM..];
-        let (attributes, producer_id, producer_epoch, sequence) = (self.attributes, -1, -1, -1);
+        let (attributes, sequence) = (self.attributes, -1);
+        // Some clients look for a marker only in batches with a producer.
+        let (producer_id, producer_epoch) = match attributes & CONTROL {
+            0 => (-1, -1),
+            _ => (0, 0),
+        };
         checked.put_i16(attributes);
         checked.put_i32(self.last_offset_delta);
         checked.put_i64(self.base_timestamp);

@@ -19,6 +19,7 @@ use crate::catalogue::memory_queue::{ListMemoryQueue, PublishToMemory};
 use crate::catalogue::owner::FindEnded;
 use crate::catalogue::usage::{LeaveQueue, UseQueue};
 use crate::consume::groups::{CallCoordinator, FetchCursors, ForgetCursors};
+use crate::consume::read::ReadUncommitted;
 use crate::forward::operation::{Operation, OperationCall, serve};
 use crate::publish::delay::PublishDelayed;
 use crate::publish::repeating::PublishRound;
@@ -44,6 +45,7 @@ impl Cluster {
             DescribeGroup::NAME => serve::<DescribeGroup>(self, caller, call).await,
             FetchCursors::NAME => serve::<FetchCursors>(self, caller, call).await,
             ForgetCursors::NAME => serve::<ForgetCursors>(self, caller, call).await,
+            ReadUncommitted::NAME => serve::<ReadUncommitted>(self, caller, call).await,
             ListGroups::NAME => serve::<ListGroups>(self, caller, call).await,
             SummarizeGroups::NAME => serve::<SummarizeGroups>(self, caller, call).await,
             FindActivities::NAME => serve::<FindActivities>(self, caller, call).await,

@@ -1,6 +1,7 @@
 //! Finds the dedup id by which the broker recognises a repeated message or batch.
 
 use millrace_engine::command::{Dedup, DedupId, OrderedBatch, SEQUENCE_MAX};
+use millrace_engine::transaction::Ticket;
 use millrace_proto::v1;
 use millrace_types::Refusal;
 
@@ -49,7 +50,14 @@ pub(super) fn of_batch(
         return Err(invalid(part(".id"), text));
     }
     if let Some(order) = order {
-        let id = DedupId::Ordered(ordered(field, producer, order)?);
+        let ordered = ordered(field, producer, order)?;
+        let id = if order.transaction.is_empty() {
+            DedupId::Ordered(ordered)
+        } else {
+            let malformed = || invalid(part(".order.transaction"), "is malformed");
+            let ticket = Ticket::from_bytes(&order.transaction).ok_or_else(malformed)?;
+            DedupId::Transactional(ordered, ticket)
+        };
         return Ok(Some(Dedup { id, age_ms }));
     }
     if floor > sequence {

@@ -1,6 +1,7 @@
 //! The messages of one publish. Creating this type checks the limits of the whole request. The
 //! content of each entry is checked when it is published.
 
+use millrace_engine::transaction::Ticket;
 use millrace_proto::v1;
 use millrace_records::PackableBatch;
 use millrace_types::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ErrorCode, Refusal};
@@ -23,6 +24,8 @@ pub struct Entries {
     batches: Vec<v1::RecordBatch>,
     amount: Amount,
     requires_route: bool,
+    /// True if this node has put the batches into a transaction.
+    is_enlisted: bool,
     /// The only batch, if it is one of Kafka and has passed its check.
     pub(super) packed: Option<Box<PackableBatch>>,
 }
@@ -57,6 +60,7 @@ impl Entries {
             batches,
             amount,
             requires_route: false,
+            is_enlisted: false,
             packed: None,
         })
     }
@@ -76,6 +80,23 @@ impl Entries {
         let mut entries = Self::new(Vec::new(), vec![wire])?;
         entries.packed = Some(Box::new(batch));
         Ok(entries)
+    }
+
+    /// Makes the batches of an ordered producer part of a transaction. The ticket is from an
+    /// `enlist` of the partition to which they are published.
+    pub fn in_transaction(&mut self, ticket: Ticket) {
+        let batches = self.batches.iter_mut();
+        for order in batches.filter_map(|it| it.producer.as_mut()?.order.as_mut()) {
+            order.transaction = ticket.to_bytes().into();
+        }
+        self.is_enlisted = true;
+    }
+
+    /// True if a batch has arrived at this node with a ticket.
+    pub(super) fn has_received_ticket(&self) -> bool {
+        let batches = self.batches.iter();
+        let mut orders = batches.filter_map(|it| it.producer.as_ref()?.order.as_ref());
+        !self.is_enlisted && orders.any(|it| !it.transaction.is_empty())
     }
 
     /// True if the only entry says that it is a batch of Kafka, and is not checked yet.

@@ -10,7 +10,7 @@ mod packed;
 use std::ops::Range;
 
 use millrace_engine::catalogue::not_stored;
-use millrace_engine::command::{Dedup, DedupId, OrderedBatch, ProducedTimes};
+use millrace_engine::command::{Dedup, OrderedBatch, ProducedTimes};
 use millrace_engine::spec::Ordering;
 use millrace_engine::{Needs, Partitioner, priority_in_order};
 use millrace_node::{Acknowledged, Batch, Capacity, CatalogueView, ObjectKind, Taken, check_level};
@@ -228,7 +228,7 @@ impl AddressRules {
             content::require_keys(field, &batch.records)?;
         }
         let dedup = dedup::of_batch(field, batch, checked.dedup_id.as_deref())?;
-        if let Some(DedupId::Ordered(_)) = dedup.as_ref().map(|dedup| &dedup.id) {
+        if batch.producer.as_ref().is_some_and(|it| it.order.is_some()) {
             self.check_ordered(field)?;
         }
         let mut partitions = checked.keys.iter().map(|key| self.partition_of(Some(key)));

@@ -16,6 +16,7 @@ use millrace_types::{Address, ErrorCode, Refusal};
 use super::{Amount, PublishLayer};
 use crate::auth::authorize::subjects::SubjectScope;
 use crate::auth::quotas::Payment;
+use crate::base::argument::invalid;
 use crate::base::caller::Caller;
 use crate::base::reply_subject::ReplySubject;
 use crate::base::retry::{Retry, RetryPolicy, is_missing};
@@ -79,6 +80,11 @@ pub(super) trait Publishable: Send + Sync {
 
     fn reply_subjects(&self) -> Vec<ReplySubject>;
 
+    /// True if the sender says that the messages are part of a transaction.
+    fn has_received_ticket(&self) -> bool {
+        false
+    }
+
     /// Makes compressed messages ready for their checks.
     fn unpack(&mut self, _: &PublishLayer) -> impl Future<Output = Result<(), Refusal>> + Send {
         std::future::ready(Ok(()))
@@ -111,6 +117,10 @@ impl PublishLayer {
     ) -> Result<Prepared<M::Plan>, Refusal> {
         self.authorize_publish(entrance, address).await?;
         let entrance = &*entrance;
+        // Shards trust a ticket, so it has to come from the node that has asked the coordinator.
+        if messages.has_received_ticket() && !entrance.caller().is_of_node() {
+            return Err(invalid("producer.order.transaction", "is for brokers only"));
+        }
         let is_exchange = self.find(entrance, address, messages.lookup()).await?;
         messages.unpack(self).await?;
         if self.access().mode() != Mode::Open && !entrance.caller().is_of_node() {

@@ -36,6 +36,10 @@ impl Publishable for Publish {
         self.entries.reply_subjects()
     }
 
+    fn has_received_ticket(&self) -> bool {
+        self.entries.has_received_ticket()
+    }
+
     fn lookup(&self) -> Lookup {
         Lookup::Catalogue(self.partitioning.named())
     }

@@ -7,13 +7,20 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::api_versions_response::{
+    ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
+};
 use kafka_protocol::messages::{ApiKey, ApiVersionsResponse};
+use millrace_cluster::Cluster;
+use millrace_types::TRANSACTIONS_LEVEL;
 
 use crate::call::Call;
 use crate::reader::Reader;
 use crate::slices::Slices;
-use crate::{admin, fetch, frame, groups, list_offsets, metadata, produce};
+use crate::{admin, fetch, frame, groups, list_offsets, metadata, produce, transactions};
+
+/// The feature and its level by which clients choose the transactions of KIP-890.
+const TRANSACTION_FEATURE: (&str, i16) = ("transaction.version", 2);
 
 /// Reads a request, and encodes its response for a correlation id.
 type Answering = for<'a> fn(&'a Call, &'a mut Reader, i32) -> BoxFuture<'a, io::Result<Slices>>;
@@ -75,7 +82,15 @@ static APIS: &[Api] = &[
     api!(SaslAuthenticate, 0..=2),
     // Versions 0 to 2 are refused. Older librdkafka compresses only if they are advertised.
     api!(Produce, 0..=12),
-    api!(InitProducerId, 0..=5, produce::init_producer_id),
+    api!(InitProducerId, 0..=5, transactions::init_producer_id),
+    // Later versions are for calls between Kafka's brokers.
+    api!(AddPartitionsToTxn, 0..=3, transactions::add_partitions),
+    api!(AddOffsetsToTxn, 0..=4, transactions::add_offsets),
+    api!(TxnOffsetCommit, 0..=5, groups::txn_offset_commit),
+    api!(EndTxn, 0..=5, transactions::end_txn),
+    api!(ListTransactions, 0..=1, transactions::list),
+    api!(DescribeTransactions, 0..=0, transactions::describe),
+    api!(DescribeProducers, 0..=0, transactions::describe_producers),
     api!(Fetch, 4..=12, encoding fetch::fetch),
     api!(ListOffsets, 1..=7, list_offsets::list_offsets),
     api!(Metadata, 0..=12, metadata::metadata),
@@ -124,7 +139,12 @@ pub(crate) fn find(key: i16, version: i16) -> Option<&'static Api> {
 }
 
 /// The encoded response to ApiVersions. A version that is too new is refused in version 0.
-pub(crate) fn versions(own: &Api, correlation_id: i32, version: i16) -> io::Result<Bytes> {
+pub(crate) async fn versions(
+    cluster: &Cluster,
+    own: &Api,
+    correlation_id: i32,
+    version: i16,
+) -> io::Result<Bytes> {
     let row = |api: &Api| {
         ApiVersion::default()
             .with_api_key(api.key as i16)
@@ -133,11 +153,30 @@ pub(crate) fn versions(own: &Api, correlation_id: i32, version: i16) -> io::Resu
     };
     let response = ApiVersionsResponse::default();
     if own.versions.contains(&version) {
-        let response = response.with_api_keys(APIS.iter().map(row).collect());
+        let mut response = response.with_api_keys(APIS.iter().map(row).collect());
+        if version >= 3 && cluster.has_level(TRANSACTIONS_LEVEL).await {
+            add_features(&mut response);
+        }
         return frame::encode(correlation_id, version, &response);
     }
     let response = response
         .with_error_code(ResponseError::UnsupportedVersion.code())
         .with_api_keys(vec![row(own)]);
     frame::encode(correlation_id, 0, &response)
+}
+
+fn add_features(response: &mut ApiVersionsResponse) {
+    let (name, level) = TRANSACTION_FEATURE;
+    // Older clients fail on a minimum of 0.
+    let supported = SupportedFeatureKey::default()
+        .with_name(name.into())
+        .with_min_version(1)
+        .with_max_version(level);
+    let finalized = FinalizedFeatureKey::default()
+        .with_name(name.into())
+        .with_min_version_level(level)
+        .with_max_version_level(level);
+    response.supported_features = vec![supported];
+    response.finalized_features = vec![finalized];
+    response.finalized_features_epoch = TRANSACTIONS_LEVEL.into();
 }

@@ -200,7 +200,8 @@ impl Requests {
         if api.key == ApiKey::ApiVersions && !api.versions.contains(&version) {
             // The header of an unknown version may have changed behind the correlation id.
             let id = Reader::new(bytes, Encoding::Fixed).i32()?;
-            return Ok((ready(apis::versions(api, id, version)?), place));
+            let response = apis::versions(&self.services.cluster, api, id, version);
+            return Ok((ready(response.await?), place));
         }
         let mut request = Request::parse(api.key, version, bytes)?;
         if self.link.count_request() {
@@ -209,7 +210,7 @@ impl Requests {
         let (id, body) = (request.correlation_id, &mut request.body);
         let (cluster, link) = (&self.services.cluster, &self.link);
         let response = match api.handler {
-            Handler::ApiVersions => ready(apis::versions(api, id, version)?),
+            Handler::ApiVersions => ready(apis::versions(cluster, api, id, version).await?),
             Handler::SaslHandshake => {
                 let response = self.session.handshake(link, version, body)?;
                 ready(frame::encode(id, version, &response)?)

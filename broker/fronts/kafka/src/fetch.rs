@@ -21,7 +21,7 @@ use crate::call::Call;
 use crate::reader::Reader;
 use crate::slices::Slices;
 use cursor::{Allowance, PartitionCursor};
-pub(crate) use request::FetchQuery;
+pub(crate) use request::{FetchQuery, read_isolation};
 use response::FetchWriter;
 
 /// Upper bound for the records of a response, whatever the client allows.
@@ -60,7 +60,7 @@ pub(crate) async fn fetch(call: &Call, body: &mut Reader, id: i32) -> io::Result
             Ok(()) => call.readable(name).await,
             Err(refusal) => Err(refusal.clone()),
         };
-        let cursor = |wanted| PartitionCursor::new(call, layout.as_ref(), wanted);
+        let cursor = |wanted| PartitionCursor::new(call, layout.as_ref(), wanted, query.isolation);
         cursors.extend(partitions.iter().map(cursor));
     }
     let mut fetching = Fetching {

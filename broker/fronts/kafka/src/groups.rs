@@ -17,16 +17,20 @@ use millrace_types::{ErrorCode, Refusal};
 
 use crate::call::Call;
 
-pub(crate) use commit::{offset_commit, offset_delete};
+pub(crate) use commit::{offset_commit, offset_delete, txn_offset_commit};
 pub(crate) use consumer::{consumer_group_describe, consumer_group_heartbeat};
-pub(crate) use fetch::offset_fetch;
+pub(crate) use fetch::{offset_fetch, topic_partitions};
 pub(crate) use find::find_coordinator;
 pub(crate) use members::{heartbeat, join_group, leave_group, sync_group};
 pub(crate) use tools::{delete_groups, describe_groups, list_groups};
 
 /// The group of an id, if clients of this listener have to use this node for it.
 async fn coordinated(call: &Call, id: &str) -> Result<GroupName, Refusal> {
-    let group = GroupName::new(call.namespace(), id)?;
+    served_here(call, GroupName::new(call.namespace(), id)?).await
+}
+
+/// Refuses a group or a transactional id for which clients have to use another node.
+pub(crate) async fn served_here(call: &Call, group: GroupName) -> Result<GroupName, Refusal> {
     let shard = call.cluster.group_shard(&group).await?;
     if call.is_single() || call.cluster.leads_shard(shard) {
         return Ok(group);
@@ -50,7 +54,7 @@ fn code<T>(call: &Call, result: &Result<T, Refusal>) -> i16 {
 }
 
 /// After whatever may pass, clients look for the coordinator again and repeat their request.
-fn group_error(refusal: &Refusal) -> ResponseError {
+pub(crate) fn group_error(refusal: &Refusal) -> ResponseError {
     if let Some(fault) = GroupFault::of(refusal) {
         return match fault {
             GroupFault::UnknownMember => ResponseError::UnknownMemberId,

@@ -24,6 +24,7 @@ mod sasl;
 mod server;
 mod slices;
 mod topic_id;
+mod transactions;
 mod writer;
 
 pub use server::MOUNT;

@@ -6,13 +6,14 @@ use kafka_protocol::messages::list_offsets_response::{
 };
 use kafka_protocol::messages::{ListOffsetsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use millrace_cluster::{Layout, Position, Read, ReadAnswer};
+use millrace_cluster::{Isolation, Layout, Position, Read, ReadAnswer};
 use millrace_types::{ErrorCode, Offset, Refusal, Wall};
 
 use crate::admin::has_append_time;
 use crate::brokers::Brokers;
 use crate::call::{Call, partition};
 use crate::errors::read_error;
+use crate::fetch::read_isolation;
 use crate::reader::{Malformed, Reader};
 
 const LATEST: i64 = -1;
@@ -26,6 +27,7 @@ const ASKED_AT_ONCE: usize = 16;
 pub(crate) struct OffsetQuery {
     index: i32,
     timestamp: i64,
+    isolation: Isolation,
 }
 
 pub(crate) fn read_request(
@@ -33,7 +35,10 @@ pub(crate) fn read_request(
     body: &mut Reader,
 ) -> Result<Vec<(StrBytes, Vec<OffsetQuery>)>, Malformed> {
     let _replica_id = body.i32()?;
-    let _isolation_level = (version >= 2).then(|| body.i8()).transpose()?;
+    let isolation = match version {
+        2.. => read_isolation(body)?,
+        _ => Isolation::Uncommitted,
+    };
     body.array(|topic| {
         let name = topic.string()?;
         let queries = topic.array(|query| {
@@ -41,7 +46,11 @@ pub(crate) fn read_request(
             let _leader_epoch = (version >= 4).then(|| query.i32()).transpose()?;
             let timestamp = query.i64()?;
             query.tags()?;
-            Ok(OffsetQuery { index, timestamp })
+            Ok(OffsetQuery {
+                index,
+                timestamp,
+                isolation,
+            })
         })?;
         topic.tags()?;
         Ok((name, queries))
@@ -100,7 +109,7 @@ async fn find(
         (_, false) => Position::Produced(time),
         (_, true) => Position::Time(time),
     };
-    let answer = read_one(call, layout, partition, from).await?;
+    let answer = read_one(call, layout, partition, from, query.isolation).await?;
     let found = ListOffsetsPartitionResponse::default();
     Ok(match (query.timestamp, answer.records.first()) {
         // After a restore the next offset lies far beyond this one. A consumer that reads to the
@@ -122,10 +131,19 @@ async fn find(
 
 /// The position of the first record among those that were stored last.
 async fn last_stored(call: &Call, layout: &Layout, partition: u32) -> Result<Position, Refusal> {
-    let held = read_one(call, layout, partition, Position::Latest).await?;
-    let last = Offset::new(held.available.end.get().saturating_sub(1));
-    let found = read_one(call, layout, partition, Position::Offset(last)).await?;
-    let time = found.records.first().map(|record| record.stored_at);
+    let read = |from| read_one(call, layout, partition, from, Isolation::Committed);
+    let held = read(Position::Latest).await?.available;
+    // The last offset has a record unless a transaction was aborted there. Then this bisects.
+    let (mut low, mut high, mut time) = (held.start.get(), held.end.get(), None);
+    let mut at = high.saturating_sub(1);
+    while low < high {
+        let found = read(Position::Offset(Offset::new(at))).await?;
+        match found.records.first() {
+            Some(record) => (low, time) = (record.offset.get() + 1, Some(record.stored_at)),
+            None => high = at,
+        }
+        at = low.midpoint(high);
+    }
     Ok(time.map_or(Position::Latest, Position::Time))
 }
 
@@ -134,6 +152,7 @@ async fn read_one(
     layout: &Layout,
     partition: u32,
     from: Position,
+    isolation: Isolation,
 ) -> Result<ReadAnswer, Refusal> {
     let read = Read {
         address: layout.address.clone(),
@@ -142,5 +161,7 @@ async fn read_one(
         messages_max: 1,
         bytes_max: 1,
     };
-    call.cluster.read(&call.caller, read).await
+    call.cluster
+        .read_isolated(&call.caller, read, isolation)
+        .await
 }

@@ -1,8 +1,9 @@
-//! Produce and InitProducerId. Every batch is acknowledged when a majority has synced it, whatever
+//! Produce. Every batch is acknowledged when a majority has synced it, whatever
 //! `acks` asks for; with `acks=0` there is no response.
 
 mod appender;
 mod convert;
+mod enlistment;
 mod order;
 
 use std::io;
@@ -11,10 +12,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
-use kafka_protocol::messages::{InitProducerIdResponse, ProduceResponse, ProducerId, TopicName};
+use kafka_protocol::messages::{ProduceResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use millrace_cluster::Layout;
 use millrace_front::{Portion, Reservation};
-use millrace_records::BatchError;
+use millrace_records::{BatchError, KafkaBatch};
 use millrace_types::{Address, ErrorCode, Offset, Refusal};
 use tokio::time::Instant;
 
@@ -24,8 +26,10 @@ use crate::connection::Response;
 use crate::errors::{text, topic_error};
 use crate::frame::{self, Request};
 use crate::reader::{Malformed, Reader};
+use crate::transactions::transaction_error;
 pub(crate) use appender::Appender;
 use appender::{Appended, Destination, Producing};
+use enlistment::Enlistment;
 
 /// The first version whose batches have format 2.
 const VERSION_MIN: i16 = 3;
@@ -48,9 +52,17 @@ type TopicRecords = (String, Vec<(i32, Bytes)>);
 /// The fields of a Produce request.
 #[derive(Debug)]
 pub(crate) struct ProduceQuery {
+    transactional_id: Option<StrBytes>,
     acks: i16,
     timeout: Duration,
     pub(crate) topics: Vec<TopicRecords>,
+}
+
+/// A topic of a request, with the batch for each partition's index.
+struct TopicBatches {
+    name: String,
+    layout: Result<Layout, BatchFault>,
+    batches: Vec<(i32, Result<KafkaBatch, BatchError>)>,
 }
 
 /// A refusal of a batch, with its code for Kafka.
@@ -62,7 +74,14 @@ struct BatchFault {
 
 impl From<Refusal> for BatchFault {
     fn from(refusal: Refusal) -> Self {
-        let error = topic_error(&refusal);
+        let error = match transaction_error(&refusal) {
+            Some(ResponseError::ProducerFenced) => ResponseError::InvalidProducerEpoch,
+            // Producers of all versions retry after this code.
+            Some(
+                ResponseError::ConcurrentTransactions | ResponseError::CoordinatorLoadInProgress,
+            ) => ResponseError::NotEnoughReplicas,
+            error => error.unwrap_or_else(|| topic_error(&refusal)),
+        };
         Self { error, refusal }
     }
 }
@@ -90,8 +109,7 @@ impl ProduceQuery {
                 "Produce needs version 3, of Kafka 0.11, or later",
             ));
         }
-        // The batches of a transaction say so themselves, and are refused.
-        let _transactional_id = body.nullable_string()?;
+        let transactional_id = body.nullable_string()?;
         let acks = body.i16()?;
         let timeout = Duration::from_millis(body.i32()?.try_into().unwrap_or(0));
         let topics = body.array(|topic| {
@@ -105,6 +123,7 @@ impl ProduceQuery {
             Ok((name, partitions))
         })?;
         Ok(Self {
+            transactional_id,
             acks,
             timeout: timeout.clamp(TIMEOUT_MIN, TIMEOUT_MAX),
             topics,
@@ -124,8 +143,15 @@ pub(crate) async fn produce(
     let (acks, correlation_id) = (query.acks, request.correlation_id);
     let response_memory = response_memory(&call, &query).await;
     let until = Instant::now() + query.timeout;
+    let parsed = parsed(&call, acks, query.topics).await;
+    // The connection reads no further request meanwhile, so later batches cannot overtake these.
+    let enlistment = match query.transactional_id {
+        Some(id) => Box::pin(Enlistment::new(&call, &id, &parsed)).await,
+        None => Enlistment::default(),
+    };
     let mut producing = Producing {
         call: &call,
+        enlistment,
         memory: memory.as_ref(),
         // The other half is left for storing. A refusal would reach no producer with `acks=0`.
         quota_until: (acks != 0).then_some(until - query.timeout / 2),
@@ -133,22 +159,24 @@ pub(crate) async fn produce(
         throttled: Duration::ZERO,
     };
     let mut topics = Vec::new();
-    for (name, partitions) in query.topics {
-        let layout = match acks {
-            -1..=1 => call.topic_or_queue(&name).await.map_err(BatchFault::from),
-            _ => Err(BatchFault {
-                error: ResponseError::InvalidRequiredAcks,
-                refusal: Refusal::new(ErrorCode::InvalidArgument, "acks must be -1, 0 or 1"),
-            }),
-        };
+    for TopicBatches {
+        name,
+        layout,
+        batches,
+    } in parsed
+    {
         let mut sent = Vec::new();
-        for (index, records) in partitions {
+        for (index, batch) in batches {
             let to = Destination {
                 name: &name,
                 layout: &layout,
                 index,
             };
-            sent.push((index, appender.append(&mut producing, to, records).await));
+            let appended = match batch {
+                Ok(batch) => appender.append(&mut producing, to, batch).await,
+                Err(error) => Err(error.into()),
+            };
+            sent.push((index, appended));
         }
         let timed = layout.ok().filter(has_append_time).map(|it| it.address);
         topics.push((name, sent, timed));
@@ -174,30 +202,26 @@ pub(crate) async fn produce(
     }))
 }
 
-/// Gives any producer a new id. The ids are random, so no node has to remember them.
-pub(crate) async fn init_producer_id(
-    call: &Call,
-    body: &mut Reader,
-) -> Result<InitProducerIdResponse, Malformed> {
-    let response = InitProducerIdResponse::default();
-    let error = match (body.nullable_string()?, getrandom::u64()) {
-        (None, Ok(bits)) => {
-            return Ok(response.with_producer_id(ProducerId((bits >> 1).cast_signed())));
-        }
-        (None, Err(error)) => {
-            call.count(&Refusal::new(ErrorCode::Internal, error.to_string()));
-            ResponseError::CoordinatorNotAvailable
-        }
-        // Clients stop at once after this code.
-        (Some(_), _) => {
-            let text = "a producer has a transactional id, and this broker has no transactions";
-            call.count_unsupported(text);
-            ResponseError::TransactionalIdAuthorizationFailed
-        }
-    };
-    Ok(response
-        .with_error_code(error.code())
-        .with_producer_epoch(-1))
+/// Finds the topics of a request, and checks the headers of its batches.
+async fn parsed(call: &Call, acks: i16, topics: Vec<TopicRecords>) -> Vec<TopicBatches> {
+    let mut parsed = Vec::new();
+    for (name, partitions) in topics {
+        let layout = match acks {
+            -1..=1 => call.topic_or_queue(&name).await.map_err(BatchFault::from),
+            _ => Err(BatchFault {
+                error: ResponseError::InvalidRequiredAcks,
+                refusal: Refusal::new(ErrorCode::InvalidArgument, "acks must be -1, 0 or 1"),
+            }),
+        };
+        let parse = |(index, records)| (index, KafkaBatch::parse(records));
+        let batches = partitions.into_iter().map(parse).collect();
+        parsed.push(TopicBatches {
+            name,
+            layout,
+            batches,
+        });
+    }
+    parsed
 }
 
 /// The results of a request with very many partitions take far more memory than the request.

@@ -17,6 +17,7 @@ mod produce;
 mod scram;
 mod settings;
 mod times;
+mod transactions;
 pub(crate) mod wire;
 
 use std::net::SocketAddr;

@@ -16,7 +16,7 @@ use crate::elsewhere::{self, QUEUE, TOPIC};
 use crate::exchanges::{X, about, binding, bound, exchange};
 use crate::support::*;
 
-fn hurried(config: &mut Config) {
+pub(crate) fn hurried(config: &mut Config) {
     config.verdict_hold = Some(Duration::from_millis(300));
 }
 
@@ -42,7 +42,7 @@ fn find(watched: &Watched, name: &WatchedName) -> Option<v1::Activity> {
 }
 
 /// Waits until the activity of an object fits, and returns it.
-async fn shown(
+pub(crate) async fn shown(
     node: &Node,
     name: &WatchedName,
     fits: impl Fn(&v1::Activity) -> bool,
@@ -60,7 +60,7 @@ async fn shown(
     last.unwrap()
 }
 
-fn is(activity: &v1::Activity, kind: Kind, words: &str) -> bool {
+pub(crate) fn is(activity: &v1::Activity, kind: Kind, words: &str) -> bool {
     let verdict = activity.verdict.as_ref().unwrap();
     verdict.kind() == kind && verdict.evidence.contains(words)
 }

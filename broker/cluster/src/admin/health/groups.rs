@@ -1,7 +1,7 @@
 //! Turns the samples of a group into observations. What it has read and what has arrived both
 //! follow from its cursors and their lag, so a commit costs nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use millrace_engine::group::Group;
@@ -21,6 +21,8 @@ pub(super) struct FoundGroup {
     /// Its topics, each with the number of its entries in `moves`.
     topics: Vec<(Address, usize)>,
     pub(super) moves: Vec<CursorMove>,
+    /// The partitions whose cursors an open transaction sets.
+    pending: BTreeSet<LogId>,
 }
 
 impl FoundGroup {
@@ -42,11 +44,14 @@ impl FoundGroup {
                 topics.push((topic.clone(), moves.len() - first));
             }
         }
+        let log = |(topic, number): (&Address, u32)| view.require_partition(topic, number).ok();
+        let pending = group.pending().filter_map(log).map(|it| it.1).collect();
         Self {
             group,
             before,
             topics,
             moves,
+            pending,
         }
     }
 
@@ -70,6 +75,9 @@ impl FoundGroup {
                     continue;
                 };
                 count_cursor(&mut seen, before.map(|it| it.1), now, cursor);
+                let is_held =
+                    (now.is_held_up && now.lag == 0) || self.pending.contains(&cursor.log);
+                seen.behind_transactions += u64::from(is_held && cursor.from == cursor.to);
                 inflow.copied += now.passed;
                 inflow.lag = inflow.lag.map(|lag| lag + now.lag);
                 next.insert(cursor.log, (cursor.to, now));

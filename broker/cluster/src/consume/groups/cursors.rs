@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_access::Verb;
 use millrace_engine::group::{Committer, Group, GroupCursor, GroupFault, GroupName};
+use millrace_engine::transaction::Ticket;
 use millrace_node::{CatalogueView, NewCursor};
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Refusal, ShardId};
@@ -17,6 +18,8 @@ use crate::forward::operation::Operation;
 
 /// For each topic, its cursors by partition, or the reason why the caller may not have them.
 pub type FoundCursors = BTreeMap<Address, Result<BTreeMap<u32, v1::GroupCursor>, Refusal>>;
+
+type CursorsByTopic = BTreeMap<Address, BTreeMap<u32, v1::GroupCursor>>;
 
 /// Reads the cursors of a group in some topics, or in all if none is named.
 pub(crate) struct FetchCursors;
@@ -38,6 +41,9 @@ pub(crate) struct CursorsReply {
     cursors: Vec<v1::GroupCursor>,
     #[prost(string, repeated, tag = "2")]
     read_topics: Vec<String>,
+    /// Topic and partition of each cursor that an open transaction sets.
+    #[prost(message, repeated, tag = "3")]
+    pending: Vec<v1::GroupCursor>,
 }
 
 /// A cursor in the present life of its topic.
@@ -94,10 +100,19 @@ impl Operation for FetchCursors {
     ) -> Result<CursorsReply, Refusal> {
         let mut reply = CursorsReply::default();
         let group = match cluster.broker().group(&request.group.parse()?).await {
-            Ok(facts) if !facts.group.cursors().is_empty() => facts.group,
+            Ok(facts) => facts.group,
             Err(refusal) if refusal.code != ErrorCode::NoSuchGroup => return Err(refusal),
-            _ => return Ok(reply),
+            Err(_) => return Ok(reply),
         };
+        let pending = |(topic, partition): (&Address, u32)| v1::GroupCursor {
+            topic: topic.to_string(),
+            partition,
+            ..Default::default()
+        };
+        reply.pending = group.pending().map(pending).collect();
+        if group.cursors().is_empty() {
+            return Ok(reply);
+        }
         let topics = request.topics.iter();
         let topics = topics.map(|it| argument::address(&it.topic));
         let topics = topics.collect::<Result<BTreeSet<_>, _>>()?;
@@ -128,8 +143,8 @@ impl Operation for ForgetCursors {
         }
         let read = cluster.broker().forget_cursors(&group, &partitions).await?;
         Ok(CursorsReply {
-            cursors: Vec::new(),
             read_topics: read.iter().map(Address::to_string).collect(),
+            ..CursorsReply::default()
         })
     }
 }
@@ -147,6 +162,18 @@ impl ConsumeLayer {
         caller: &Caller,
         group: &GroupName,
         by: Option<Committer>,
+        cursors: Vec<NewCursor>,
+    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+        self.set_cursors(caller, group, None, by, cursors).await
+    }
+
+    /// Sets cursors at once, or in the transaction of a ticket.
+    pub(crate) async fn set_cursors(
+        &self,
+        caller: &Caller,
+        group: &GroupName,
+        ticket: Option<Ticket>,
+        by: Option<Committer>,
         mut cursors: Vec<NewCursor>,
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
         self.admit_at_group(caller, &[Verb::Consume], group).await?;
@@ -157,7 +184,11 @@ impl ConsumeLayer {
         }
         let mut results: Vec<_> = cursors.iter().map(|it| rights[&it.topic].clone()).collect();
         cursors.retain(|it| rights[&it.topic].is_ok());
-        let stored = self.broker().commit_cursors(group, by, cursors).await;
+        let broker = self.broker();
+        let stored = match ticket {
+            Some(ticket) => broker.stage_cursors(group, ticket, by, cursors).await,
+            None => broker.commit_cursors(group, by, cursors).await,
+        };
         let stored = stored.map_err(|refusal| self.hinted(refusal))?;
         for (result, stored) in results.iter_mut().filter(|it| it.is_ok()).zip(stored) {
             *result = stored;
@@ -177,17 +208,38 @@ impl ConsumeLayer {
         group: &GroupName,
         topics: Option<BTreeSet<Address>>,
     ) -> Result<FoundCursors, Refusal> {
+        let found = self.fetch_cursors_with_pending(caller, group, topics);
+        Ok(found.await?.0)
+    }
+
+    /// As `fetch_cursors`. Also returns the partitions of those topics whose cursors an open
+    /// transaction sets.
+    ///
+    /// # Errors
+    /// As `fetch_cursors`.
+    #[crate::boxed]
+    pub async fn fetch_cursors_with_pending(
+        &self,
+        caller: &Caller,
+        group: &GroupName,
+        topics: Option<BTreeSet<Address>>,
+    ) -> Result<(FoundCursors, BTreeSet<(Address, u32)>), Refusal> {
         let admitted = &self.admit_at_group(caller, &LOOKING, group).await?;
-        let mut by_topic = self.cursors_of(admitted, group, topics.as_ref()).await?;
+        let reply = self.ask_cursors(admitted, group, topics.as_ref()).await?;
+        let (mut by_topic, mut staged) = (per_topic(reply.cursors)?, per_topic(reply.pending)?);
+        let mut pending = BTreeSet::new();
         let (is_named, mut found) = (topics.is_some(), FoundCursors::new());
         for topic in topics.unwrap_or_else(|| by_topic.keys().cloned().collect()) {
             let right = self.admit_cursors(caller, &topic).await?;
+            if let Some(staged) = staged.remove(&topic).filter(|_| right.is_ok()) {
+                pending.extend(staged.into_keys().map(|it| (topic.clone(), it)));
+            }
             if is_named || right.is_ok() {
                 let cursors = by_topic.remove(&topic).unwrap_or_default();
                 found.insert(topic, right.map(|()| cursors));
             }
         }
-        Ok(found)
+        Ok((found, pending))
     }
 
     /// Removes the cursors in some partitions, and returns one result for each topic. The cursors
@@ -233,7 +285,16 @@ impl ConsumeLayer {
         caller: &Caller,
         group: &GroupName,
         topics: Option<&BTreeSet<Address>>,
-    ) -> Result<BTreeMap<Address, BTreeMap<u32, v1::GroupCursor>>, Refusal> {
+    ) -> Result<CursorsByTopic, Refusal> {
+        per_topic(self.ask_cursors(caller, group, topics).await?.cursors)
+    }
+
+    async fn ask_cursors(
+        &self,
+        caller: &Caller,
+        group: &GroupName,
+        topics: Option<&BTreeSet<Address>>,
+    ) -> Result<CursorsReply, Refusal> {
         let whole = |topic: &Address| v1::AssignedPartitions {
             topic: topic.to_string(),
             partitions: Vec::new(),
@@ -243,11 +304,15 @@ impl ConsumeLayer {
             topics: topics.into_iter().flatten().map(whole).collect(),
         };
         let reply = self.at_coordinator::<FetchCursors>(caller, group, request);
-        let mut by_topic = BTreeMap::<_, BTreeMap<_, _>>::new();
-        for cursor in reply.await?.cursors {
-            let cursors = by_topic.entry(argument::address(&cursor.topic)?);
-            cursors.or_default().insert(cursor.partition, cursor);
-        }
-        Ok(by_topic)
+        reply.await
     }
+}
+
+fn per_topic(cursors: Vec<v1::GroupCursor>) -> Result<CursorsByTopic, Refusal> {
+    let mut by_topic = CursorsByTopic::new();
+    for cursor in cursors {
+        let cursors = by_topic.entry(argument::address(&cursor.topic)?);
+        cursors.or_default().insert(cursor.partition, cursor);
+    }
+    Ok(by_topic)
 }

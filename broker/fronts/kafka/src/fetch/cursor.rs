@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use bytes::Buf as _;
 use kafka_protocol::messages::fetch_response::PartitionData;
-use millrace_cluster::{Layout, Position, Read, ReadAnswer};
+use millrace_cluster::{Isolation, Layout, Position, Read, ReadAnswer};
 use millrace_records::BatchWriter;
 use millrace_types::{Address, BATCH_MESSAGES_MAX, ErrorCode, Offset, Refusal};
 
@@ -31,6 +31,7 @@ pub(super) struct Allowance {
 #[derive(Debug)]
 pub(super) struct PartitionCursor {
     wanted: FetchPosition,
+    isolation: Isolation,
     source: Result<(Address, u32), Refusal>,
     next: Offset,
     available: Range<Offset>,
@@ -47,6 +48,7 @@ impl PartitionCursor {
         call: &Call,
         layout: Result<&Layout, &Refusal>,
         wanted: &FetchPosition,
+        isolation: Isolation,
     ) -> Self {
         let source = layout.map_err(Refusal::clone).and_then(|layout| {
             let partition = call.served_partition(layout, wanted.index)?;
@@ -57,6 +59,7 @@ impl PartitionCursor {
         });
         Self {
             wanted: *wanted,
+            isolation,
             source,
             next: Offset::new(wanted.offset.cast_unsigned()),
             available: Offset::default()..Offset::default(),
@@ -94,9 +97,10 @@ impl PartitionCursor {
     ) -> Option<impl Future<Output = Result<(), Refusal>> + Send + use<'a>> {
         let (address, partition) = self.source.as_ref().ok().filter(|_| !self.is_full)?.clone();
         let (cluster, caller, next) = (&call.cluster, &call.caller, self.next);
+        let isolation = self.isolation;
         Some(async move {
             cluster
-                .wait_for_more(caller, &address, partition, next)
+                .wait_isolated(caller, &address, partition, next, isolation)
                 .await
         })
     }
@@ -129,7 +133,7 @@ impl PartitionCursor {
             && !allowance.is_first
             && let Ok(Some(held)) = call
                 .cluster
-                .local_offsets(&call.caller, address, *partition)
+                .local_offsets(&call.caller, address, *partition, self.isolation)
                 .await
         {
             self.is_full = held.end > self.next;
@@ -143,7 +147,7 @@ impl PartitionCursor {
             messages_max: BATCH_MESSAGES_MAX,
             bytes_max: allowance.bytes.max(1) as u64,
         };
-        let answer = read_from(call, read, self.next).await;
+        let answer = read_from(call, read, self.next, self.isolation).await;
         let added = answer.and_then(|answer| self.add(answer, allowance));
         added.unwrap_or_else(|refusal| {
             self.fail(refusal);
@@ -153,6 +157,9 @@ impl PartitionCursor {
 
     fn add(&mut self, answer: ReadAnswer, allowance: Allowance) -> Result<usize, Refusal> {
         self.available = answer.available;
+        if answer.records.is_empty() {
+            return Ok(self.pass_gap(answer.next.min(self.available.end), allowance));
+        }
         let mut writer = match self.has_append_time {
             true => BatchWriter::with_append_time(),
             false => BatchWriter::default(),
@@ -181,6 +188,23 @@ impl PartitionCursor {
         Ok(added)
     }
 
+    /// Moves the client to `end` over offsets without records, which an abort has left. Only a
+    /// batch moves a client, and an empty one stalls KafkaJS, so it gets a marker.
+    fn pass_gap(&mut self, end: Offset, allowance: Allowance) -> usize {
+        if end <= self.next {
+            return 0;
+        }
+        let marker = BatchWriter::abort_marker(Offset::new(end.get() - 1));
+        let added = marker.len();
+        if added > allowance.bytes && !allowance.is_first {
+            self.is_full = true;
+            return 0;
+        }
+        self.next = end;
+        self.batches.push(marker.into());
+        added
+    }
+
     /// Records go before an error that came after them. The next request meets that error again.
     pub(super) fn finish(self, call: &Call) -> (PartitionData, Slices) {
         let data = PartitionData::default().with_partition_index(self.wanted.index);
@@ -194,10 +218,17 @@ impl PartitionCursor {
         }
         call.link.count_delivered(self.records);
         // A consumer inside the offsets that a restore has skipped is at the end, too.
-        let end = self.available.end.max(self.next).get().cast_signed();
+        let end = self.available.end.max(self.next);
+        let source = self.source.as_ref().ok();
+        let unstable = source.and_then(|it| call.cluster.unstable_offsets(&it.0, it.1));
+        let (stable, written) = match (unstable, self.isolation) {
+            (None, _) => (end, end),
+            (Some(unstable), Isolation::Committed) => (self.available.end, end.max(unstable.end)),
+            (Some(unstable), Isolation::Uncommitted) => (end.min(unstable.start), end),
+        };
         let data = data
-            .with_high_watermark(end)
-            .with_last_stable_offset(end)
+            .with_high_watermark(written.get().cast_signed())
+            .with_last_stable_offset(stable.get().cast_signed())
             .with_log_start_offset(self.available.start.get().cast_signed());
         (data, self.batches)
     }
@@ -205,8 +236,16 @@ impl PartitionCursor {
 
 /// Reads from an offset that retention has not removed. Offsets that a restore has skipped are
 /// passed: with an error, a consumer would jump to the end and miss what came after the restore.
-async fn read_from(call: &Call, read: Read, from: Offset) -> Result<ReadAnswer, Refusal> {
-    let mut answer = call.cluster.read_on(&call.caller, read.clone()).await?;
+async fn read_from(
+    call: &Call,
+    read: Read,
+    from: Offset,
+    isolation: Isolation,
+) -> Result<ReadAnswer, Refusal> {
+    let answer = call
+        .cluster
+        .read_on_isolated(&call.caller, read.clone(), isolation);
+    let mut answer = answer.await?;
     if answer.available.start <= from {
         return Ok(answer);
     }

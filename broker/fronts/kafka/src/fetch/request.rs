@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use kafka_protocol::protocol::StrBytes;
+use millrace_cluster::Isolation;
 
 use crate::reader::{Malformed, Reader};
 
@@ -11,6 +12,7 @@ pub(crate) struct FetchQuery {
     pub(super) wait: Duration,
     pub(super) bytes_min: usize,
     pub(super) bytes_max: usize,
+    pub(super) isolation: Isolation,
     pub(super) session_id: i32,
     pub(super) topics: Vec<(StrBytes, Vec<FetchPosition>)>,
 }
@@ -28,8 +30,7 @@ impl FetchQuery {
         let _replica_id = body.i32()?;
         let wait = Duration::from_millis(body.i32()?.try_into().unwrap_or(0));
         let (bytes_min, bytes_max) = (size(body)?, size(body)?);
-        // Without transactions, both levels of isolation see the same.
-        let _isolation_level = body.i8()?;
+        let isolation = read_isolation(body)?;
         let (session_id, _session_epoch) = match version {
             7.. => (body.i32()?, body.i32()?),
             _ => (0, -1),
@@ -44,6 +45,7 @@ impl FetchQuery {
             wait,
             bytes_min,
             bytes_max,
+            isolation,
             session_id,
             topics,
         })
@@ -65,6 +67,13 @@ impl FetchPosition {
             bytes_max,
         })
     }
+}
+
+pub(crate) fn read_isolation(body: &mut Reader) -> Result<Isolation, Malformed> {
+    Ok(match body.i8()? {
+        0 => Isolation::Uncommitted,
+        _ => Isolation::Committed,
+    })
 }
 
 fn size(body: &mut Reader) -> Result<usize, Malformed> {

@@ -47,6 +47,7 @@ impl FetchWriter {
             if self.version >= 5 {
                 out.numbers().put_i64(data.log_start_offset);
             }
+            // An abort removes its records, so clients have nothing to filter.
             let aborted_transactions = 0;
             out.length(aborted_transactions);
             if self.version >= 11 {

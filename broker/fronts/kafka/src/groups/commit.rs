@@ -1,4 +1,4 @@
-//! OffsetCommit and OffsetDelete: set and remove cursors.
+//! OffsetCommit, TxnOffsetCommit and OffsetDelete: set and remove cursors.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +9,14 @@ use kafka_protocol::messages::offset_commit_response::{
 use kafka_protocol::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
-use kafka_protocol::messages::{OffsetCommitResponse, OffsetDeleteResponse, TopicName};
+use kafka_protocol::messages::txn_offset_commit_response::{
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+use kafka_protocol::messages::{
+    OffsetCommitResponse, OffsetDeleteResponse, TopicName, TxnOffsetCommitResponse,
+};
 use kafka_protocol::protocol::StrBytes;
-use millrace_cluster::{Committer, GroupFault, NewCursor};
+use millrace_cluster::{Committer, GroupFault, MemberClaim, NewCursor, Participant};
 use millrace_types::{Offset, Refusal};
 
 use super::fetch::topic_partitions;
@@ -19,6 +24,10 @@ use super::members::claim;
 use super::{code, coordinated, owned, refused};
 use crate::call::Call;
 use crate::reader::{Malformed, Reader};
+use crate::transactions::{coordinator_error, enlisting, read_producer, ticket};
+
+/// The name of a topic, and the offsets in its partitions.
+type TopicOffsets = (StrBytes, Vec<CommittedOffset>);
 
 /// One partition of an OffsetCommit.
 struct CommittedOffset {
@@ -36,48 +45,59 @@ pub(crate) async fn offset_commit(
     if call.version <= 4 {
         let _retention_ms = body.i64()?;
     }
-    let topics = body.array(|body| {
-        let (name, partitions) = (body.string()?, body.array(|it| partition(call, it))?);
-        body.tags().map(|()| (name, partitions))
-    })?;
-    let by = (generation >= 0).then_some(Committer {
-        member: claim.member,
-        instance: claim.instance,
-        generation: claim.generation,
-    });
-    let mut cursors = Vec::new();
-    for (name, partitions) in &topics {
-        let Ok(topic) = call.address(name) else {
-            continue;
-        };
-        cursors.extend(partitions.iter().map(|it| NewCursor {
-            topic: topic.clone(),
-            // No topic has as many partitions as a negative number becomes.
-            partition: it.index.cast_unsigned(),
-            offset: u64::try_from(it.offset).ok().map(Offset::new),
-            text: it.text.clone().map(owned).unwrap_or_default(),
-        }));
-    }
-    let stored = commit(call, &id, by, cursors).await;
-    let whole = stored.as_ref().err().map(|it| commit_error(call, it));
-    let mut results = stored.unwrap_or_default().into_iter();
-    let topic = |(name, partitions): (StrBytes, Vec<CommittedOffset>)| {
-        let address = call.address(&name).map(drop);
-        let partitions = partitions.into_iter().map(|partition| {
-            let own = || {
-                address
-                    .clone()
-                    .and_then(|()| results.next().unwrap_or(Ok(())))
-            };
-            OffsetCommitResponsePartition::default()
-                .with_partition_index(partition.index)
-                .with_error_code(whole.ok_or_else(own).unwrap_or_else(|it| code(call, &it)))
-        });
-        OffsetCommitResponseTopic::default()
-            .with_name(TopicName(name))
-            .with_partitions(partitions.collect())
+    let topics = read_topics(call, body, 6)?;
+    let stored = commit(
+        call,
+        &id,
+        committer(claim, generation),
+        cursors(call, &topics),
+    )
+    .await;
+    let stored = stored.map_err(|it| commit_error(call, &it));
+    let partition = |(index, code)| {
+        OffsetCommitResponsePartition::default()
+            .with_partition_index(index)
+            .with_error_code(code)
     };
-    Ok(OffsetCommitResponse::default().with_topics(topics.into_iter().map(topic).collect()))
+    let topics = codes(call, topics, stored).map(|(name, codes)| {
+        OffsetCommitResponseTopic::default()
+            .with_name(name)
+            .with_partitions(codes.into_iter().map(partition).collect())
+    });
+    Ok(OffsetCommitResponse::default().with_topics(topics.collect()))
+}
+
+pub(crate) async fn txn_offset_commit(
+    call: &Call,
+    body: &mut Reader,
+) -> Result<TxnOffsetCommitResponse, Malformed> {
+    let (id, group, producer) = (body.string()?, body.string()?, read_producer(body)?);
+    let mut by = None;
+    if call.version >= 3 {
+        let generation = body.i32()?;
+        by = committer(claim(call, body, generation, 3)?, generation);
+    }
+    let topics = read_topics(call, body, 2)?;
+    let (cluster, caller, cursors) = (&call.cluster, &call.caller, cursors(call, &topics));
+    let staged = async {
+        let group = coordinated(call, &group).await?;
+        let participants = vec![Participant::Group(group.clone())];
+        let ticket = ticket(call, &id, producer, participants, enlisting(call, 5)).await?;
+        let staged = cluster.stage_cursors(caller, &group, ticket, by, cursors);
+        staged.await
+    };
+    let staged = staged.await.map_err(|it| staging_error(call, &it));
+    let partition = |(index, code)| {
+        TxnOffsetCommitResponsePartition::default()
+            .with_partition_index(index)
+            .with_error_code(code)
+    };
+    let topics = codes(call, topics, staged).map(|(name, codes)| {
+        TxnOffsetCommitResponseTopic::default()
+            .with_name(name)
+            .with_partitions(codes.into_iter().map(partition).collect())
+    });
+    Ok(TxnOffsetCommitResponse::default().with_topics(topics.collect()))
 }
 
 pub(crate) async fn offset_delete(
@@ -116,17 +136,71 @@ pub(crate) async fn offset_delete(
     Ok(response.with_topics(topics.into_iter().map(topic).collect()))
 }
 
-fn partition(call: &Call, body: &mut Reader) -> Result<CommittedOffset, Malformed> {
-    let (index, offset) = (body.i32()?, body.i64()?);
-    if call.version >= 6 {
-        let _leader_epoch = body.i32()?;
+/// `epoch_since` is the first version that has leader epochs.
+fn read_topics(
+    call: &Call,
+    body: &mut Reader,
+    epoch_since: i16,
+) -> Result<Vec<TopicOffsets>, Malformed> {
+    let partition = |body: &mut Reader| {
+        let (index, offset) = (body.i32()?, body.i64()?);
+        if call.version >= epoch_since {
+            let _leader_epoch = body.i32()?;
+        }
+        let text = body.nullable_string()?;
+        body.tags().map(|()| CommittedOffset {
+            index,
+            offset,
+            text,
+        })
+    };
+    body.array(|body| {
+        let (name, partitions) = (body.string()?, body.array(partition)?);
+        body.tags().map(|()| (name, partitions))
+    })
+}
+
+fn committer(claim: MemberClaim, generation: i32) -> Option<Committer> {
+    (generation >= 0).then_some(Committer {
+        member: claim.member,
+        instance: claim.instance,
+        generation: claim.generation,
+    })
+}
+
+/// The cursors in the topics whose names are valid.
+fn cursors(call: &Call, topics: &[TopicOffsets]) -> Vec<NewCursor> {
+    let mut cursors = Vec::new();
+    for (name, partitions) in topics {
+        let Ok(topic) = call.address(name) else {
+            continue;
+        };
+        cursors.extend(partitions.iter().map(|it| NewCursor {
+            topic: topic.clone(),
+            // No topic has as many partitions as a negative number becomes.
+            partition: it.index.cast_unsigned(),
+            offset: u64::try_from(it.offset).ok().map(Offset::new),
+            text: it.text.clone().map(owned).unwrap_or_default(),
+        }));
     }
-    let text = body.nullable_string()?;
-    body.tags()?;
-    Ok(CommittedOffset {
-        index,
-        offset,
-        text,
+    cursors
+}
+
+/// Index and error code of each partition. `stored` has the results of `cursors`, or one code.
+fn codes(
+    call: &Call,
+    topics: Vec<TopicOffsets>,
+    stored: Result<Vec<Result<(), Refusal>>, i16>,
+) -> impl Iterator<Item = (TopicName, Vec<(i32, i16)>)> {
+    let mut results = stored.map(Vec::into_iter);
+    topics.into_iter().map(move |(name, partitions)| {
+        let address = call.address(&name);
+        let codes = partitions.iter().map(|it| match (&mut results, &address) {
+            (Err(whole), _) => (it.index, *whole),
+            (Ok(_), Err(refusal)) => (it.index, refused(call, refusal)),
+            (Ok(results), Ok(_)) => (it.index, code(call, &results.next().unwrap_or(Ok(())))),
+        });
+        (TopicName(name), codes.collect())
     })
 }
 
@@ -150,4 +224,19 @@ fn commit_error(call: &Call, refusal: &Refusal) -> i16 {
         Some(GroupFault::Full) => ResponseError::InvalidCommitOffsetSize.code(),
         _ => usual,
     }
+}
+
+/// As `commit_error`, for TxnOffsetCommit. Producers stop at a code that they do not expect here.
+fn staging_error(call: &Call, refusal: &Refusal) -> i16 {
+    call.count(refusal);
+    let error = match coordinator_error(refusal) {
+        ResponseError::ProducerFenced => ResponseError::InvalidProducerEpoch,
+        ResponseError::StaleMemberEpoch => ResponseError::IllegalGeneration,
+        ResponseError::GroupMaxSizeReached => ResponseError::InvalidCommitOffsetSize,
+        ResponseError::ConcurrentTransactions | ResponseError::RebalanceInProgress => {
+            ResponseError::CoordinatorLoadInProgress
+        }
+        error => error,
+    };
+    error.code()
 }

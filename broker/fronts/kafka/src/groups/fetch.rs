@@ -1,15 +1,18 @@
 //! OffsetFetch: reads cursors. The offset −1 without an error says that there is no cursor, and
 //! makes a consumer start over. So a cursor that cannot be read now always has an error.
 
+use std::collections::BTreeSet;
+
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use kafka_protocol::messages::{GroupId, OffsetFetchResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use millrace_cluster::FoundCursors;
+use millrace_cluster::{FoundCursors, Isolation};
 use millrace_proto::v1;
-use millrace_types::Refusal;
+use millrace_types::{Address, Refusal};
 
 use super::{coordinated, refused};
 use crate::call::Call;
@@ -25,7 +28,7 @@ pub(crate) async fn offset_fetch(
     let mut response = OffsetFetchResponse::default();
     if call.version < 8 {
         let (id, topics) = (body.string()?, body.nullable_array(topic_partitions)?);
-        let group = of_group(call, id, topics).await;
+        let group = of_group(call, id, topics, isolation(call, body)?).await;
         // Version 1 has the error in each partition only.
         response.error_code = if call.version >= 2 {
             group.error_code
@@ -42,28 +45,43 @@ pub(crate) async fn offset_fetch(
         let topics = body.nullable_array(topic_partitions)?;
         body.tags().map(|()| (id, topics))
     })?;
-    let mut seen = std::collections::BTreeSet::new();
+    let isolation = isolation(call, body)?;
+    let mut seen = BTreeSet::new();
     for (id, topics) in groups {
         // A repeated group would multiply the response at no cost for the client.
         if seen.insert(id.clone()) {
-            response.groups.push(of_group(call, id, topics).await);
+            response
+                .groups
+                .push(of_group(call, id, topics, isolation).await);
         }
     }
     Ok(response)
 }
 
-pub(super) fn topic_partitions(body: &mut Reader) -> Result<NamedPartitions, Malformed> {
+pub(crate) fn topic_partitions(body: &mut Reader) -> Result<NamedPartitions, Malformed> {
     let (name, partitions) = (body.string()?, body.array(Reader::i32)?);
     body.tags().map(|()| (name, partitions))
+}
+
+/// Reads `require_stable`. A client that sets it waits for the cursors of open transactions.
+fn isolation(call: &Call, body: &mut Reader) -> Result<Isolation, Malformed> {
+    Ok(match call.version >= 7 && body.bool()? {
+        true => Isolation::Committed,
+        false => Isolation::Uncommitted,
+    })
 }
 
 async fn of_group(
     call: &Call,
     id: StrBytes,
     topics: Option<Vec<NamedPartitions>>,
+    isolation: Isolation,
 ) -> OffsetFetchResponseGroup {
-    let found = fetch(call, &id, topics.as_deref()).await;
-    let found = found.map_err(|refusal| refused(call, &refusal));
+    let (found, pending) = match fetch(call, &id, topics.as_deref()).await {
+        Ok((found, pending)) if isolation == Isolation::Committed => (Ok(found), pending),
+        Ok((found, _)) => (Ok(found), BTreeSet::new()),
+        Err(refusal) => (Err(refused(call, &refusal)), BTreeSet::new()),
+    };
     let topics = topics.unwrap_or_else(|| {
         let all = found.iter().flatten().map(|(topic, cursors)| {
             let numbers = cursors.iter().flatten().map(|(it, _)| it.cast_signed());
@@ -72,15 +90,21 @@ async fn of_group(
         all.collect()
     });
     let topic = |(name, mut indexes): NamedPartitions| {
+        let address = call.address(&name).ok();
         let cursors = found.as_ref().map_err(|code| *code).and_then(|found| {
-            let cursors = call.address(&name).ok().and_then(|it| found.get(&it));
+            let cursors = address.as_ref().and_then(|it| found.get(it));
             let cursors = cursors.map(Result::as_ref).transpose();
             cursors.map_err(|refusal| refused(call, refusal))
         });
         indexes.sort_unstable();
         indexes.dedup();
         let partitions = indexes.into_iter().map(|index| {
-            let cursor = cursors.map(|it| it?.get(&index.cast_unsigned()));
+            let number = index.cast_unsigned();
+            let is_pending = |topic: &Address| pending.contains(&(topic.clone(), number));
+            let cursor = match address.as_ref().is_some_and(is_pending) {
+                true => Err(ResponseError::UnstableOffsetCommit.code()),
+                false => cursors.map(|it| it?.get(&number)),
+            };
             partition(cursor).with_partition_index(index)
         });
         OffsetFetchResponseTopics::default()
@@ -97,11 +121,13 @@ async fn fetch(
     call: &Call,
     id: &str,
     topics: Option<&[NamedPartitions]>,
-) -> Result<FoundCursors, Refusal> {
+) -> Result<(FoundCursors, BTreeSet<(Address, u32)>), Refusal> {
     let (cluster, group) = (&call.cluster, coordinated(call, id).await?);
     let address = |(name, _): &NamedPartitions| call.address(name).ok();
     let topics = topics.map(|topics| topics.iter().filter_map(address).collect());
-    cluster.fetch_cursors(&call.caller, &group, topics).await
+    cluster
+        .fetch_cursors_with_pending(&call.caller, &group, topics)
+        .await
 }
 
 /// The leader epoch stays −1, like that of all batches: librdkafka drops commits below it.

@@ -1,10 +1,10 @@
-//! FindCoordinator: the coordinator of a group is the leader of its shard.
+//! FindCoordinator: the coordinator of a group or transactional id is the leader of its shard.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
-use millrace_cluster::GroupName;
+use millrace_cluster::{GroupName, transactional_id};
 use millrace_types::{ErrorCode, Refusal};
 
 use super::refused;
@@ -12,12 +12,11 @@ use crate::brokers::{BrokerEntry, Brokers};
 use crate::call::Call;
 use crate::errors::text;
 use crate::reader::{Malformed, Reader};
+use crate::transactions;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
-const NO_TRANSACTIONS: &str =
-    "Millrace has no transactions: remove transactional.id, and keep enable.idempotence";
-const NO_OTHER_KINDS: &str = "Millrace has coordinators for consumer groups only";
+const NO_OTHER_KINDS: &str = "Millrace has coordinators for consumer groups and transactions only";
 
 pub(crate) async fn find_coordinator(
     call: &Call,
@@ -34,14 +33,12 @@ pub(crate) async fn find_coordinator(
     let (brokers, mut found) = (call.brokers().await, Vec::new());
     for key in keys {
         let coordinator = match kind {
-            GROUP => of_group(call, &brokers, &key).await,
-            // After this code, and no other, clients stop at once instead of trying for ever.
-            TRANSACTION => unsupported(
-                call,
-                ResponseError::TransactionalIdAuthorizationFailed,
-                NO_TRANSACTIONS,
-            ),
-            _ => unsupported(call, ResponseError::InvalidRequest, NO_OTHER_KINDS),
+            GROUP | TRANSACTION => of_key(call, &brokers, kind, &key).await,
+            _ => {
+                call.count_unsupported(NO_OTHER_KINDS);
+                let code = ResponseError::InvalidRequest.code();
+                none(code, Some(NO_OTHER_KINDS.into()))
+            }
         };
         found.push(coordinator.with_key(key));
     }
@@ -57,34 +54,42 @@ pub(crate) async fn find_coordinator(
     })
 }
 
-async fn of_group(call: &Call, brokers: &Result<Brokers, Refusal>, id: &str) -> Coordinator {
-    match leader(call, brokers, id).await {
+async fn of_key(
+    call: &Call,
+    brokers: &Result<Brokers, Refusal>,
+    kind: i8,
+    id: &str,
+) -> Coordinator {
+    match leader(call, brokers, kind, id).await {
         Ok(leader) => Coordinator::default()
             .with_error_message(None)
             .with_node_id(BrokerId(leader.id))
             .with_host(leader.host)
             .with_port(leader.port),
-        Err(refusal) => none(refused(call, &refusal), text(&refusal)),
+        Err(refusal) if kind == GROUP => none(refused(call, &refusal), text(&refusal)),
+        Err(refusal) => none(transactions::refused(call, &refusal), text(&refusal)),
     }
 }
 
 async fn leader(
     call: &Call,
     brokers: &Result<Brokers, Refusal>,
+    kind: i8,
     id: &str,
 ) -> Result<BrokerEntry, Refusal> {
-    let group = GroupName::new(call.namespace(), id)?;
-    let shard = call.cluster.locate_group(&call.caller, &group).await?;
+    let (cluster, caller, namespace) = (&call.cluster, &call.caller, call.namespace());
+    let shard = if kind == GROUP {
+        let group = GroupName::new(namespace, id)?;
+        cluster.locate_group(caller, &group).await?
+    } else {
+        let id = transactional_id(namespace, id)?;
+        cluster.locate_transaction(caller, &id).await?
+    };
     let leader = brokers.as_ref().ok().and_then(|it| it.leader_of(shard));
     leader.cloned().ok_or_else(|| {
-        let text = format!("{group} has no coordinator at the moment");
+        let text = format!("{namespace}/{id} has no coordinator at the moment");
         Refusal::new(ErrorCode::ShardUnavailable, text)
     })
-}
-
-fn unsupported(call: &Call, error: ResponseError, why: &'static str) -> Coordinator {
-    call.count_unsupported(why);
-    none(error.code(), Some(StrBytes::from_static_str(why)))
 }
 
 fn none(code: i16, text: Option<StrBytes>) -> Coordinator {

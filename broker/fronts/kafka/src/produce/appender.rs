@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::FutureExt as _;
 use millrace_cluster::{
     Acknowledge, Decided, Decision, Kind, Layout, Partitioning, Publish, Publisher,
@@ -21,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::BatchFault;
 use super::convert::parts;
+use super::enlistment::Enlistment;
 use super::order::{Admission, Pair, ProducerOrders};
 use crate::call::{Call, partition};
 
@@ -34,6 +34,7 @@ const TOPIC_BYTES_MAX: usize = NAMESPACE_BYTES_MAX + 1 + NAME_BYTES_MAX;
 /// The request whose batches are being sent.
 pub(super) struct Producing<'a> {
     pub(super) call: &'a Call,
+    pub(super) enlistment: Enlistment,
     pub(super) memory: Option<&'a Reservation>,
     /// End of the wait for a quota of messages; `None` if the wait has no end.
     pub(super) quota_until: Option<Instant>,
@@ -103,9 +104,8 @@ impl Appender {
         &mut self,
         request: &mut Producing<'_>,
         to: Destination<'_>,
-        records: Bytes,
+        batch: KafkaBatch,
     ) -> Result<Appended, BatchFault> {
-        let batch = KafkaBatch::parse(records)?;
         let Some(first) = batch.producer.filter(|_| to.name.len() <= TOPIC_BYTES_MAX) else {
             return self.send(request, to, &batch, None).await;
         };
@@ -148,13 +148,17 @@ impl Appender {
             true => call.served_partition(layout, to.index)?,
             false => partition(layout, to.index)?.0,
         };
+        let ticket = request.enlistment.ticket(batch, layout, to.index)?;
         let since = Instant::now();
         let parts = parts(request, &self.account, batch, layout).await?;
         if self.flight.is_broken.load(Ordering::Relaxed) {
             self.renew().await;
         }
         let mut results = Vec::new();
-        for part in parts {
+        for mut part in parts {
+            if let Some(ticket) = ticket {
+                part.entries.in_transaction(ticket);
+            }
             let publish = Publish {
                 address: layout.address.clone(),
                 entries: part.entries,

@@ -134,11 +134,11 @@ async fn a_member_joins_commits_and_leaves_in_every_version() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn groups_have_a_coordinator_and_transactions_have_none() {
+async fn groups_and_transactions_have_a_coordinator() {
     let node = node(vec![]).await;
     let (mut wire, port) = (coordinating(&node).await, address(&node).port().into());
     for version in 1..=6 {
-        for (kind, key, expected) in [(0, "g", (0, port)), (0, "", (24, -1)), (1, "t", (53, -1))] {
+        for (kind, key, expected) in [(0, "g", (0, port)), (0, "", (24, -1)), (1, "t", (0, port))] {
             let find = FindCoordinatorRequest::default().with_key_type(kind);
             let (code, port, text) = if version < 4 {
                 let found = wire.call(version, &find.with_key(key.into())).await;

@@ -1,7 +1,7 @@
 //! What Produce stores and refuses.
 
 use bytes::Bytes;
-use kafka_protocol::messages::{InitProducerIdRequest, TransactionalId};
+use kafka_protocol::messages::InitProducerIdRequest;
 use kafka_protocol::records::Record;
 use millrace_proto::v1;
 
@@ -97,13 +97,11 @@ async fn a_refused_batch_stores_nothing_and_leaves_the_connection_open() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn producers_get_different_ids_and_transactional_ones_none() {
+async fn producers_get_different_ids() {
     let node = node(vec![]).await;
     let mut wire = connect(&node).await;
     let request = InitProducerIdRequest::default().with_transactional_id(None);
     let (first, second) = (wire.call(0, &request).await, wire.call(5, &request).await);
     assert_eq!((first.error_code, first.producer_epoch), (0, 0));
     assert!(first.producer_id.0 >= 0 && first.producer_id != second.producer_id);
-    let request = request.with_transactional_id(Some(TransactionalId("a".into())));
-    assert_eq!(wire.call(5, &request).await.error_code, 53);
 }

@@ -8,7 +8,7 @@ use kafka_protocol::records::{Record, TimestampType};
 use super::admin::{create, new_topic, open};
 use super::wire::{Wire, batch_of, name, produce, record, records};
 
-const LARGEST: i64 = -3;
+pub(super) const LARGEST: i64 = -3;
 /// Place of the latest time in a batch.
 const MAX_TIMESTAMP_AT: usize = 35;
 
@@ -21,7 +21,7 @@ fn at(times: &[i64]) -> Bytes {
 }
 
 /// Offset and time of the record that a search finds.
-async fn find(wire: &mut Wire, topic: &str, time: i64) -> (i64, i64) {
+pub(super) async fn find(wire: &mut Wire, topic: &str, time: i64) -> (i64, i64) {
     let partition = ListOffsetsPartition::default().with_timestamp(time);
     let topic = ListOffsetsTopic::default().with_name(name(topic));
     let topics = vec![topic.with_partitions(vec![partition])];

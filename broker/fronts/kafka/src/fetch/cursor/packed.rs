@@ -22,9 +22,9 @@ impl PartitionCursor {
             return Ok(true);
         };
         let (place, bytes_max) = ((address, *partition), allowance.bytes as u64);
-        let read = call
-            .cluster
-            .read_packed(&call.caller, place, self.next, bytes_max);
+        let read =
+            call.cluster
+                .read_packed(&call.caller, place, self.next, bytes_max, self.isolation);
         let Some(answer) = read.await? else {
             return Ok(true);
         };
