@@ -10,7 +10,7 @@ use crate::exit::{EXIT_CODES, Failure};
 use crate::{
     backup, bind, change, connections, consume, dead_letters, declare, delete, describe, export,
     groups, last_values, list, manage, nodes, overview, peek, publish, quotas, read, redrive,
-    request, restore, resume, route, search, sessions, trim, ui, watch,
+    request, restore, resume, route, search, sessions, transactions, trim, ui, watch,
 };
 
 /// One of these commands, with its options.
@@ -79,6 +79,9 @@ enum ClusterVerb {
     /// List and describe consumer groups, reset their committed offsets, or delete them
     #[command(after_help = EXIT_CODES)]
     Groups(groups::Args),
+    /// List open transactions with what they hold up, or abort one
+    #[command(after_help = EXIT_CODES)]
+    Transactions(transactions::Args),
     /// List and describe the sessions of MQTT's clients, or delete one
     #[command(after_help = format!("{}\n{EXIT_CODES}", sessions::HELP))]
     Sessions(sessions::Args),
@@ -291,6 +294,7 @@ impl ClusterCommand {
             ClusterVerb::Overview(args) => overview::run(args).await,
             ClusterVerb::List(args) => list::run(args).await,
             ClusterVerb::Groups(args) => groups::run(args).await,
+            ClusterVerb::Transactions(args) => transactions::run(args).await,
             ClusterVerb::Sessions(args) => sessions::run(args).await,
             ClusterVerb::Ui(args) => ui::run(args).await,
             ClusterVerb::Quotas(args) => quotas::run(args).await,
@@ -354,6 +358,7 @@ impl ClusterCommand {
             }
             ClusterVerb::List(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Groups(args) => clients(&mut args.connection, &mut args.namespace),
+            ClusterVerb::Transactions(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Sessions(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Watch(args) => clients(&mut args.connection, &mut args.subjects.namespace),
             ClusterVerb::LastValues(args) => {

@@ -46,6 +46,7 @@ mod target;
 mod tell;
 mod terminal;
 pub mod topology;
+mod transactions;
 mod trim;
 mod ui;
 mod watch;

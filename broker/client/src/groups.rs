@@ -14,7 +14,7 @@ use crate::feature_level;
 use crate::routing::Route;
 
 /// How long a call waits for the feature level of a cluster that has just been founded.
-const LEVEL_WITHIN: Duration = Duration::from_secs(5);
+pub(crate) const LEVEL_WITHIN: Duration = Duration::from_secs(5);
 
 impl Client {
     /// The groups of all pages, ordered by namespace and name.

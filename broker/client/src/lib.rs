@@ -52,6 +52,7 @@ mod search;
 mod stream;
 mod task;
 mod token;
+mod transactions;
 
 pub use admin::Admin;
 pub use client::{Client, ClientOptions};

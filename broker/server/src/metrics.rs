@@ -15,6 +15,7 @@ mod peers;
 mod process;
 mod quotas;
 mod tables;
+mod transactions;
 
 use std::collections::HashSet;
 use std::fmt;
@@ -46,6 +47,7 @@ use groups::GroupFigures;
 use live::LiveMetrics;
 use process::ProcessFigures;
 use tables::{Kind, Metric, NODE, QUEUE, SHARD, TIMES, TOPIC, count};
+use transactions::TransactionFigures;
 
 /// Upper bound for the queues, and for the topics, with series of their own. Each has fewer than
 /// twenty series, and a Prometheus server of ordinary size can take them from one target.
@@ -108,9 +110,11 @@ impl Metrics {
             }
             None => None,
         };
-        let groups = match cluster {
-            Some(cluster) => GroupFigures::of(cluster).await,
-            None => GroupFigures::default(),
+        let (groups, transactions) = match cluster {
+            Some(cluster) => {
+                tokio::join!(GroupFigures::of(cluster), TransactionFigures::of(cluster))
+            }
+            None => Default::default(),
         };
         let live = match broker {
             Some(broker) => LiveMetrics::of(broker).await,
@@ -129,6 +133,7 @@ impl Metrics {
             quotas: cluster.map(|it| it.quota_use()).unwrap_or_default(),
             backups: cluster.and_then(|it| it.backup_status().ok()),
             groups,
+            transactions,
             live,
             stats: stats.clone(),
         };
@@ -175,6 +180,7 @@ struct Scrape {
     /// `None` while the catalogue is not known.
     backups: Option<BackupStatus>,
     groups: GroupFigures,
+    transactions: TransactionFigures,
     live: LiveMetrics,
     /// `None` before the broker has started.
     stats: Option<Arc<Stats>>,
@@ -211,6 +217,7 @@ impl Collector for Scrape {
         quotas::figures(&mut encoder, &self.quotas)?;
         backups::figures(&mut encoder, self.backups.as_ref())?;
         self.groups.encode(&mut encoder)?;
+        self.transactions.encode(&mut encoder)?;
         self.live.encode(&mut encoder)?;
         match &self.stats {
             Some(stats) => figures(&mut encoder, stats),
@@ -400,6 +407,7 @@ mod tests {
         let mut registry = Registry::with_prefix(PREFIX);
         registry.register_collector(Box::new(Scrape {
             groups: GroupFigures::default(),
+            transactions: TransactionFigures::default(),
             live: LiveMetrics::default(),
             state: State::Serving,
             node: Labels::new(),

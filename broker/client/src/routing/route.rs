@@ -17,6 +17,7 @@ use millrace_proto::v1::publisher_client::PublisherClient;
 use millrace_proto::v1::queues_client::QueuesClient;
 use millrace_proto::v1::routing_client::RoutingClient;
 use millrace_proto::v1::stream_reader_client::StreamReaderClient;
+use millrace_proto::v1::transactions_client::TransactionsClient;
 use prost::Message;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::client::Grpc;
@@ -191,6 +192,10 @@ impl Route {
 
     pub(crate) fn groups(&self) -> GroupsClient<Line> {
         GroupsClient::new(self.line()).max_decoding_message_size(REPLY_BYTES_MAX)
+    }
+
+    pub(crate) fn transactions(&self) -> TransactionsClient<Line> {
+        TransactionsClient::new(self.line()).max_decoding_message_size(REPLY_BYTES_MAX)
     }
 
     pub(crate) fn live(&self) -> LiveClient<Line> {

@@ -21,6 +21,7 @@ pub(crate) mod scaler;
 mod serve;
 mod shared_stream;
 mod stream;
+mod transactions;
 
 use std::time::Duration;
 
@@ -41,6 +42,7 @@ use millrace_proto::v1::monitor_server::MonitorServer;
 use millrace_proto::v1::publisher_server::PublisherServer;
 use millrace_proto::v1::queues_server::QueuesServer;
 use millrace_proto::v1::routing_server::RoutingServer;
+use millrace_proto::v1::transactions_server::TransactionsServer;
 use millrace_types::{ErrorCode, Refusal};
 use tokio::time::{Instant, sleep_until};
 use tonic::service::Routes;
@@ -73,6 +75,7 @@ pub fn client_routes(front: &Front) -> Routes {
     let committer = CommitterServer::new(committer::CommitterService(front.clone()));
     let live = LiveServer::new(live::LiveService(front.clone()));
     let sessions = client_sessions::ClientSessionsService(front.clone());
+    let transactions = transactions::TransactionsService(front.clone());
     let routes = Routes::new(publisher.max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX))
         .add_service(committer.max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX))
         .add_service(consumer.max_decoding_message_size(GRPC_MESSAGE_BYTES_MAX))
@@ -87,6 +90,7 @@ pub fn client_routes(front: &Front) -> Routes {
         .add_service(MessagesServer::new(messages::MessagesService(
             front.clone(),
         )))
+        .add_service(TransactionsServer::new(transactions))
         .add_service(MonitorServer::new(monitor::MonitorService(front.clone())))
         .add_service(QueuesServer::new(queues::QueuesService(front.clone())))
         .add_service(RoutingServer::new(routing::RoutingService(front.clone())));
