@@ -1,4 +1,4 @@
-"""Runs one of Kafka's programs that need compacted topics, and checks what it has done.
+"""Runs one of Kafka's programs that need compaction or transactions, and checks what it has done.
 
 Arguments: the scenario, one or two brokers, `--`, and the command `java` with its class path.
 """
@@ -134,11 +134,11 @@ def compaction() -> None:
     assert int(rows[2]) < int(rows[1]) or "MILLRACE_KAFKA_CONTROL" in os.environ
 
 
-def streams() -> None:
+def streams(guarantee: str = "at_least_once") -> None:
     create(BROKER, [NewTopic(name, 2) for name in SMOKE_TOPICS.split()])
     settings: dict[str, object] = {
         "bootstrap.servers": BROKER,
-        "processing.guarantee": "at_least_once",
+        "processing.guarantee": guarantee,
         "replication.factor": 1,
         "repartition.purge.interval.ms": 5000,
         "state.dir": "state",
@@ -154,6 +154,53 @@ def streams() -> None:
     purged = [TopicPartition(name, 0) for name in names if name.endswith("-repartition")]
     assert any(reader.get_watermark_offsets(one, timeout=60)[0] > 0 for one in purged)
     reader.close()
+
+
+def streams_exactly_once() -> None:
+    streams("exactly_once_v2")
+
+
+def copier() -> None:
+    """The copier aborts at random and is killed twice. Each record is copied once, in order."""
+    create(BROKER, [NewTopic("originals", 1), NewTopic("copies", 1)])
+    records: list[Record] = [(None, b"%d" % n) for n in range(5000)]
+    produce("originals", records)
+    line = (
+        f"tools.TransactionalMessageCopier --broker-list {BROKER} --transactional-id copier"
+        " --input-topic originals --input-partition 0 --output-topic copies"
+        " --consumer-group copier --transaction-size 50 --enable-random-aborts"
+    )
+    for _ in range(2):
+        with subprocess.Popen(java(line), stdout=subprocess.PIPE, text=True) as process:
+            assert process.stdout
+            for _ in range(20):
+                assert process.stdout.readline(), "the copier has ended"
+            process.kill()
+    output(line)
+    records.append((None, b"last"))
+    produce("copies", records[-1:])
+    assert read_until(BROKER, "copies", lambda found: records[-1] in found) == records
+
+
+def transactions_tool() -> None:
+    """Kafka's tool shows an open transaction, and ends it."""
+    create(BROKER, [NewTopic("held", 1)])
+    own: dict[str, Any] = {"transactional.id": "slow", "transaction.timeout.ms": 600_000}
+    producer = Producer({"bootstrap.servers": BROKER, **own})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce("held", b"undecided")
+    assert producer.flush(60) == 0
+    produce("held", [(None, b"behind")])
+    tool = f"tools.TransactionsCommand --bootstrap-server {BROKER}"
+    listed = re.search(r"slow\s+\d+\s+(\d+)\s+Ongoing", output(f"{tool} list"))
+    assert listed
+    said = output(f"{tool} describe --transactional-id slow")
+    assert re.search(r"Ongoing\s+600000\s.*held-0", said), said
+    said = output(f"{tool} describe-producers --topic held --partition 0")
+    assert re.search(rf"(?m)^{listed[1]}\s.*\s0\s*$", said), said
+    output(f"{tool} forceTerminateTransaction --transactionalId slow")
+    assert read(BROKER, "held", 1) == [(None, b"behind")]
 
 
 def rest(port: int, path: str, body: object = None) -> Any:
@@ -340,7 +387,9 @@ def mirror() -> None:
 
 
 def main() -> None:
-    scenarios = {one.__name__: one for one in [compaction, streams, connect, debezium, mirror]}
+    known: list[Callable[[], None]] = [compaction, streams, connect, debezium, mirror]
+    known += [streams_exactly_once, copier, transactions_tool]
+    scenarios = {one.__name__: one for one in known}
     with tempfile.TemporaryDirectory() as folder:
         os.chdir(folder)
         scenarios[SCENARIO]()

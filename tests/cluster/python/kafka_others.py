@@ -1,7 +1,7 @@
 """Services with aiokafka and kafka-python: python3 kafka_others.py BROKERS TOPIC
 
 Each client produces one batch for each of its compressions. A group reads them all in two turns,
-of which the second begins inside a batch.
+of which the second begins inside a batch. aiokafka also runs transactions.
 """
 
 import asyncio
@@ -49,6 +49,26 @@ async def with_aiokafka(topic: str) -> None:
             await consumer.commit({aiokafka.TopicPartition(topic, 0): record.offset + 1})
 
 
+async def transactions_with_aiokafka(topic: str) -> None:
+    """The consumer passes aborted records, also at the end of the partition."""
+    partition = aiokafka.TopicPartition(topic, 0)
+    async with aiokafka.AIOKafkaProducer(bootstrap_servers=BROKERS, transactional_id=topic) as it:
+        for number in range(5):
+            await it.begin_transaction()
+            last = await it.send_and_wait(topic, b"%d" % number)
+            await it.send_offsets_to_transaction({partition: number}, topic)
+            await (it.commit_transaction() if number % 2 else it.abort_transaction())
+    settings = {**READER, "group_id": topic, "isolation_level": "read_committed"}
+    async with aiokafka.AIOKafkaConsumer(**settings) as consumer:
+        consumer.assign([partition])
+        consumer.seek(partition, 0)
+        found = []
+        while await consumer.position(partition) <= last.offset:
+            found += (await consumer.getmany(timeout_ms=200)).get(partition, [])
+        assert [record.value for record in found] == [b"1", b"3"], found
+        assert await consumer.committed(partition) == 3
+
+
 def with_kafka_python(topic: str) -> None:
     producer = kafka.KafkaProducer(
         bootstrap_servers=BROKERS, compression_type="gzip", linger_ms=100
@@ -67,10 +87,11 @@ def with_kafka_python(topic: str) -> None:
 
 def main() -> None:
     admin = kafka.KafkaAdminClient(bootstrap_servers=BROKERS)
-    admin.create_topics([kafka.admin.NewTopic(f"{TOPIC}-{it}", 1, 1) for it in ("a", "b")])
+    admin.create_topics([kafka.admin.NewTopic(f"{TOPIC}-{it}", 1, 1) for it in "abc"])
     admin.close()
     asyncio.run(with_aiokafka(f"{TOPIC}-a"))
     with_kafka_python(f"{TOPIC}-b")
+    asyncio.run(transactions_with_aiokafka(f"{TOPIC}-c"))
     print("all good")
 
 

@@ -92,9 +92,43 @@ func serve(
 	consume(brokers, topic, config, values[7:])
 }
 
+// transact commits every other transaction, each with a record and an offset.
+func transact(brokers []string, topic string) {
+	config := sarama.NewConfig()
+	config.Net.MaxOpenRequests = 1
+	config.Producer.Idempotent = true
+	config.Producer.RequiredAcks = sarama.WaitForAll
+	config.Producer.Return.Successes = true
+	config.Producer.Transaction.ID = topic
+	config.Consumer.IsolationLevel = sarama.ReadCommitted
+
+	producer := must(sarama.NewSyncProducer(brokers, config))
+	for number := range int64(5) {
+		check(producer.BeginTxn())
+		value := sarama.StringEncoder(fmt.Sprint(number))
+		check(producer.SendMessages([]*sarama.ProducerMessage{{Topic: topic, Value: value}}))
+		offsets := map[string][]*sarama.PartitionOffsetMetadata{topic: {{Offset: number}}}
+		check(producer.AddOffsetsToTxn(offsets, topic+"-input"))
+		if number%2 == 1 {
+			check(producer.CommitTxn())
+		} else {
+			check(producer.AbortTxn())
+		}
+	}
+	check(producer.Close())
+	consume(brokers, topic, config, []string{"1", "3"})
+	admin := must(sarama.NewClusterAdmin(brokers, config))
+	found := must(admin.ListConsumerGroupOffsets(topic+"-input", map[string][]int32{topic: {0}}))
+	if offset := found.GetBlock(topic, 0).Offset; offset != 3 {
+		log.Panicf("want the offset 3, not %d", offset)
+	}
+	check(admin.Close())
+}
+
 func main() {
 	brokers, topic := strings.Split(os.Args[1], ","), os.Args[2]
 	serve(brokers, topic, sarama.DefaultVersion, sarama.CompressionZSTD)
+	transact(brokers, topic)
 	// Kafka 4 does not serve all that this version sends.
 	if os.Getenv("MILLRACE_KAFKA_CONTROL") == "" {
 		serve(brokers, topic+"-old", sarama.V1_0_0_0, sarama.CompressionLZ4)

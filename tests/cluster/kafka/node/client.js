@@ -47,5 +47,23 @@ await producer.disconnect();
 assert.deepEqual(await consume(7), values.slice(0, 7));
 assert.deepEqual(await consume(13), values.slice(7));
 assert.equal((await admin.fetchTopicOffsets(topic))[0].high, "20");
+
+// The consumer passes aborted records, also at the end of the partition.
+const writer = kafka.producer({
+  transactionalId: topic,
+  createPartitioner: Partitioners.DefaultPartitioner,
+});
+await writer.connect();
+for (const [number, end] of ["abort", "commit", "abort", "commit", "abort"].entries()) {
+  const transaction = await writer.transaction();
+  await transaction.send({ topic, messages: [messages[number]] });
+  const topics = [{ topic, partitions: [{ partition: 0, offset: `${number}` }] }];
+  await transaction.sendOffsets({ consumerGroupId: `${topic}-input`, topics });
+  await transaction[end]();
+}
+await writer.disconnect();
+assert.deepEqual(await consume(2), [values[1], values[3]]);
+const [input] = await admin.fetchOffsets({ groupId: `${topic}-input`, topics: [topic] });
+assert.equal(input.partitions[0].offset, "3");
 await admin.disconnect();
 console.log("all good");

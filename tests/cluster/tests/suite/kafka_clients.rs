@@ -10,11 +10,12 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use millrace_cluster_tests::kafka::{KafkaBroker, java_with, source, tool, unique};
+use millrace_cluster_tests::kafka::{KafkaBroker, java_with, libraries, source, tool, unique};
 use millrace_cluster_tests::python::Environment;
 use millrace_cluster_tests::{cache, npm};
 use millrace_test_kit::program;
 
+use crate::kafka_transactions::{Outage, check_histories, librdkafka};
 use crate::sqs_clients::script;
 
 /// Runs a client to its end. Its last line has to be `all good`.
@@ -33,7 +34,7 @@ async fn serve(mut client: Command) -> Result<()> {
     broker.stop().await
 }
 
-async fn python(environment: Environment, program: &str) -> Result<Command> {
+pub(crate) async fn python(environment: Environment, program: &str) -> Result<Command> {
     let mut python = Command::new(environment.interpreter().await?);
     python.arg(script(program));
     Ok(python)
@@ -94,6 +95,37 @@ async fn a_java_listener_of_spring_retries_a_failure_and_then_buries_it() -> Res
     serve(listener).await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_java_listener_of_spring_rolls_back_the_results_of_a_failure() -> Result<()> {
+    let mut listener = java_with("spring").await?;
+    listener.arg(source("spring/Transactional.java"));
+    serve(listener).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_java_sink_of_flink_commits_after_its_restart() -> Result<()> {
+    // Flink cannot load the classes of a program that runs from its source.
+    let (classes, jars) = (tempfile::tempdir()?, libraries("flink").await?);
+    let path = format!("{}:{}/*", classes.path().display(), jars.display());
+    let mut compiler = Command::new("javac");
+    compiler.args(["-proc:none", "-cp", &path, "-d"]);
+    compiler.arg(classes.path()).arg(source("flink/Sink.java"));
+    program::succeed(compiler).await?;
+    let mut job = java_with("flink").await?;
+    job.args(["-cp", &path, "Sink"]);
+    serve(job).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn transactions_of_java_and_python_are_atomic_in_each_outage_of_each_broker() -> Result<()> {
+    let mut java = java_with("tools").await?;
+    java.arg(source("tools/History.java"));
+    let kinds = [Outage::Kill, Outage::Pause, Outage::Cut];
+    let outages = [0, 1, 2].map(|node| kinds.map(|kind| (kind, node)));
+    let clients = vec![("java", java), librdkafka().await?];
+    check_histories(clients, outages.as_flattened()).await
+}
+
 /// The tool allows itself ten seconds in all, so it fails on a machine that is overloaded.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_java_compatibility_test_of_kafka_passes() -> Result<()> {
@@ -113,9 +145,18 @@ async fn the_java_compatibility_test_of_kafka_passes() -> Result<()> {
 /// Chains of groups whose members come and go, with each balancer of franz-go.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_group_test_of_franz_for_go_passes() -> Result<()> {
+    franz("^TestGroupETL$").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_transaction_test_of_franz_for_go_passes() -> Result<()> {
+    franz("^TestTxnEtl$").await
+}
+
+async fn franz(pattern: &str) -> Result<()> {
     let mut test = go("franz", &["test", "-c"], "github.com/twmb/franz-go/pkg/kgo").await?;
     let broker = KafkaBroker::start().await?;
-    test.args(["-test.run", "^TestGroupETL$", "-test.timeout", "10m"]);
+    test.args(["-test.run", pattern, "-test.timeout", "10m"]);
     test.env("KGO_SEEDS", &broker.address);
     test.envs([("KGO_TEST_RF", "1"), ("KGO_TEST_RECORDS", "20000")]);
     program::succeed(test).await?;

@@ -20,6 +20,7 @@ mod group_readers;
 mod java_client;
 mod journey;
 mod kafka_clients;
+mod kafka_transactions;
 mod lifecycle;
 mod lost_shards;
 mod manual;

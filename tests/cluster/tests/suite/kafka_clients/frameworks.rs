@@ -1,5 +1,5 @@
-//! Kafka's programs that need compacted topics. `kafka_frameworks.py` runs and checks them. Their
-//! topics have fixed names, so a control has to be new for each run.
+//! Kafka's programs that need compaction or transactions. `kafka_frameworks.py` runs and checks
+//! them. Their topics have fixed names, so a control has to be new for each run.
 
 use anyhow::Result;
 use millrace_cluster_tests::kafka::{KafkaBroker, java_with};
@@ -30,6 +30,21 @@ async fn python_runs_the_java_tester_of_log_compaction() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn python_runs_the_java_smoke_test_of_streams() -> Result<()> {
     on_one_broker("streams", "streams").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn python_runs_the_java_smoke_test_of_streams_exactly_once() -> Result<()> {
+    on_one_broker("streams_exactly_once", "streams").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn python_kills_the_java_copier_with_transactions() -> Result<()> {
+    on_one_broker("copier", "tools").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn python_shows_and_ends_a_transaction_with_the_java_tool() -> Result<()> {
+    on_one_broker("transactions_tool", "tools").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
