@@ -131,6 +131,9 @@ def kafka(setup: Setup, data: Path, settings: dict[str, object]) -> list[str]:
     """Formats the directory of a broker of Kafka, and returns its command."""
     file = data.with_suffix(".properties")
     settings = settings | {"log.dirs": data}
+    if setup.options.transactions:
+        # The logs of transactions and of offsets have to sync, too.
+        settings["log.flush.interval.messages"] = 1
     file.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
     storage = ["kafka.tools.StorageTool", "format", "-t", "millraceAAAAAAAAAAAAAA", "-c", str(file)]
     subprocess.run([*setup.java, *storage], check=True, capture_output=True)
@@ -151,6 +154,9 @@ def kafka_settings(clients: str, peers: list[str], node: int) -> dict[str, objec
         "min.insync.replicas": len(peers) // 2 + 1,
         "offsets.topic.replication.factor": len(peers),
         "offsets.topic.num.partitions": PARTITIONS,
+        "transaction.state.log.replication.factor": len(peers),
+        "transaction.state.log.min.isr": len(peers) // 2 + 1,
+        "transaction.state.log.num.partitions": PARTITIONS,
         "group.initial.rebalance.delay.ms": 0,
         "log.segment.delete.delay.ms": 0,
     }
@@ -247,9 +253,27 @@ def latency(cluster: Cluster, topic: str) -> Figures:
     return {"end to end, mean ms": float(mean), "end to end, p99 ms": float(p99)}
 
 
+def transact(cluster: Cluster, topic: str, producers: int) -> Figures:
+    """Measures transactional producers with one consumer, in a JVM of their own."""
+    setup, seconds = cluster.setup, cluster.setup.options.seconds
+    command = [*setup.java, "-XX:+UseParallelGC", str(HERE / "Transactions.java"), cluster.brokers]
+    command += [topic, str(producers), str(seconds)]
+    said = subprocess.check_output(command, text=True, timeout=2 * seconds + START_SECONDS_MAX)
+    found = last_match(r"([\d.]+) a second, p50 ([\d.]+) ms, p99 ([\d.]+) ms", said)
+    names = ["transactions/s", "commit to consumer, p50 ms", "commit to consumer, p99 ms"]
+    pairs = zip(names, found, strict=True)
+    return {f"{producers} producing: {name}": float(figure) for name, figure in pairs}
+
+
 def one_pass(cluster: Cluster, system: str, number: int) -> Iterator[tuple[str, float]]:
     """Measures everything once, on new topics."""
     options, is_synced = cluster.setup.options, system != UNSYNCED
+    if options.transactions:
+        for producers in options.transactions:
+            topic = f"transactions-{producers}-{number}"
+            with cluster.topic(topic, PARTITIONS, system):
+                yield from transact(cluster, topic, producers).items()
+        return
     for codec in options.codecs:
         topic = f"{codec}-{number}" if is_synced else f"{codec}-unsynced-{number}"
         with cluster.topic(topic, PARTITIONS, system):
@@ -306,6 +330,8 @@ def prepared() -> Iterator[Setup]:
     add("--passes", type=int, default=3, help="runs, of which the median counts")
     add("--warm-up", type=int, default=120, help="seconds before those, for each Kafka broker")
     add("--synced-only", action="store_true", help="leave out Kafka's default, which does not sync")
+    add("--transactions", type=int, nargs="+", help="measure only these, with so many producers")
+    add("--seconds", type=int, default=10, help="length of one measurement of transactions")
     add("--jars", type=Path, help="directory with Kafka's jars, in place of fetching them")
     options = parser.parse_args()
     home = options.directory.resolve() / "kafka"
@@ -328,7 +354,8 @@ def prepared() -> Iterator[Setup]:
 def main() -> None:
     """Measures, and prints the medians with Millrace's ratio to each."""
     with prepared() as setup:
-        others = [KAFKA] if setup.options.synced_only else [KAFKA, UNSYNCED]
+        is_synced = setup.options.synced_only or setup.options.transactions
+        others = [KAFKA] if is_synced else [KAFKA, UNSYNCED]
         print(f"| nodes | | {MILLRACE} |", *(f"{other} | ratio |" for other in others))
         print("|---|---|---:|" + "---:|---:|" * len(others))
         for nodes in setup.options.nodes:
