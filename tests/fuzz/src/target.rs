@@ -3,7 +3,7 @@
 use crate::allocation;
 use crate::targets::{
     amqp, backup, catalogue, commands, directory, journal, kafka, mqtt, peers, records, routing,
-    tag, texts, wire, yaml,
+    selector, tag, texts, wire, yaml,
 };
 
 /// A function under test, and the promises that it checks.
@@ -29,7 +29,7 @@ const ALLOCATED_BASE: usize = 64 << 20;
 const ALLOCATED_PER_BYTE: usize = 4096;
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 21] = [
+pub const TARGETS: [Target; 22] = [
     Target {
         name: "journal_files",
         promises: "a journal with any content opens or returns an error, also the second time",
@@ -175,6 +175,13 @@ pub const TARGETS: [Target; 21] = [
         check: routing::check,
         seeds: routing::seeds,
         bytes_max: 512,
+    },
+    Target {
+        name: "selector",
+        promises: "a selector is refused with its position, or evaluated as the index expects",
+        check: selector::check,
+        seeds: selector::seeds,
+        bytes_max: 5_000,
     },
     Target {
         name: "yaml",

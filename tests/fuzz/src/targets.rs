@@ -11,6 +11,7 @@ pub(crate) mod mqtt;
 pub(crate) mod peers;
 pub(crate) mod records;
 pub(crate) mod routing;
+pub(crate) mod selector;
 pub(crate) mod tag;
 pub(crate) mod texts;
 pub(crate) mod wire;

@@ -76,6 +76,7 @@ replay![
     peers,
     tag,
     routing,
+    selector,
     yaml,
     texts,
 ];

@@ -46,6 +46,7 @@ mod refounding;
 mod restored;
 mod roster;
 mod rules;
+mod selectors;
 mod sessions;
 mod shared_groups;
 mod starts;

@@ -11,6 +11,7 @@ mod consumers;
 mod dimensions;
 mod model;
 mod pumps;
+mod selectors;
 mod steps;
 mod table;
 mod world;

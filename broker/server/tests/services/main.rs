@@ -21,6 +21,7 @@ mod consume;
 mod control;
 mod declare;
 mod delayed_exchanges;
+mod drains;
 mod elsewhere;
 mod encryption;
 mod entrances;

@@ -39,6 +39,7 @@ mod recorded;
 mod released;
 mod replicated;
 mod rust_client;
+mod selectors;
 mod sharing;
 mod sqs;
 mod sqs_clients;

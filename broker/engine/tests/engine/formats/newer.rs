@@ -67,5 +67,9 @@ pub(super) fn commands() -> Vec<Command> {
         },
         Command::ExpireRestored,
         Command::Transaction { transaction: None },
+        Command::Pick {
+            session: Default::default(),
+            offsets: Vec::new(),
+        },
     ]
 }

@@ -6,7 +6,7 @@ use millrace_engine::command::{
     Blame, Command, LeaseId, SentLeases, Settle, Settlement, Sharing, Usage,
 };
 use millrace_engine::outcome::Outcome;
-use millrace_types::{ErrorCode, LogId, SessionId};
+use millrace_types::{ErrorCode, Expression, LogId, SessionId};
 
 use super::dimensions::Dimension;
 use super::model::{Consumer, Message, Session};
@@ -160,7 +160,13 @@ impl World {
         }
     }
 
-    fn open(&mut self, policy: FailurePolicy, messages: u32, sharing: Sharing) -> Checked {
+    fn open(
+        &mut self,
+        policy: FailurePolicy,
+        messages: u32,
+        sharing: Sharing,
+        parity: Option<u64>,
+    ) -> Checked {
         let consumer = self.new_consumer(policy);
         let session = Session {
             consumer,
@@ -171,6 +177,7 @@ impl World {
             has_lost_turn: false,
             sharing,
             is_cancelled: false,
+            parity,
         };
         let applied = self.propose(Command::OpenSession {
             session: SessionId::new(consumer.id),
@@ -182,9 +189,17 @@ impl World {
             lease_ms: None,
             policy,
             sharing,
-            selector: None,
+            selector: parity.map(|_| Expression::parse("wanted").unwrap()),
         });
         let outcome = &applied.outcome;
+        let is_invalid =
+            matches!(outcome, Outcome::Refused(it) if it.code == ErrorCode::InvalidArgument);
+        let is_right = is_invalid == (parity.is_some() && self.model(MAIN).promises_order());
+        require!(is_right, "an order forbids selectors", "{outcome:?}");
+        if is_invalid {
+            self.model(MAIN).effects.insert(Dimension::Selector);
+            return self.follow(applied);
+        }
         let is_in_use = matches!(outcome, Outcome::Refused(it) if it.code == ErrorCode::InUse);
         let is_right = is_in_use != self.model(MAIN).admits_consumer(sharing);
         require!(is_right, "an exclusive consumer is alone", "{outcome:?}");
@@ -212,7 +227,9 @@ impl World {
             .get(random.below(SESSIONS))
             .copied()
         else {
-            return self.open(self.policy(random), messages, self.sharing(random));
+            let selects = self.row.has(Dimension::Selector) && !random.one_in(3);
+            let parity = selects.then(|| random.of(&[0, 1]));
+            return self.open(self.policy(random), messages, self.sharing(random), parity);
         };
         let cancels = self
             .row

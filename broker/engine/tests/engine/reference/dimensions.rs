@@ -44,6 +44,7 @@ dimensions! {
     Oldest: ["0", "50"],
     Single: ["no", "yes"],
     Sharing: ["equal", "exclusive", "preferred", "cancelled"],
+    Selector: ["none", "some"],
     Order: ["none", "key", "key and park"],
     DeadQueue: ["unlimited", "small", "displacing", "missing", "drop"],
     Priorities: ["9", "0", "31"],

@@ -145,6 +145,14 @@ pub(super) struct Session {
     pub(super) sharing: Sharing,
     /// True if it can only settle what it holds.
     pub(super) is_cancelled: bool,
+    /// With a selector: it matches the offsets that leave this remainder by 2.
+    pub(super) parity: Option<u64>,
+}
+
+impl Session {
+    pub(super) fn selects(&self, offset: u64) -> bool {
+        self.parity.is_none_or(|parity| offset % 2 == parity)
+    }
 }
 
 #[derive(Clone)]

@@ -52,6 +52,7 @@ impl World {
                 Ok(())
             }
         }?;
+        self.serve_selectors(random)?;
         if self.models[&MAIN].usage.is_abandoned {
             self.finish_step()?;
             self.revive()?;

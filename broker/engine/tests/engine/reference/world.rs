@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use millrace_engine::command::{Command, Entry};
 use millrace_engine::outcome::{Applied, BodyChange, Effect};
 use millrace_engine::spec::{DeadLetters, Overflow, Paused, QueueSpec};
-use millrace_engine::{ClockGuard, Semantics, Shard, Skip, Way};
+use millrace_engine::{ClockGuard, SelectorScan, Semantics, Shard, Skip, Way};
 use millrace_types::{Elapsed, LogId, LogIndex, ShardId, Stamp, Wall};
 
 use super::dimensions::{Dimension, Row};
@@ -46,6 +46,7 @@ pub(super) struct World {
     pub(super) consumers: u64,
     /// The consumers that have opened a session.
     pub(super) with_session: Vec<u64>,
+    pub(super) scans: BTreeMap<u64, SelectorScan>,
     /// The stream in which clients publish.
     pub(super) stream: u64,
     /// True while consumers are slow, so that the queue fills up.
@@ -73,6 +74,7 @@ impl World {
             latest_wall: 0,
             consumers: 0,
             with_session: Vec::new(),
+            scans: BTreeMap::new(),
             stream: 0,
             is_filling: false,
             has_entered: false,

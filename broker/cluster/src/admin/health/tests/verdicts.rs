@@ -369,3 +369,15 @@ fn the_hold_of_a_restored_cluster_is_a_pause_that_says_how_to_end_it() {
          paused by a command. 650 messages wait, the oldest for 65 s."
     );
 }
+
+#[test]
+fn messages_that_match_no_selector_are_not_blamed_on_stuck_consumers() {
+    let unmatched: Fault = |seen, second| {
+        halt(seen, second);
+        seen.waits_for_matches = true;
+    };
+    let all = verdicts(unmatched, 120);
+    assert!(all.iter().all(|it| it.1 != Kind::ConsumersStuck));
+    let found = all.iter().find(|it| it.1 == Kind::NobodyConsumes);
+    assert!(found.unwrap().2.contains("has a selector"), "{all:?}");
+}

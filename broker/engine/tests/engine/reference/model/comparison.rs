@@ -24,7 +24,8 @@ impl Model {
         }
         self.compare_messages(engine)?;
         self.compare_sums(engine)?;
-        for session in self.sessions.iter().filter(|it| self.has_room(it)) {
+        let plain = self.sessions.iter().filter(|it| it.parity.is_none());
+        for session in plain.filter(|it| self.has_room(it)) {
             let owed = self.owed(session.consumer);
             require!(
                 owed.is_none(),

@@ -25,7 +25,7 @@ impl Message {
     }
 
     /// True if at most its key holds it back.
-    pub(super) fn is_deliverable(&self) -> bool {
+    pub(crate) fn is_deliverable(&self) -> bool {
         self.state == State::Waiting && self.is_due && !self.is_overdue
     }
 
@@ -114,6 +114,9 @@ impl Model {
             return (Vec::new(), Vec::new());
         }
         let mut ready = self.ready();
+        if let Some(session) = self.selecting(consumer.id) {
+            ready.retain(|it| session.selects(it.offset));
+        }
         if self.spec.rules.single_consumer && ready.first().is_some_and(|it| it.is_handed_over) {
             ready.truncate(1);
         }
@@ -123,7 +126,7 @@ impl Model {
     }
 
     /// The messages of which a consumer with room may get one next.
-    fn choices(&self, consumer: Consumer) -> Vec<u64> {
+    pub(crate) fn choices(&self, consumer: Consumer) -> Vec<u64> {
         let (ordinary, suspects) = self.offers(consumer);
         // The order is open between a message with a due time and those that came while it waited.
         let is_first = |it: &Message| {
@@ -134,6 +137,7 @@ impl Model {
         };
         let is_oldest = |it: &Message| {
             self.spec.rules.oldest_percent > 0
+                && self.selecting(consumer.id).is_none()
                 && ordinary.iter().all(|other| other.arrival > it.offset)
         };
         let allowed = ordinary.iter().filter(|it| is_first(it) || is_oldest(it));
@@ -157,7 +161,7 @@ impl Model {
         ordinary.first().copied().filter(|_| !is_drained)
     }
 
-    pub(super) fn has_room(&self, session: &Session) -> bool {
+    pub(crate) fn has_room(&self, session: &Session) -> bool {
         let id = session.consumer.id;
         let is_listening = session.ends.is_none() && !session.is_stalled && !session.is_cancelled;
         let has_turn = self.turn.is_none_or(|turn| turn == id);
@@ -273,6 +277,10 @@ impl Model {
             "messages go in order",
             "{offset} for {choices:?}"
         );
+        if self.selecting(consumer.id).is_some() {
+            self.effects.insert(Dimension::Selector);
+            return self.lease(consumer, got);
+        }
         let ready = self.ready();
         let is_plain = ready
             .iter()

@@ -1,4 +1,4 @@
-//! Exclusive, preferred and cancelled consumers.
+//! Exclusive, preferred and cancelled consumers, and those with selectors.
 
 use millrace_engine::command::Sharing;
 
@@ -17,6 +17,19 @@ impl Model {
         old.all(|it| !it.sharing.is_exclusive && !new.is_exclusive)
     }
 
+    pub(crate) fn promises_order(&self) -> bool {
+        self.is_ordered()
+            || self.spec.rules.single_consumer
+            || self.messages.iter().any(|it| it.key.is_some())
+    }
+
+    /// The session of a consumer, if it has a selector.
+    pub(super) fn selecting(&self, id: u64) -> Option<&Session> {
+        self.sessions
+            .iter()
+            .find(|it| it.consumer.id == id && it.parity.is_some())
+    }
+
     pub(crate) fn cancel_consumer(&mut self, id: u64) {
         self.session(id).unwrap().is_cancelled = true;
         self.turn.take_if(|turn| *turn == id);
@@ -31,7 +44,11 @@ impl Model {
         }
         // A consumer with room may be kept free for a suspect, or work on one.
         let is_open = self.messages.iter().any(Message::is_suspect);
-        let is_preferred = |it: &&Session| it.sharing.priority > priority && self.has_room(it);
+        let is_preferred = |it: &&Session| {
+            it.sharing.priority > priority
+                && it.parity.or(chosen.parity).is_none()
+                && self.has_room(it)
+        };
         let preferred = self.consumers().find(is_preferred);
         require!(
             is_open || preferred.is_none(),

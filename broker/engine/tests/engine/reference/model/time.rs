@@ -119,5 +119,10 @@ impl Model {
         self.usage.used_at = self.now.elapsed;
         self.usage.is_abandoned &= spec.rules.auto_delete || spec.rules.unused_ttl_ms.is_some();
         self.spec = spec;
+        for session in self.sessions.clone() {
+            if session.parity.is_some() && self.promises_order() {
+                self.close(session.consumer.id);
+            }
+        }
     }
 }
