@@ -28,7 +28,7 @@ pub(crate) struct Args {
     /// The message as one line of `publish --format json`, whose headers can also be numbers
     #[arg(long, value_name = "JSON", value_parser = json_message)]
     #[arg(conflicts_with_all = ["subject", "header"])]
-    message: Option<Message>,
+    message: Option<Box<Message>>,
     /// List each binding, and why it takes the message or not
     #[arg(long)]
     explain: bool,
@@ -44,8 +44,8 @@ fn text_header(text: &str) -> Result<Header, &'static str> {
     })
 }
 
-fn json_message(text: &str) -> Result<Message, String> {
-    crate::json::message::message(text.as_bytes())
+fn json_message(text: &str) -> Result<Box<Message>, String> {
+    crate::json::message::message(text.as_bytes()).map(Box::new)
 }
 
 /// Runs `millrace route`.
@@ -54,7 +54,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.connection.client()?;
     let request = RouteRequest {
         address: address.to_string(),
-        message: Some(args.message.unwrap_or(Message {
+        message: Some(args.message.map(|it| *it).unwrap_or(Message {
             subject: args.subject.unwrap_or_default(),
             headers: args.header,
             ..Message::default()
