@@ -21,6 +21,7 @@ use crate::declared;
 use crate::facts::{Era, Facts};
 use crate::plan::Shape;
 use crate::random::Random;
+use crate::transactions::{Contents, Piece};
 use crate::watch::Watch;
 use aside::Aside;
 
@@ -133,6 +134,9 @@ impl ArchiveState {
                 let restored = restored.map_err(named)?;
                 let ordered = self.ordered(&name).map_err(named)?;
                 let judged = watch.with(|state| {
+                    if state.facts.transactions.is_used() {
+                        return check_transactions(&state.facts, &restored.later);
+                    }
                     moment::check(&state.facts, &restored.at_first, ordered)?;
                     moment::check_letters(&state.facts, &restored.later)
                 });
@@ -149,6 +153,19 @@ impl ArchiveState {
         let ordered = found.map(|(_, ordered)| *ordered);
         ordered.ok_or_else(|| "nobody has written its manifest".into())
     }
+}
+
+/// Checks that no transaction is torn, once the restored shards have finished the decided ones.
+fn check_transactions(facts: &Facts, logs: &restored::RestoredLogs) -> Result<(), String> {
+    let mut contents = Contents::new();
+    for (id, known) in facts.logs.iter().filter(|(_, it)| !it.dead) {
+        let bodies = logs.get(id).into_iter().flat_map(|it| it.bodies.values());
+        contents
+            .entry(known.object)
+            .or_default()
+            .extend(bodies.map(Piece::of));
+    }
+    facts.transactions.check_whole(&contents).map(drop)
 }
 
 /// The last declaration of each object.

@@ -151,6 +151,7 @@ pub(crate) struct Beginning {
 pub(crate) struct Facts {
     /// The connections and messages of clients with sessions.
     pub devices: DeviceFacts,
+    pub transactions: crate::transactions::History,
     /// True time since the start of the simulation.
     pub now_ms: u64,
     /// Time of day on the machine whose clock is furthest behind.

@@ -26,6 +26,7 @@ mod network;
 pub mod plan;
 mod random;
 mod shrink;
+mod transactions;
 mod watch;
 mod world;
 

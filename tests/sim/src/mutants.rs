@@ -10,7 +10,7 @@ use millrace_types::mutant::{Mutant, switch_on};
 
 use crate::campaign;
 use crate::guard;
-use crate::plan::{FIRST_BACKUP_SEED, FIRST_DEVICE_SEED, generate};
+use crate::plan::{FIRST_BACKUP_SEED, FIRST_DEVICE_SEED, FIRST_TRANSACTION_SEED, generate};
 use crate::watch::Violation;
 
 /// Number of seeds within which a bug must be found.
@@ -21,6 +21,21 @@ const SEEDS_MAX_RARE: u64 = 4_000;
 
 /// Range of seeds from which suitable ones are chosen.
 const SEEDS_LOOKED_AT: u64 = 100_000;
+
+/// Bugs that the seeds with transactions find.
+const OF_TRANSACTIONS: [Mutant; 11] = [
+    Mutant::OpenRangesForgotten,
+    Mutant::WriteAfterAbort,
+    Mutant::LateEndAccepted,
+    Mutant::PumpPassesStableEnd,
+    Mutant::CompactionPassesStableEnd,
+    Mutant::ParticipantAbortsAlone,
+    Mutant::PendingCursorRead,
+    Mutant::CommitDespiteStaleTag,
+    Mutant::CommitIdsForgotten,
+    Mutant::PinnedLeaseExpires,
+    Mutant::RestoreReleasesPin,
+];
 
 const fn bound(mutant: Mutant) -> u64 {
     match mutant {
@@ -64,6 +79,7 @@ fn candidates(mutant: Mutant) -> Range<u64> {
     let first = match mutant {
         _ if Mutant::CLIENTS.contains(&mutant) => FIRST_DEVICE_SEED,
         _ if Mutant::BACKUPS.contains(&mutant) => FIRST_BACKUP_SEED,
+        _ if OF_TRANSACTIONS.contains(&mutant) => FIRST_TRANSACTION_SEED,
         _ => 0,
     };
     first..first + SEEDS_LOOKED_AT
@@ -81,7 +97,10 @@ pub fn run(jobs: usize, only_several: bool, only: &[String]) -> bool {
     let alone = alone.chain(of_groups.filter(|_| !only_several));
     let several = Mutant::CLUSTER.iter();
     let several = several.map(|mutant| (*mutant, seeds(*mutant)));
-    let of_own_seeds = Mutant::CLIENTS.iter().chain(&Mutant::BACKUPS);
+    let of_own_seeds = Mutant::CLIENTS
+        .iter()
+        .chain(&Mutant::BACKUPS)
+        .chain(&OF_TRANSACTIONS);
     let several = several.chain(of_own_seeds.map(|mutant| (*mutant, any_seed as fn(u64) -> bool)));
     let (mut found, mut missed, mut skipped) = (0, 0, 0);
     let is_wanted = |mutant: Mutant| only.is_empty() || only.contains(&format!("{mutant:?}"));
@@ -119,7 +138,8 @@ pub fn replay(seed: u64, only: &[String]) -> bool {
         .chain(&Mutant::CLUSTER)
         .chain(&Mutant::GROUPS)
         .chain(&Mutant::CLIENTS)
-        .chain(&Mutant::BACKUPS);
+        .chain(&Mutant::BACKUPS)
+        .chain(&OF_TRANSACTIONS);
     let wanted = all.filter(|mutant| only.contains(&format!("{mutant:?}")));
     wanted.fold(true, |ok, mutant| {
         switch_on(Some(*mutant));

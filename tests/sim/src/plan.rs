@@ -13,6 +13,7 @@ mod groups;
 mod script;
 pub(crate) mod space;
 mod spice;
+pub(crate) mod transactions;
 
 use std::fmt;
 
@@ -27,6 +28,7 @@ use millrace_engine::catalogue::BindingStart;
 use millrace_engine::spec::{Compaction, QueueRules};
 use millrace_storage::{Fault, Operation};
 pub use space::FIRST_SEED as FIRST_SPACE_SEED;
+pub use transactions::{FIRST_SEED as FIRST_TRANSACTION_SEED, Role};
 
 /// Everything that a run does. Random choices during the run come from `schedule`.
 #[derive(Clone, Debug)]
@@ -423,6 +425,13 @@ pub enum Step {
         member: usize,
         /// What the client does.
         call: GroupCall,
+    },
+    /// Starts a client of transactions.
+    Transact {
+        /// What it does.
+        role: Role,
+        /// Seed for its choices.
+        seed: u64,
     },
     /// Fills the disk for a while.
     Full {

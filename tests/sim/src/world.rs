@@ -15,10 +15,12 @@ mod past;
 mod restoring;
 mod space;
 mod steering;
+mod transactions;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::LocalBoxFuture;
 use millrace_node::NodeOptions;
 use millrace_types::Founding;
 
@@ -77,6 +79,8 @@ pub(crate) struct World<'a> {
     nodes: Vec<Machine>,
     state: Arc<ClientState>,
     consumers: Consumers,
+    /// The clients of transactions that have not ended.
+    scripts: Vec<LocalBoxFuture<'static, ()>>,
     random: Random,
     report: Report,
     /// The founding record; `None` for a single node.
@@ -125,6 +129,7 @@ impl<'a> World<'a> {
             nodes,
             state,
             consumers: Consumers::default(),
+            scripts: Vec::new(),
             random: Random::new(plan.schedule),
             report: Report::default(),
             founding: None,
@@ -256,6 +261,10 @@ impl<'a> World<'a> {
                 self.steer(*steer);
                 Ok(())
             }
+            Step::Transact { role, seed } => {
+                self.start_script(*role, *seed);
+                Ok(())
+            }
             Step::Relay { gap_ms } => self.relay(*gap_ms),
             _ if self.is_alone() => self.step_on(0, step),
             _ => {
@@ -382,6 +391,7 @@ impl<'a> World<'a> {
         }
         self.deliver(now);
         self.call_again(now);
+        self.poll_scripts();
         self.start_due_nodes(now)
     }
 

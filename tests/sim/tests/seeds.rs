@@ -4,7 +4,7 @@ use std::num::NonZero;
 use std::thread;
 
 use millrace_sim::campaign;
-use millrace_sim::plan::{FIRST_BACKUP_SEED, FIRST_SPACE_SEED, generate};
+use millrace_sim::plan::{FIRST_BACKUP_SEED, FIRST_SPACE_SEED, FIRST_TRANSACTION_SEED, generate};
 
 /// Seeds that have failed before.
 const FAILED: &str = include_str!("../seeds.txt");
@@ -74,6 +74,14 @@ fn seeds_with_linked_segments_retain_files_and_keep_every_invariant() {
 fn seeds_with_small_disks_and_missing_files_get_their_space_back() {
     for seed in (FIRST_SPACE_SEED..).take(4) {
         let report = campaign::one(seed, false);
+        assert_eq!(report.violation, None, "cargo xtask sim --seed {seed}");
+    }
+}
+
+#[test]
+fn seeds_with_transactions_keep_every_promise_and_repeat_the_same_run() {
+    for seed in (FIRST_TRANSACTION_SEED..).take(2) {
+        let report = campaign::one(seed, true);
         assert_eq!(report.violation, None, "cargo xtask sim --seed {seed}");
     }
 }

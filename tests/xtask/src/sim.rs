@@ -15,6 +15,7 @@ use crate::tally::Tally;
 const FIRST_DEVICE_SEED: u64 = 1_000_000;
 const FIRST_BACKUP_SEED: u64 = 2_000_000;
 const FIRST_SPACE_SEED: u64 = 3_000_000;
+const FIRST_TRANSACTION_SEED: u64 = 4_000_000;
 
 /// Options of `cargo xtask sim`.
 #[derive(Default, clap::Args)]
@@ -22,7 +23,8 @@ pub(crate) struct Options {
     /// Number of seeds; a thousand by default
     #[arg(long)]
     seeds: Option<u64>,
-    /// The first seed; from 1000000 on with devices, 2000000 with backups, 3000000 with small disks
+    /// The first seed; from 1000000 on with devices, 2000000 with backups, 3000000 with small
+    /// disks, 4000000 with transactions
     #[arg(long)]
     from: Option<u64>,
     /// Run only this seed, and print all events
@@ -71,6 +73,11 @@ impl Options {
     /// Runs these of the seeds that have a small disk.
     pub(crate) fn of_small_disks(seeds: Range<u64>) -> Self {
         Self::of_seeds(FIRST_SPACE_SEED + seeds.start..FIRST_SPACE_SEED + seeds.end)
+    }
+
+    /// Runs these of the seeds that have transactions.
+    pub(crate) fn of_transactions(seeds: Range<u64>) -> Self {
+        Self::of_seeds(FIRST_TRANSACTION_SEED + seeds.start..FIRST_TRANSACTION_SEED + seeds.end)
     }
 
     /// Runs nine nodes with uneven loads.

@@ -68,7 +68,7 @@ impl BackupCall {
 }
 
 pub(super) const fn are_in(seed: u64) -> bool {
-    seed >= FIRST_SEED && !super::space::is_small(seed)
+    seed >= FIRST_SEED && seed < super::space::FIRST_SEED
 }
 
 pub(super) const fn has_devices(seed: u64) -> bool {

@@ -15,7 +15,8 @@ const SALT: u64 = 7_200;
 const SALT_OF_LOSSES: u64 = 7_201;
 /// A seed has several nodes if its hash, modulo 100, is in this range.
 const CLUSTERS: Range<u64> = 0..20;
-/// The same for seeds with devices or backups, most of whose promises are about several nodes.
+/// The same for seeds with devices, backups or transactions, most of whose promises are about
+/// several nodes.
 const MOSTLY_CLUSTERS: Range<u64> = 0..70;
 /// Upper bound for the steps: a step takes more time and causes more events than with one node.
 const STEPS_MAX: usize = 160;
@@ -175,7 +176,7 @@ impl Cut {
 
 /// Whether a seed has several nodes.
 pub(super) fn has_several_nodes(seed: u64) -> bool {
-    let clusters = match super::devices::are_in(seed) || super::backups::are_in(seed) {
+    let clusters = match seed >= super::FIRST_DEVICE_SEED && !super::space::is_small(seed) {
         true => MOSTLY_CLUSTERS,
         false => CLUSTERS,
     };

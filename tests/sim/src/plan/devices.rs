@@ -79,7 +79,7 @@ pub enum DeviceCall {
 pub(super) const fn are_in(seed: u64) -> bool {
     match backups::are_in(seed) {
         true => backups::has_devices(seed),
-        false => seed >= FIRST_SEED && !super::space::is_small(seed),
+        false => seed >= FIRST_SEED && seed < super::space::FIRST_SEED,
     }
 }
 
@@ -145,7 +145,7 @@ fn device(random: &mut Random, place: u64) -> DeviceShape {
     }
 }
 
-const fn is_fault(step: &Step) -> bool {
+pub(super) const fn is_fault(step: &Step) -> bool {
     matches!(
         step,
         Step::Jump { .. }

@@ -8,7 +8,7 @@ use millrace_storage::Operation;
 use super::features::Feature;
 use super::{
     Asking, backups, by_clients, cluster, compaction, devices, exchanges, features, groups, script,
-    space, spice,
+    space, spice, transactions,
 };
 use super::{
     Bound, Cluster, End, Fleet, From, LEASE_MS_MIN, Loss, NodeShape, Plan, QueueShape, Shape, Step,
@@ -66,6 +66,10 @@ pub fn plan(seed: u64) -> Plan {
         fleet: Fleet::default(),
         steps,
     };
+    if transactions::are_in(seed) {
+        transactions::take_over(&mut plan);
+        return plan;
+    }
     if space::is_small(seed) {
         space::take_over(&mut plan);
         return plan;

@@ -17,7 +17,7 @@ const ROUNDS: u32 = 2;
 const OMITTED: [&str; 5] = ["segments/", "checkpoint-", "journal/", "contents", "/"];
 
 pub(crate) const fn is_small(seed: u64) -> bool {
-    seed >= FIRST_SEED
+    seed >= FIRST_SEED && !super::transactions::are_in(seed)
 }
 
 /// Replaces the objects and steps of a plan.

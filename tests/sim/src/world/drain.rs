@@ -107,6 +107,10 @@ impl World<'_> {
             return Err(EndOfRun);
         }
         self.back_up_without_faults()?;
+        if crate::plan::transactions::are_in(self.plan.seed) {
+            self.stop_at_loss()?;
+            return self.finish_transactions();
+        }
         if self.has_devices() {
             self.stop_at_loss()?;
             return self.finish_devices();
