@@ -27,7 +27,7 @@ use crate::base::caller::Caller;
 use crate::base::retry::Obstacle;
 use crate::consume::ConsumeLayer;
 use crate::consume::subscription::PartitionRecords;
-use holdings::{Holdings, PartitionOffsets};
+use holdings::{Holdings, PartitionOffsets, StartCursors};
 use member::ReadingMember;
 
 /// Least interval of commits, and pause after a call that has failed.
@@ -80,6 +80,7 @@ pub struct GroupReader {
     calling: Option<BoxFuture<'static, Result<Called, Refusal>>>,
     beat_at: Instant,
     commit_at: Instant,
+    fetch_at: Instant,
     /// No call is made before this time.
     paused_until: Instant,
     /// When the stream ends unless a heartbeat succeeds.
@@ -97,7 +98,7 @@ enum Called {
     /// With the time at which the call began.
     Beat(BeatReply, Instant),
     Committed(PartitionOffsets),
-    Fetched(PartitionOffsets),
+    Fetched(StartCursors),
 }
 
 impl ConsumeLayer {
@@ -135,6 +136,7 @@ impl ConsumeLayer {
             calling: None,
             beat_at: began,
             commit_at: began,
+            fetch_at: began,
             paused_until: began,
             alive_until: began,
             is_heard: true,
@@ -302,7 +304,7 @@ impl GroupReader {
             let owned = self.holdings.owned();
             let beat = async move { Ok(Called::Beat(member.beat(epoch, owned).await?, now)) };
             self.calling = Some(beat.boxed());
-        } else if self.holdings.is_starting() {
+        } else if self.holdings.is_starting() && self.fetch_at <= now {
             let fetch = async move { member.fetch_cursors().await.map(Called::Fetched) };
             self.calling = Some(fetch.boxed());
         } else if self.holdings.may_have_unstored() && self.commit_at <= now {
@@ -314,7 +316,8 @@ impl GroupReader {
         }
         let beat = self.is_heard.then_some(self.beat_at);
         let commit = self.holdings.may_have_unstored().then_some(self.commit_at);
-        let times = beat.into_iter().chain(commit);
+        let fetch = self.holdings.is_starting().then_some(self.fetch_at);
+        let times = beat.into_iter().chain(commit).chain(fetch);
         let next = times.filter(|_| self.calling.is_none()).min();
         next.unwrap_or(self.alive_until)
     }
@@ -340,7 +343,12 @@ impl GroupReader {
                 self.events.push_back(GroupEvent::Ping);
             }
             Ok(Called::Committed(cursors)) => self.holdings.note_stored(&cursors),
-            Ok(Called::Fetched(cursors)) => self.holdings.start(&cursors, &mut self.events),
+            Ok(Called::Fetched(cursors)) => {
+                self.holdings.start(&cursors, &mut self.events);
+                if self.holdings.is_starting() {
+                    self.fetch_at = Instant::now() + PAUSE;
+                }
+            }
             Err(refusal) if may_pass(&refusal) => self.paused_until = Instant::now() + PAUSE,
             Err(refusal) => return Err(refusal),
         }

@@ -1,7 +1,7 @@
 //! The partitions of one stream in a group: how far each is sent, handled and stored, and whose
 //! turn it is. Pure.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use millrace_node::{BeatReply, Credit, OwnedPartition, ReadAnswer};
 use millrace_proto::v1;
@@ -15,6 +15,13 @@ const READ_MESSAGES_MAX: u64 = 1_000;
 
 /// Offsets by partition.
 pub(super) type PartitionOffsets = BTreeMap<u32, u64>;
+
+/// The cursors of the group in the stream's topic.
+pub(super) struct StartCursors {
+    pub(super) stored: PartitionOffsets,
+    /// The partitions whose cursors an open transaction may still move. They cannot start yet.
+    pub(super) pending: BTreeSet<u32>,
+}
 
 #[derive(Debug)]
 pub(super) struct Holdings {
@@ -155,11 +162,15 @@ impl Holdings {
     }
 
     /// Begins to read the new partitions. One without a cursor gets one, so that it has a lag.
-    pub(super) fn start(&mut self, cursors: &PartitionOffsets, events: &mut VecDeque<GroupEvent>) {
+    pub(super) fn start(&mut self, cursors: &StartCursors, events: &mut VecDeque<GroupEvent>) {
         (self.is_starting, self.may_have_unstored) = (false, true);
         let starting = self.partitions.iter_mut();
         for (&partition, holding) in starting.filter(|(_, it)| it.stage == HoldingStage::Starting) {
-            let stored = cursors.get(&partition).copied();
+            if cursors.pending.contains(&partition) {
+                self.is_starting = true;
+                continue;
+            }
+            let stored = cursors.stored.get(&partition).copied();
             let (start, epoch) = (stored.unwrap_or(0), holding.epoch);
             *holding = Holding {
                 epoch,

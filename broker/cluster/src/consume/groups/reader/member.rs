@@ -12,7 +12,7 @@ use millrace_node::{
 use millrace_types::{ErrorCode, LogId, Offset, Refusal, TRANSACTIONS_LEVEL};
 use tokio::time::sleep;
 
-use super::holdings::{NextRead, PartitionOffsets};
+use super::holdings::{NextRead, PartitionOffsets, StartCursors};
 use super::{PAUSE, ReadInGroup, may_pass};
 use crate::base::caller::Caller;
 use crate::base::retry::RetryPolicy;
@@ -107,7 +107,7 @@ impl ReadingMember {
     /// partition that has no cursor afterwards is read from its beginning.
     pub(super) async fn start_cursors(&self) -> Result<(), Refusal> {
         let (address, from) = (&self.wanted.address, self.wanted.from);
-        if matches!(from, Position::Earliest) || !self.fetch_cursors().await?.is_empty() {
+        if matches!(from, Position::Earliest) || !self.fetch_cursors().await?.stored.is_empty() {
             return Ok(());
         }
         let broker = self.cluster.broker();
@@ -122,14 +122,22 @@ impl ReadingMember {
         broker.start_cursors(self.group(), address, &offsets).await
     }
 
-    pub(super) async fn fetch_cursors(&self) -> Result<PartitionOffsets, Refusal> {
+    pub(super) async fn fetch_cursors(&self) -> Result<StartCursors, Refusal> {
         let topics = Some(BTreeSet::from([self.wanted.address.clone()]));
         let found = self
             .cluster
-            .fetch_cursors(&self.caller, self.group(), topics);
-        let found = found.await?.into_values().next().transpose()?;
-        let cursors = found.into_iter().flatten();
-        Ok(cursors.map(|(number, it)| (number, it.offset)).collect())
+            .fetch_cursors_with_pending(&self.caller, self.group(), topics);
+        let (found, pending) = found.await?;
+        let cursors = found
+            .into_values()
+            .next()
+            .transpose()?
+            .into_iter()
+            .flatten();
+        Ok(StartCursors {
+            stored: cursors.map(|(number, it)| (number, it.offset)).collect(),
+            pending: pending.into_iter().map(|(_, number)| number).collect(),
+        })
     }
 
     pub(super) async fn commit(
