@@ -2,14 +2,15 @@
 
 mod allow_policy;
 mod attributes;
-mod batch;
+pub(crate) mod batch;
 mod declare;
 mod extras;
 mod properties;
+mod queue_policy;
 mod queues;
 mod receive;
 mod redrive;
-mod send;
+pub(crate) mod send;
 mod settle;
 mod tags;
 

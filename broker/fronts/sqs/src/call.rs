@@ -46,7 +46,7 @@ pub(crate) struct Call {
     pub(crate) namespace: String,
     /// Beginning of queue URLs, by which the client reaches this cluster.
     base: String,
-    region: String,
+    pub(crate) region: String,
     /// The header `X-Amzn-Trace-Id`, which tracing libraries set.
     pub(crate) trace: Option<String>,
 }
@@ -60,14 +60,14 @@ pub(crate) async fn answer(
     let _running = front.cluster.tasks().call();
     let id = request_id();
     let (head, body) = request.into_parts();
-    let protocol = Protocol::of(&head);
+    let mut protocol = Protocol::of(&head);
     let link = origin.0.clone();
     if link.count_request()
         && let Some(agent) = head.headers.get(USER_AGENT)
     {
         link.name_client(agent.as_bytes());
     }
-    let result = run(front, origin, protocol, (head, body)).await;
+    let result = run(front, origin, &mut protocol, (head, body)).await;
     link.consumed_all();
     match result {
         Ok((action, answer)) => {
@@ -85,20 +85,20 @@ pub(crate) async fn answer(
 async fn run(
     front: Front,
     origin: Origin,
-    protocol: Protocol,
+    protocol: &mut Protocol,
     (head, body): (request::Parts, Incoming),
 ) -> Result<(String, actions::Answer), Fault> {
     if front.cluster.tasks().stop().is_draining() {
         return Err(draining().into());
     }
-    if head.method != Method::POST && protocol != Protocol::Query {
+    if head.method != Method::POST && *protocol != Protocol::Query {
         let text = "This port speaks the protocol of Amazon SQS, which sends POST requests, or GET \
                     requests with parameters.";
         return Err(Fault::new(Shape::InvalidAction, text));
     }
     let mut request = Body::read(&origin.0, &head, body).await?;
     let body = request.bytes.clone();
-    if protocol == Protocol::Query && login::is_login(&body) {
+    if *protocol == Protocol::Query && login::is_login(&body) {
         let input = protocol.read(&head.headers, "/", body)?;
         let action = input.action.clone();
         let answer = login::answer(&front, &origin, input.read()?).await?;
@@ -110,8 +110,15 @@ async fn run(
         Some(query) => Bytes::copy_from_slice(query.as_bytes()),
         None => body,
     };
+    *protocol = protocol.of_service(&body);
     let input = protocol.read(&head.headers, head.uri.path(), body)?;
     let action = input.action.clone();
+    if *protocol == Protocol::Sns {
+        return Ok((
+            action,
+            Box::pin(crate::sns::run(&call, input)).await?.into(),
+        ));
+    }
     Ok((action, actions::run(&call, input).await?))
 }
 

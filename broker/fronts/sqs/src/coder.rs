@@ -1,5 +1,5 @@
-//! The two protocols of SQS. Both decode requests to the same structures, and encode the same
-//! answers.
+//! The two protocols of SQS, and that of SNS. All decode requests to the same structures, and
+//! encode the same answers.
 
 mod form;
 mod xml;
@@ -26,6 +26,8 @@ const JSON_TYPE: &str = "application/x-amz-json-1.0";
 pub(crate) enum Protocol {
     Json,
     Query,
+    /// The Query protocol with the lists and maps of SNS.
+    Sns,
 }
 
 /// A request that is split into its action and parameters.
@@ -58,10 +60,21 @@ impl Protocol {
         }
     }
 
+    /// Tells a form for SNS from one for SQS, by the version of its API.
+    pub(crate) fn of_service(self, body: &[u8]) -> Self {
+        let mut fields = body.split(|byte| *byte == b'&');
+        let is_sns = self == Self::Query
+            && fields.find(|it| it.starts_with(b"Version=")) == Some(&b"Version=2010-03-31"[..]);
+        if is_sns { Self::Sns } else { self }
+    }
+
     /// Reads the action and the parameters of a request. In old requests, `path` names the queue.
     pub(crate) fn read(self, headers: &HeaderMap, path: &str, body: Bytes) -> Result<Input, Fault> {
-        if self == Self::Query {
-            let (action, parameters) = form::read(&body, path)?;
+        if self != Self::Json {
+            let (action, parameters) = match self {
+                Self::Sns => form::read_sns(&body)?,
+                _ => form::read(&body, path)?,
+            };
             return Ok(Input {
                 action,
                 parameters: Parameters::Form(parameters),
@@ -85,6 +98,7 @@ impl Protocol {
             Self::Json if content.is_null() => b"{}".to_vec(),
             Self::Json => content.to_string().into_bytes(),
             Self::Query => xml::answer(action, content, id).into_bytes(),
+            Self::Sns => xml::answer_sns(action, content, id).into_bytes(),
         };
         self.response(StatusCode::OK, bytes, id)
     }
@@ -98,8 +112,8 @@ impl Protocol {
         } else {
             "Receiver"
         };
-        if self == Self::Query {
-            let text = xml::fault(at, code, &fault.message, id);
+        if self != Self::Json {
+            let text = xml::fault(self, at, code, &fault.message, id);
             return self.response(status, text.into_bytes(), id);
         }
         let body = json!({
@@ -119,7 +133,7 @@ impl Protocol {
         let headers = response.headers_mut();
         let content = match self {
             Self::Json => JSON_TYPE,
-            Self::Query => "text/xml",
+            Self::Query | Self::Sns => "text/xml",
         };
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(content));
         if let Ok(id) = HeaderValue::try_from(id) {

@@ -31,6 +31,8 @@ pub(crate) enum Shape {
     ResourceNotFound,
     ServiceUnavailable,
     SignatureDoesNotMatch,
+    /// An error of SNS, with its code and HTTP status.
+    Sns(&'static str, u16),
     TooManyEntriesInBatchRequest,
     UnsupportedOperation,
 }
@@ -99,6 +101,7 @@ impl Shape {
             ),
             Self::ServiceUnavailable => ("ServiceUnavailable", "ServiceUnavailable", 503),
             Self::SignatureDoesNotMatch => ("SignatureDoesNotMatch", "SignatureDoesNotMatch", 403),
+            Self::Sns(code, status) => (code, code, status),
             Self::TooManyEntriesInBatchRequest => long!("TooManyEntriesInBatchRequest"),
             Self::UnsupportedOperation => long!("UnsupportedOperation"),
         }

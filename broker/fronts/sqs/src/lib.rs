@@ -2,8 +2,8 @@
 //! endpoint. Decodes requests, calls the cluster API and encodes the answers.
 //!
 //! It supports both protocols of SQS: JSON, which SDKs have used since November 2023, and the older
-//! Query protocol. One action of the Security Token Service lets pods log in. A request for a
-//! feature that Millrace does not have gets an error that names the feature.
+//! Query protocol. The port also serves SNS, and one action of the Security Token Service, which
+//! lets pods log in. A request for a missing feature gets an error that names the feature.
 
 mod actions;
 mod attribute;
@@ -20,6 +20,7 @@ mod number;
 mod request;
 mod server;
 mod signature;
+mod sns;
 mod text;
 
 pub use server::MOUNT;

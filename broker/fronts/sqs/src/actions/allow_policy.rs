@@ -12,8 +12,6 @@ pub(super) const NAME: &str = "RedriveAllowPolicy";
 /// Beginning of the labels that keep the policy. A digit follows, because the policy may be longer
 /// than one label.
 pub(super) const LABEL: &str = "sqs.millrace.dev/redrive-allow-policy-";
-/// Longest value of a label, in characters.
-const LABEL_CHARS_MAX: usize = 256;
 /// Upper bound of the source queues, as in Amazon SQS.
 const SOURCES_MAX: usize = 10;
 /// Longest ARN of a source queue, in bytes. The longest policy then takes nine labels.
@@ -65,19 +63,12 @@ impl AllowPolicy {
 
     /// The policy that a queue has kept.
     pub(super) fn of(spec: &v1::QueueSpec) -> Option<Self> {
-        let labels = spec.labels.iter().filter(|it| it.name.starts_with(LABEL));
-        let text: String = labels.map(|label| label.value.as_str()).collect();
-        serde_json::from_str(&text).ok()
+        serde_json::from_str(&tags::joined(spec, LABEL)).ok()
     }
 
     /// Replaces the policy of a queue.
     pub(super) fn keep(policy: Option<&Self>, spec: &mut v1::QueueSpec) {
-        spec.labels.retain(|label| !label.name.starts_with(LABEL));
-        let text: Vec<char> = policy.map(Self::text).unwrap_or_default().chars().collect();
-        for (place, part) in text.chunks(LABEL_CHARS_MAX).enumerate() {
-            let (name, value) = (format!("{LABEL}{place}"), part.iter().collect());
-            tags::add(spec, [(&name, &value)].into_iter());
-        }
+        tags::split(spec, LABEL, &policy.map(Self::text).unwrap_or_default());
     }
 
     pub(super) fn text(&self) -> String {

@@ -8,8 +8,8 @@ use millrace_types::RULES_LEVEL;
 use serde::{Deserialize as _, Deserializer};
 
 use super::allow_policy::{self, AllowPolicy};
-use super::extras;
 use super::properties::{self, EXTRA_BYTES, RedrivePolicy};
+use super::{extras, queue_policy, tags};
 use crate::call::Call;
 use crate::fault::{Fault, Shape};
 use crate::names::QueueName;
@@ -30,6 +30,7 @@ pub(super) enum Setting {
     /// An attribute that only SQS knows.
     Extra(String, String),
     MessageBytes(u32),
+    Policy(String),
     ReceiveWait(u32),
     /// Failed deliveries, and the address of the queue that gets the dead letters. Empty for the
     /// queue's own one.
@@ -54,6 +55,7 @@ impl Setting {
                 let limits = spec.limits.get_or_insert_default();
                 limits.max_message_bytes = u64::from(*bytes) + EXTRA_BYTES;
             }
+            Self::Policy(text) => tags::split(spec, queue_policy::LABEL, text),
             Self::ReceiveWait(time) => spec.receive_wait = seconds(*time).filter(|_| *time > 0),
             Self::Redrive(deliveries, queue) => {
                 delivery(spec).max_deliveries = *deliveries;
@@ -116,7 +118,8 @@ pub(super) async fn changes(
             ("RedrivePolicy", text) => redrive(call, queue, text).await?,
             (allow_policy::NAME, text) => Setting::AllowPolicy(AllowPolicy::read(text)?),
             (extras::ENCRYPTED, "true" | "false") => Setting::Extra(name.clone(), value.clone()),
-            ("Policy" | "KmsMasterKeyId", "") => continue,
+            (queue_policy::NAME, text) => Setting::Policy(queue_policy::read(text)?),
+            ("KmsMasterKeyId", "") => continue,
             ("FifoQueue", "true") if is_fifo => continue,
             ("FifoQueue" | extras::BY_CONTENT, "false") if !is_fifo => continue,
             ("FifoQueue", _) if is_fifo => {

@@ -14,7 +14,7 @@ const ID_CHARS_MAX: usize = 80;
 
 /// Checks the number of entries in a batch, and their ids. `entry` is the name of their type in
 /// SQS.
-pub(super) fn check<'a>(
+pub(crate) fn check<'a>(
     entry: &str,
     ids: impl ExactSizeIterator<Item = &'a str>,
 ) -> Result<(), Fault> {
@@ -49,7 +49,7 @@ pub(super) fn check<'a>(
 ///
 /// # Errors
 /// As for [`results`]. Then the request is refused, and not its entries.
-pub(super) fn answer(
+pub(crate) fn answer(
     call: &Call,
     entries: Vec<(String, Result<Value, Fault>)>,
 ) -> Result<Value, Fault> {

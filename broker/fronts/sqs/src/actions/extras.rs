@@ -33,7 +33,9 @@ const NAMES: [&str; 7] = [
 
 /// True for the labels in which a queue keeps attributes.
 pub(super) fn is_reserved(label: &str) -> bool {
-    label == LABEL || label.starts_with(super::allow_policy::LABEL)
+    label == LABEL
+        || label.starts_with(super::allow_policy::LABEL)
+        || label.starts_with(super::queue_policy::LABEL)
 }
 
 /// True if the queue's visibility timeout is 0.

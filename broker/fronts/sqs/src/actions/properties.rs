@@ -7,7 +7,7 @@ use millrace_types::Address;
 use serde_json::json;
 
 use super::allow_policy::{self, AllowPolicy};
-use super::extras;
+use super::{extras, queue_policy};
 use crate::call::Call;
 use crate::fault::{Fault, Shape};
 use crate::names::{QueueName, is_fifo};
@@ -85,6 +85,7 @@ pub(super) async fn declared(call: &Call, queue: &QueueDeclaration) -> Propertie
     let is_its_own = |name: &str| is_fifo(queue) || !OF_FIFO.contains(&name);
     known.extend(extras::all(spec).filter(|(name, _)| is_its_own(name)));
     known.extend(AllowPolicy::of(spec).map(|policy| (allow_policy::NAME, policy.text())));
+    known.extend(Some((queue_policy::NAME, queue_policy::of(spec))).filter(|it| !it.1.is_empty()));
     // A client that created a queue without the attribute does not expect it.
     let has_limit = delivery.max_deliveries != millrace_proto::DELIVERIES_UNLIMITED;
     let has_policy = has_limit && (!queue.by_client || has_target(queue));
@@ -215,7 +216,8 @@ pub(super) async fn difference<'a>(
             (extras::ENCRYPTED, None) if matches!(value.as_str(), "true" | "false") => true,
             ("FifoQueue" | extras::BY_CONTENT, None) => value == "false",
             (allow_policy::NAME, _) => AllowPolicy::read(value)? == AllowPolicy::of(&queue.spec),
-            ("Policy" | "KmsMasterKeyId", None) if value.is_empty() => true,
+            (queue_policy::NAME, _) => queue_policy::read(value)? == queue_policy::of(&queue.spec),
+            ("KmsMasterKeyId", None) if value.is_empty() => true,
             ("RedrivePolicy", _) if value.is_empty() => !has_target(queue),
             ("RedrivePolicy", _) => has_policy(call, queue, value).await?,
             (_, Some(known)) => known == value,

@@ -99,7 +99,7 @@ pub(super) async fn batch(call: &Call, batch: SendBatch) -> Result<Value, Fault>
 
 /// The trace header of the request, for messages that have none of their own. One that cannot be
 /// stored is left out, because proxies add it without the sender's knowledge.
-async fn trace(call: &Call) -> Option<&str> {
+pub(crate) async fn trace(call: &Call) -> Option<&str> {
     let trace = call.trace.as_deref();
     let trace = trace.filter(|trace| (1..=TRACE_BYTES_MAX).contains(&trace.len()))?;
     call.front
@@ -302,7 +302,7 @@ fn not_for_this_type(parameter: &str, value: impl std::fmt::Display) -> Fault {
     Fault::value(parameter, value, reason)
 }
 
-fn check_id(parameter: &str, id: Option<&str>) -> Result<(), Fault> {
+pub(crate) fn check_id(parameter: &str, id: Option<&str>) -> Result<(), Fault> {
     let Some(id) = id else {
         return Ok(());
     };

@@ -29,6 +29,8 @@ pub(super) struct Untag {
 
 /// Upper bound for the labels of a queue: its tags, and the one with its extra attributes.
 const LABELS_MAX: usize = 50;
+/// Longest value of a label, in characters.
+const LABEL_CHARS_MAX: usize = 256;
 /// Where people put tags of a queue that YAML declares.
 const INSTEAD: &str = "use metadata.labels";
 
@@ -45,6 +47,22 @@ pub(super) fn add<'a>(
     spec.labels = labels
         .map(|(name, value)| v1::Label { name, value })
         .collect();
+}
+
+/// Keeps a long text in the labels that begin with `prefix`, each with a digit or letter behind it.
+pub(super) fn split(spec: &mut v1::QueueSpec, prefix: &str, text: &str) {
+    spec.labels.retain(|label| !label.name.starts_with(prefix));
+    let text: Vec<char> = text.chars().collect();
+    for (part, place) in text.chunks(LABEL_CHARS_MAX).zip(('0'..='9').chain('a'..)) {
+        let (name, value) = (format!("{prefix}{place}"), part.iter().collect());
+        add(spec, [(&name, &value)].into_iter());
+    }
+}
+
+/// The text that [`split`] has kept.
+pub(super) fn joined(spec: &v1::QueueSpec, prefix: &str) -> String {
+    let labels = spec.labels.iter().filter(|it| it.name.starts_with(prefix));
+    labels.map(|label| label.value.as_str()).collect()
 }
 
 /// Refuses a tag with the name of a label that has other attributes.

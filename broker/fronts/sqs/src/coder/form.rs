@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use crate::fault::{Fault, Shape};
 use crate::names::decode;
 
-/// Upper bound for the parts of a name. SQS has at most five, in batches with attributes.
+/// Upper bound for the parts of a name. SNS has eight, in batches with attributes.
 const PARTS_MAX: usize = 8;
 
 /// Fields that belong to a signature of version 2, which is not checked, or to the protocol.
@@ -57,8 +57,8 @@ struct Node {
     parts: BTreeMap<String, Node>,
 }
 
-/// Reads action and parameters. The queue may be named by the path instead.
-pub(super) fn read(body: &[u8], path: &str) -> Result<(String, Map<String, Value>), Fault> {
+/// Splits a form into its action and its parameters.
+fn parse(body: &[u8]) -> Result<(String, Node), Fault> {
     let text = std::str::from_utf8(body).map_err(|error| {
         let text = format!("The form is no text: {error}");
         Fault::new(Shape::InvalidParameterValue, text)
@@ -85,13 +85,59 @@ pub(super) fn read(body: &[u8], path: &str) -> Result<(String, Map<String, Value
         ));
     };
     let is_parameter = |name: &str| !IGNORED.contains(&name) && !name.starts_with("X-Amz-");
+    root.parts.retain(|name, _| is_parameter(name));
+    Ok((action, root))
+}
+
+/// Reads a request to SNS, whose lists are `NAME.member.N` and whose maps are `NAME.entry.N`.
+pub(super) fn read_sns(body: &[u8]) -> Result<(String, Map<String, Value>), Fault> {
+    let (action, root) = parse(body)?;
+    Ok((action, sns_object(root)?))
+}
+
+fn sns_object(node: Node) -> Result<Map<String, Value>, Fault> {
+    let mut fields = Map::new();
+    for (name, node) in node.parts {
+        // SDKs write an empty list or map as a field without a value. Their names are plurals.
+        if !(name.ends_with('s') && node.value.as_deref() == Some("")) {
+            fields.insert(name, sns_value(node)?);
+        }
+    }
+    Ok(fields)
+}
+
+fn sns_value(mut node: Node) -> Result<Value, Fault> {
+    if let Some(value) = node.value.take() {
+        return Ok(value.into());
+    }
+    if let Some(members) = node.parts.remove("member") {
+        return numbered(members).into_iter().map(sns_value).collect();
+    }
+    let Some(entries) = node.parts.remove("entry") else {
+        return sns_object(node).map(Value::Object);
+    };
+    let mut map = Map::new();
+    for mut entry in numbered(entries) {
+        let mut part = |names: [&str; 2]| names.iter().find_map(|it| entry.parts.remove(*it));
+        let key = part(["key", "Name"]).and_then(|it| it.value);
+        let (Some(key), Some(value)) = (key, part(["value", "Value"])) else {
+            let text = "An entry of a map lacks its key or its value.";
+            return Err(Fault::new(Shape::Sns("InvalidParameter", 400), text));
+        };
+        map.insert(key, sns_value(value)?);
+    }
+    Ok(map.into())
+}
+
+/// Reads a request to SQS. The queue may be named by the path.
+pub(super) fn read(body: &[u8], path: &str) -> Result<(String, Map<String, Value>), Fault> {
+    let (action, mut root) = parse(body)?;
     // SDKs write an empty list as a field without a value.
     let is_empty_list = |name: &str, node: &Node| {
         let is_batch = name == "Entries" || name.ends_with("BatchRequestEntry");
         is_batch && node.parts.is_empty()
     };
-    root.parts
-        .retain(|name, node| is_parameter(name) && !is_empty_list(name, node));
+    root.parts.retain(|name, node| !is_empty_list(name, node));
     let mut parameters = object(root.parts);
     if path.len() > 1 && matches!(action.as_str(), "CreateQueue" | "ListQueues") {
         let text = format!("The action {action} is not valid for this endpoint.");
@@ -128,11 +174,15 @@ fn object(parts: BTreeMap<String, Node>) -> Map<String, Value> {
     fields.collect()
 }
 
-/// The entries of a list, in order of their numbers. A list of one may have no number.
 fn list(node: Node) -> Vec<Value> {
+    numbered(node).into_iter().map(Node::into_value).collect()
+}
+
+/// The entries of a list, in order of their numbers. A list of one may have no number.
+fn numbered(node: Node) -> Vec<Node> {
     let is_numbered = node.parts.keys().all(|part| part.parse::<u32>().is_ok());
     if node.value.is_some() || !is_numbered {
-        return vec![node.into_value()];
+        return vec![node];
     }
     let mut entries: Vec<(u32, Node)> = node
         .parts
@@ -140,10 +190,7 @@ fn list(node: Node) -> Vec<Value> {
         .filter_map(|(part, node)| Some((part.parse().ok()?, node)))
         .collect();
     entries.sort_by_key(|(number, _)| *number);
-    entries
-        .into_iter()
-        .map(|(_, node)| node.into_value())
-        .collect()
+    entries.into_iter().map(|(_, node)| node).collect()
 }
 
 impl Node {

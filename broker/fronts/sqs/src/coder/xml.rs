@@ -1,11 +1,13 @@
 //! Encodes answers for the Query protocol, from the answers for the JSON protocol.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use super::Protocol;
 use crate::login;
 use crate::text::is_in_xml;
 
 const NAMESPACE: &str = "http://queue.amazonaws.com/doc/2012-11-05/";
+const OF_SNS: &str = "http://sns.amazonaws.com/doc/2010-03-31/";
 /// Namespace of the Security Token Service.
 const OF_LOGINS: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
 
@@ -15,6 +17,36 @@ pub(super) fn answer(action: &str, content: &Value, id: &str) -> String {
         login::ACTION | login::IDENTITY => OF_LOGINS,
         _ => NAMESPACE,
     };
+    document(namespace, action, content, id)
+}
+
+/// Encodes the answer to an action of SNS.
+pub(super) fn answer_sns(action: &str, content: &Value, id: &str) -> String {
+    document(OF_SNS, action, &wrapped(content), id)
+}
+
+/// Puts the entries of lists into `member` and those of attributes into `entry`, as SNS does.
+fn wrapped(content: &Value) -> Value {
+    let Value::Object(fields) = content else {
+        return content.clone();
+    };
+    let fields = fields.iter().map(|(name, value)| {
+        let value = match value {
+            Value::Array(_) => json!({"member": value}),
+            Value::Object(pairs) => {
+                let entries = pairs
+                    .iter()
+                    .map(|(key, it)| json!({"key": key, "value": it}));
+                json!({"entry": Vec::from_iter(entries)})
+            }
+            _ => value.clone(),
+        };
+        (name.clone(), value)
+    });
+    Value::Object(fields.collect())
+}
+
+fn document(namespace: &str, action: &str, content: &Value, id: &str) -> String {
     let mut out = format!("<?xml version=\"1.0\"?><{action}Response xmlns=\"{namespace}\">");
     if !content.is_null() {
         element(&mut out, &format!("{action}Result"), content, action);
@@ -27,8 +59,13 @@ pub(super) fn answer(action: &str, content: &Value, id: &str) -> String {
 }
 
 /// Encodes an error. `at` is `Sender` or `Receiver`.
-pub(super) fn fault(at: &str, code: &str, message: &str, id: &str) -> String {
-    let mut out = format!("<?xml version=\"1.0\"?><ErrorResponse xmlns=\"{NAMESPACE}\"><Error>");
+pub(super) fn fault(protocol: Protocol, at: &str, code: &str, message: &str, id: &str) -> String {
+    let namespace = if protocol == Protocol::Sns {
+        OF_SNS
+    } else {
+        NAMESPACE
+    };
+    let mut out = format!("<?xml version=\"1.0\"?><ErrorResponse xmlns=\"{namespace}\"><Error>");
     for (name, text) in [("Type", at), ("Code", code), ("Message", message)] {
         element(&mut out, name, &text.into(), "");
     }
@@ -73,7 +110,8 @@ fn member(out: &mut String, field: &str, value: &Value, action: &str) {
                 element(out, &name, entry, action);
             }
         }
-        Value::Object(pairs) if !pair.is_empty() => {
+        // In SQS no value of a pair is a list; `wrapped` makes such objects for SNS.
+        Value::Object(pairs) if !pair.is_empty() && !pairs.values().any(Value::is_array) => {
             for (name, value) in pairs {
                 out.push_str(&format!("<{pair}>"));
                 element(out, key, &name.as_str().into(), action);
@@ -87,6 +125,7 @@ fn member(out: &mut String, field: &str, value: &Value, action: &str) {
 
 fn entry_name(field: &str, action: &str) -> String {
     match field {
+        "member" | "entry" => field.to_owned(),
         "Messages" => "Message".to_owned(),
         "QueueUrls" | "queueUrls" => "QueueUrl".to_owned(),
         "Failed" => "BatchResultErrorEntry".to_owned(),
@@ -114,8 +153,6 @@ fn escape(out: &mut String, text: &str) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
