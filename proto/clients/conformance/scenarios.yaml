@@ -328,6 +328,63 @@
   - start
   within: 30s
 
+- name: commit
+  about: >-
+    A commit moves a message once, also if it is sent again or a group's handler fails after it. The client
+    then neither extends the lease nor reports it lost.
+  everyChange: [rust, python, go, node, java]
+  steps:
+  - relay: {address: queue/default/inbox, to: queue/default/work, concurrency: 4}
+  - relay: {address: topic/default/events, to: queue/default/work, concurrency: 2}
+  - work: {address: queue/default/work, concurrency: 4}
+  - publish: {address: queue/default/inbox, messages: 4, actions: [Accept, Linger]}
+  - publish: {address: topic/default/events, messages: 10, actions: [Accept, FailOnce]}
+  - total: {word: committed, count: 14, within: 40s}
+  - total: {word: settled, count: 19, within: 20s}
+  within: 20s
+
+- name: commit-refused
+  about: A full target refuses the whole commit, so the input stays until there is capacity.
+  steps:
+  - relay: {address: queue/default/inbox, to: queue/default/small}
+  - publish: {address: queue/default/inbox, messages: 12}
+  - total: {word: committed, count: 5, within: 20s}
+  - wait: 1s
+  - atMost: {word: committed, count: 5}
+  - work: {address: queue/default/small}
+  - total: {word: settled, count: 12, within: 20s}
+  within: 20s
+
+- name: commit-broker-killed
+  about: The broker that takes the commits is killed. The client repeats them, and learns of each success.
+  nodes: 3
+  steps:
+  - send: {address: queue/default/inbox, messages: 1000}
+  - send: {address: topic/default/events, messages: 200}
+  - total: {word: flushed, count: 2, within: 20s}
+  - relay: {address: queue/default/inbox, to: queue/default/work, concurrency: 16}
+  - relay: {address: topic/default/events, to: queue/default/work, concurrency: 2}
+  - total: {word: committed, count: 100, within: 20s}
+  - kill
+  - total: {word: committed, count: 1200, within: 90s}
+  - work: {address: queue/default/work, concurrency: 4}
+  - total: {word: settled, count: 1200, within: 30s}
+  - start
+  within: 30s
+
+- name: commit-worker-killed
+  about: A worker is killed twice between its commits. Each result appears once.
+  steps:
+  - send: {address: queue/default/inbox, messages: 1500}
+  - work: {address: queue/default/work, concurrency: 4}
+  - relay: {driver: two, address: queue/default/inbox, to: queue/default/work, concurrency: 8}
+  - total: {word: committed, count: 100, within: 30s}
+  - killDriver: two
+  - more: {word: committed, count: 200, within: 30s}
+  - killDriver: two
+  - total: {word: settled, count: 1500, within: 90s}
+  within: 30s
+
 - name: many-streams
   about: A client has more streams than a broker allows on one connection, and further ones work.
   steps:

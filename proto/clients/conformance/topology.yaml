@@ -1,5 +1,5 @@
-# Queues and topics of the scenarios. In each queue, a message becomes a dead letter after two failures; the
-# suite depends on this.
+# Queues and topics of the scenarios. In each queue but `inbox`, a message becomes a dead letter after two
+# failures; the suite depends on this.
 apiVersion: millrace.dev/v1alpha1
 kind: Queue
 metadata: {name: work}
@@ -24,6 +24,13 @@ apiVersion: millrace.dev/v1alpha1
 kind: Topic
 metadata: {name: events}
 spec: {partitions: 2}
+---
+# The input of commits, which may fail often.
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: inbox}
+spec:
+  delivery: {ackDeadline: 3s, maxDeliveries: 1000, backoff: {initial: 100ms, max: 100ms}}
 ---
 # A topic that keeps only its newest messages.
 apiVersion: millrace.dev/v1alpha1

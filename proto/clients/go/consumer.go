@@ -32,6 +32,9 @@ type Delivery struct {
 	begun   bool      // the program has taken the message from the buffer
 	settled bool
 	lost    chan struct{}
+
+	isCommitting bool
+	isLossDue    bool // the lease has ended during a commit
 }
 
 // Lost returns a channel that is closed if the lease ends before the message is settled. Another consumer

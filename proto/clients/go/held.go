@@ -1,10 +1,18 @@
 package millrace
 
 import (
+	"sync/atomic"
 	"time"
 
 	"millrace.dev/client/internal/pb"
 )
+
+// turn is one call of a group's handler, as a commit needs to know it.
+type turn struct {
+	open        *pb.SubscribeOpen
+	epoch       uint32
+	isCommitted atomic.Bool
+}
 
 // heldPartition is a partition that a member of a group owns.
 type heldPartition struct {

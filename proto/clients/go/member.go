@@ -111,7 +111,7 @@ func (member *member) update(change func()) {
 		member.running++
 		stored := partition.begun
 		go func() {
-			err := member.call(stored)
+			err := member.call(stored, partition.epoch)
 			member.update(func() { member.settle(partition, err) })
 		}()
 	}
@@ -127,13 +127,19 @@ func (member *member) fail(err error) {
 }
 
 // call calls the handler. A panic becomes an error.
-func (member *member) call(stored *pb.StreamMessage) (err error) {
+func (member *member) call(stored *pb.StreamMessage, epoch uint32) (err error) {
+	event := newEvent(stored)
+	event.turn = &turn{open: member.open, epoch: epoch}
 	defer func() {
 		if cause := recover(); cause != nil {
 			err = fmt.Errorf("panic: %v", cause)
 		}
+		if err != nil && event.turn.isCommitted.Load() {
+			member.client.log.Error("a handler failed after its commit", "topic", member.open.GetAddress(), "error", err)
+			err = nil
+		}
 	}()
-	return member.handler(member.working, newEvent(stored))
+	return member.handler(member.working, event)
 }
 
 func (member *member) settle(partition *heldPartition, err error) {

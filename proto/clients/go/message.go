@@ -81,6 +81,8 @@ type Event struct {
 	Partition uint32
 	Offset    uint64
 	StoredAt  time.Time
+
+	turn *turn // only in a group
 }
 
 // textKeyBytesMax is the maximum length of a key in the text field of the protocol.

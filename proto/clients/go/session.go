@@ -557,8 +557,7 @@ func (session *session) settled(results *pb.SettleResults) {
 func (session *session) lose(tag string) {
 	if delivery := session.held[tag]; delivery != nil {
 		delete(session.held, tag)
-		delivery.settled = true
-		close(delivery.lost)
+		delivery.lose()
 	}
 }
 

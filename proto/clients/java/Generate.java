@@ -41,7 +41,9 @@ public final class Generate {
           "OpenAnswersRequest",
           "AnswersReply",
           "CancelRequest",
-          "CancelResponse");
+          "CancelResponse",
+          "CommitRequest",
+          "CommitResponse");
 
   /**
    * Fields with bytes that serve as names. They become strings with one character for each byte,

@@ -28,6 +28,8 @@ const ROOTS = [
   "AnswersReply",
   "CancelRequest",
   "CancelResponse",
+  "CommitRequest",
+  "CommitResponse",
 ];
 
 /**

@@ -161,6 +161,30 @@ class Driver:
                 raise
             say("gaveUp")
 
+    async def relay(self, address: str, to: str, concurrency: int) -> None:
+        """Moves each message of a queue or topic with a commit, until the driver ends."""
+
+        async def handler(taken: Delivery | Event) -> None:
+            commit = self.client.commit().publish(to, taken.payload, key=taken.key)
+            await (
+                commit.advance(taken) if isinstance(taken, Event) else commit.accept(taken)
+            ).send()
+            number = number_of(taken.payload) or 8
+            if number % 16 == 7:
+                await asyncio.sleep(2 * LINGER_SECONDS)
+                await commit.send()
+            if isinstance(taken, Event) or not taken.is_lost:
+                say("committed", number=number)
+            if isinstance(taken, Event) and number % 16 == 2:
+                raise RuntimeError("as its number says")
+
+        if address.startswith("topic/"):
+            await self.client.read_group(
+                address, "relays", handler, concurrency=concurrency, until=self.stop
+            )
+        else:
+            await self.client.work(address, handler, concurrency=concurrency, until=self.stop)
+
     async def handle(self, address: str, delivery: Delivery) -> None:
         """Performs the action that the number of the message selects."""
         number, place = number_of(delivery.payload), {"address": address, "offset": delivery.offset}

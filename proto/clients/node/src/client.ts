@@ -3,6 +3,7 @@ import { hostname } from "node:os";
 import { type Kind, complete } from "./address";
 import { span, wrong } from "./arguments";
 import { cancel } from "./cancel";
+import { Commit } from "./commit";
 import { Connection, servers } from "./connection";
 import type { Delivery } from "./delivery";
 import { called, closed } from "./errors";
@@ -150,6 +151,13 @@ export class Client {
     this.#checkOpen();
     const whole = this.#address(queue, "queue");
     return await called(cancel(this.#connection, whole, message, this.#timeout));
+  }
+
+  /** Returns an empty commit, whose parts take effect together. Sending it needs feature level 5. */
+  commit(): Commit {
+    this.#checkOpen();
+    const settings = { namespace: this.#namespace, timeout: this.#timeout, tracing: this.#tracing };
+    return new Commit(this.#connection, settings);
   }
 
   /** Returns a publisher for many messages. Its `flush` waits for all of them. */

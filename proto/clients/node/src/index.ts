@@ -9,6 +9,8 @@ export type {
   ReadOptions,
   RequestOptions,
 } from "./client";
+export { Commit } from "./commit";
+export type { Committed } from "./commit";
 export { Delivery } from "./delivery";
 export { MillraceError, PublishError, Reject, Retry } from "./errors";
 export type { Applied } from "./errors";

@@ -10,6 +10,8 @@ export interface Verdict {
   readonly note: string;
 }
 
+/** The verdict of a lease that a commit has ended. It is never sent. */
+export const COMMITTED: Verdict = { outcome: SettlementOutcome.ACCEPT, delay: undefined, note: "" };
 const RELEASED: Verdict = { outcome: SettlementOutcome.RELEASE, delay: undefined, note: "" };
 
 /**
@@ -30,6 +32,9 @@ export class Lease implements PromiseLike<void> {
   isBegun = false;
   /** Whether a settlement was sent whose answer was lost. */
   isAttempted = false;
+  isCommitting = false;
+  /** A loss during a commit. It is held back, since the commit itself ends the lease. */
+  #loss: Error | undefined;
   readonly #settle: (lease: Lease) => void;
   #stopping: AbortController | undefined;
   #stopped: Error | undefined;
@@ -70,6 +75,23 @@ export class Lease implements PromiseLike<void> {
 
   get isStopped(): boolean {
     return this.#stopped !== undefined;
+  }
+
+  lose(reason: Error): void {
+    if (this.isCommitting) {
+      this.#loss = reason;
+    } else {
+      this.stop(reason);
+    }
+  }
+
+  endCommit(failure: Error | undefined): void {
+    this.isCommitting = false;
+    if (this.verdict === undefined && failure === undefined) {
+      this.settle(COMMITTED);
+    } else if (this.verdict === undefined && this.#loss !== undefined) {
+      this.stop(this.#loss);
+    }
   }
 
   stop(reason: Error): void {

@@ -261,14 +261,20 @@ export class Member {
   async #work(partition: Partition, stored: protocol.StreamMessage): Promise<void> {
     const { signal } = this.#working;
     this.#running += 1;
+    const turn = { open: this.#settings.open, epoch: partition.epoch, isCommitted: false };
     let failure: { error: unknown } | undefined;
     try {
       // A handler that throws at once rejects this promise, too.
       await new Promise((resolve) => {
-        resolve(this.#handler(new Event(stored), { signal }));
+        resolve(this.#handler(new Event(stored, turn), { signal }));
       });
     } catch (error) {
-      failure = { error };
+      if (turn.isCommitted) {
+        const facts = { topic: this.#settings.address, error };
+        this.#connection.log.error("millrace: a handler failed after its commit", facts);
+      } else {
+        failure = { error };
+      }
     }
     this.#running -= 1;
     partition.isRunning = false;

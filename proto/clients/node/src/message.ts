@@ -154,14 +154,28 @@ export class Event extends Message {
   readonly partition: number;
   readonly offset: bigint;
   readonly storedAt: Date;
+  readonly #turn: Turn | undefined;
 
   /** @internal */
-  constructor(wire: protocol.StreamMessage) {
+  constructor(wire: protocol.StreamMessage, turn?: Turn) {
     super(wire.message ?? NO_MESSAGE);
     this.partition = wire.partition;
     this.offset = wire.offset;
     this.storedAt = date(wire.storedAt);
+    this.#turn = turn;
   }
+
+  /** @internal */
+  static turn(event: Event): Turn | undefined {
+    return event.#turn;
+  }
+}
+
+/** @internal One call of a group's handler, as a commit needs to know it. */
+export interface Turn {
+  readonly open: Draft<protocol.SubscribeOpen>;
+  readonly epoch: number;
+  isCommitted: boolean;
 }
 
 export const NO_MESSAGE = decode(protocol.readMessage, Buffer.alloc(0));

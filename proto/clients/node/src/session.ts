@@ -8,7 +8,7 @@ import type { Connection } from "./connection";
 import { Delivery } from "./delivery";
 import { MillraceError, STALE, closed, draining, isTransient, withApplied } from "./errors";
 import * as protocol from "./generated/protocol";
-import { Lease } from "./lease";
+import { COMMITTED, Lease } from "./lease";
 import { Mailbox } from "./mailbox";
 import { Prefetch } from "./prefetch";
 import { reply } from "./requester";
@@ -322,6 +322,11 @@ export class Session {
   }
 
   #settle(lease: Lease): void {
+    if (lease.verdict === COMMITTED) {
+      this.#held.delete(lease.tag);
+      this.#changed();
+      return;
+    }
     if (this.#held.get(lease.tag) === lease && lease.verdict !== undefined) {
       this.#settlements.settle(lease, lease.verdict);
       this.#changed();
@@ -411,8 +416,8 @@ export class Session {
     let inHand = 0;
     for (const tag of tags) {
       const lease = this.#held.get(tag);
-      inHand += lease !== undefined && lease.verdict === undefined ? 1 : 0;
-      lease?.stop(error);
+      inHand += lease?.isCommitting === false && lease.verdict === undefined ? 1 : 0;
+      lease?.lose(error);
       this.#held.delete(tag);
     }
     const withdrawn = this.mailbox.remove((delivery) => {

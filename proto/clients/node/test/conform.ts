@@ -6,7 +6,7 @@
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { Client, type Delivery, type Event, MillraceError, Reject } from "../src";
+import { Client, type Delivery, Event, MillraceError, Reject } from "../src";
 
 const SLOW_MS = 8_000;
 const LINGER_MS = 1_000;
@@ -19,6 +19,7 @@ interface Command {
   concurrency: number;
   orderBy?: "key";
   group: string;
+  to: string;
   attemptsMax: number;
 }
 
@@ -187,6 +188,29 @@ async function readGroup(
   }
 }
 
+/** Moves each message of a queue or topic with a commit. */
+async function relay(address: string, to: string, concurrency: number): Promise<void> {
+  const handler = async (taken: Delivery | Event): Promise<void> => {
+    const commit = client.commit().publish(to, taken.payload, { key: taken.key });
+    await (taken instanceof Event ? commit.advance(taken) : commit.accept(taken)).send();
+    const number = numberOf(taken.payload) ?? 8;
+    if (number % 16 === 7) {
+      await sleep(2 * LINGER_MS);
+      await commit.send();
+    }
+    if (taken instanceof Event || !taken.signal.aborted) {
+      say("committed", { number });
+    }
+    if (taken instanceof Event && number % 16 === 2) {
+      throw new Error("as its number says");
+    }
+  };
+  const options = { concurrency, signal: stop.signal };
+  await (address.startsWith("topic/")
+    ? client.readGroup(address, "relays", handler, options)
+    : client.work(address, handler, options));
+}
+
 async function run({ address, numbers, bytes, ...command }: Command): Promise<void> {
   switch (command.do) {
     case "publish":
@@ -221,6 +245,9 @@ async function run({ address, numbers, bytes, ...command }: Command): Promise<vo
       for await (const event of client.read(address, { from: 0, signal: stop.signal })) {
         sayRead(address, event);
       }
+      return;
+    case "relay":
+      await relay(address, command.to, command.concurrency);
       return;
     case "readGroup":
       await readGroup(address, command);

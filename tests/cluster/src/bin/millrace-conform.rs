@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use millrace_client::{
-    Applied, Client, ClientIdentity, ClientOptions, ConsumerOptions, Delivery, Error, Event,
-    GroupOptions, Message, Position, Publisher, PublisherOptions, Settle, StoredMessage,
+    Applied, Client, ClientIdentity, ClientOptions, Commit, ConsumerOptions, Delivery, Error,
+    Event, GroupOptions, Message, Position, Publisher, PublisherOptions, Settle, StoredMessage,
     SubscribeOptions, WorkOptions,
 };
 use millrace_cluster_tests::conformance::action::{Action, key, number, payload};
@@ -48,6 +48,15 @@ enum Command {
         address: String,
     },
     ReadGroup(Membership),
+    Relay(Relay),
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Relay {
+    address: String,
+    to: String,
+    concurrency: usize,
 }
 
 #[derive(Deserialize)]
@@ -187,6 +196,7 @@ impl CommandRunner {
                     .spawn(consume(client, address, released, stopped));
             }
             Command::Read { address } => drop(self.tasks.spawn(read(client, address, stopped))),
+            Command::Relay(how) => drop(self.tasks.spawn(relay(client, how, stopped))),
             Command::ReadGroup(member) => {
                 let released = self.released.clone();
                 self.tasks
@@ -413,6 +423,73 @@ async fn read_group(
         Err(error) if error.reason == Error::HANDLER_FAILED => say(&json!({"event": "gaveUp"})),
         Err(error) => failed(&member.address, &error),
     }
+}
+
+/// Moves each message of a queue or topic with a commit.
+async fn relay(client: Client, how: Relay, mut stopped: watch::Receiver<bool>) {
+    let stop = async { stopped.wait_for(|stop| *stop).await.is_ok() };
+    let concurrency = how.concurrency;
+    let ended = if how.address.starts_with("topic/") {
+        let handler = |event: Arc<StoredMessage>| {
+            let (client, to) = (client.clone(), how.to.clone());
+            async move {
+                let action = pass(client.commit().advance(&event), to, &event.message).await?;
+                match action {
+                    Action::FailOnce => Err("as its number says".into()),
+                    _ => Ok(()),
+                }
+            }
+        };
+        let options = GroupOptions {
+            concurrency,
+            ..GroupOptions::default()
+        };
+        client
+            .read_group(
+                how.address.clone(),
+                "relays".to_owned(),
+                handler,
+                options,
+                stop,
+            )
+            .await
+    } else {
+        let handler = |delivery: Arc<Delivery>| {
+            let (client, to) = (client.clone(), how.to.clone());
+            async move {
+                pass(
+                    client.commit().accept(&delivery),
+                    to.clone(),
+                    &delivery.message,
+                )
+                .await?;
+                if delivery.is_lost() {
+                    say(&json!({"event": "failed", "address": to, "reason": "the lease is lost"}));
+                }
+                Ok(())
+            }
+        };
+        let options = WorkOptions {
+            concurrency,
+            ..WorkOptions::default()
+        };
+        client.work(&how.address, handler, options, stop).await
+    };
+    if let Err(error) = ended {
+        failed(&how.address, &error);
+    }
+}
+
+async fn pass(commit: &mut Commit<'_>, to: String, taken: &Message) -> Result<Action, Error> {
+    commit.publish(to, taken.clone()).send().await?;
+    let number = number(&taken.payload);
+    let action = number.map_or(Action::Accept, Action::of);
+    if action == Action::Linger {
+        tokio::time::sleep(2 * LINGER).await; // polls: the work
+        commit.send().await?;
+    }
+    say(&json!({"event": "committed", "number": number}));
+    Ok(action)
 }
 
 async fn read(client: Client, address: String, mut stopped: watch::Receiver<bool>) {

@@ -35,6 +35,8 @@ pub enum Word {
     Read,
     /// A member of a group has ended, because its handler has failed too often.
     GaveUp,
+    /// A commit has moved a message.
+    Committed,
 }
 
 /// Whether a refused publish was applied.
@@ -95,6 +97,9 @@ enum DriverEvent {
     Failed {
         address: String,
         reason: String,
+    },
+    Committed {
+        number: u64,
     },
     GaveUp {},
     Stopped {},
@@ -159,6 +164,9 @@ pub(super) struct Record {
     pub(super) read: BTreeMap<(String, u32, u64), Option<u64>>,
     /// Violations that later events cannot resolve.
     pub(super) problems: Vec<String>,
+    /// For each address whose messages commits move, the queue that gets them.
+    pub(super) relays: BTreeMap<String, String>,
+    committed: BTreeSet<u64>,
     /// Drivers and queues in which the messages of one key must be handled in order.
     pub(super) ordered: BTreeSet<(String, String)>,
     /// Newest message that was delivered, by driver, queue and key.
@@ -277,6 +285,13 @@ impl Record {
         *self.counts.entry((word, driver.to_owned())).or_default() += 1;
     }
 
+    fn note_commit(&mut self, driver: &str, number: u64) {
+        self.add(driver, Word::Committed);
+        if !self.committed.insert(number) {
+            self.problem(format!("message {number} was committed twice"));
+        }
+    }
+
     fn take_down(&mut self, driver: &str, said: DriverEvent) {
         match said {
             DriverEvent::Sent { number } => {
@@ -297,6 +312,7 @@ impl Record {
                 self.add(driver, Word::Refused);
                 self.decide(number, PublishOutcome::Refused(reason, applied));
             }
+            DriverEvent::Committed { number } => self.note_commit(driver, number),
             DriverEvent::Flushed { address } => self.flushed(driver, &address),
             DriverEvent::Answered { number } => {
                 self.add(driver, Word::Answered);

@@ -19,7 +19,7 @@ use super::books::{PublishOutcome, Published, Record, SharedRecord};
 use super::brokers::Brokers;
 use super::driver::Driver;
 use super::language::Program;
-use super::scenario::{PublishStep, Scenario, Step, WorkStep};
+use super::scenario::{PublishStep, RelayStep, Scenario, Step, WorkStep};
 use super::verdict::{self, Left};
 
 /// Interval of checks of the drivers' reports.
@@ -105,6 +105,7 @@ impl ScenarioRun<'_> {
                 });
                 self.keep_doing(&member.driver, command).await
             }
+            Step::Relay(relay) => self.relay(relay).await,
             Step::Publish(publish) => self.publish("publish", publish).await,
             Step::Send(publish) => self.publish("send", publish).await,
             Step::Request(publish) => self.publish("request", publish).await,
@@ -138,6 +139,10 @@ impl ScenarioRun<'_> {
             }
             Step::PauseDriver(name) => self.driver(name).await?.process.signal(Signal::STOP),
             Step::ResumeDriver(name) => self.driver(name).await?.process.signal(Signal::CONT),
+            Step::KillDriver(name) => {
+                self.revived = Some(name.clone());
+                self.driver(name).await?.process.signal(Signal::KILL)
+            }
             Step::StopDriver(stop) => self.stop_driver(&stop.driver, stop.within).await,
             step => self.brokers.hit(step).await,
         }
@@ -179,6 +184,15 @@ impl ScenarioRun<'_> {
             self.keep_doing(&work.driver, command.clone()).await?;
         }
         Ok(())
+    }
+
+    async fn relay(&mut self, relay: &RelayStep) -> Result<()> {
+        let (address, to) = (&relay.address, &relay.to);
+        self.books.open().relays.insert(address.clone(), to.clone());
+        let command = json!({
+            "do": "relay", "address": address, "to": to, "concurrency": relay.concurrency,
+        });
+        self.keep_doing(&relay.driver, command).await
     }
 
     /// Tells a driver to publish messages, at once or spread over time.

@@ -95,6 +95,8 @@ pub enum Step {
     Read(ConsumeStep),
     /// Reads a topic as a member of a consumer group.
     ReadGroup(GroupStep),
+    /// Moves each message of a queue or topic to a queue, with a commit.
+    Relay(RelayStep),
     /// Publishes messages, each with a call of its own.
     Publish(PublishStep),
     /// Publishes messages with the client's batching publisher.
@@ -142,6 +144,8 @@ pub enum Step {
     ResumeDriver(String),
     /// Asks a driver to end (SIGTERM).
     StopDriver(Stop),
+    /// Kills a driver (SIGKILL), which is then started again.
+    KillDriver(String),
 }
 
 /// A driver, and the queue or topic that it uses.
@@ -193,6 +197,22 @@ pub struct GroupStep {
     /// Number of failures with one message after which the member gives up; 0 means never.
     #[serde(default)]
     pub attempts_max: u32,
+}
+
+/// Handlers that commit. The ledger expects the messages of `address` in `to`, each once.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct RelayStep {
+    /// Name of the driver.
+    #[serde(default = "first")]
+    pub driver: String,
+    /// Address of the queue or topic.
+    pub address: String,
+    /// Address of the queue that gets the messages.
+    pub to: String,
+    /// Number of handlers that run at the same time.
+    #[serde(default = "one")]
+    pub concurrency: usize,
 }
 
 /// Messages to publish.
@@ -349,7 +369,7 @@ mod tests {
                 .filter(|s| s.every_change.contains(&language));
             on_change.count()
         };
-        assert_eq!((quick(Language::Rust), quick(Language::Go)), (4, 1));
+        assert_eq!((quick(Language::Rust), quick(Language::Go)), (5, 2));
     }
 
     #[test]

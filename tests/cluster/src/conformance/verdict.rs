@@ -25,6 +25,7 @@ pub(super) struct Left {
 /// Judges a scenario after every queue is empty. `done_again` messages may have been handled twice.
 pub(super) fn judge(record: &Record, left: &Left, done_again: usize) -> Verdict {
     let queues = record.published.values().map(|one| &one.address);
+    let queues = queues.chain(record.relays.values());
     let rules = queues.filter(|address| address.starts_with("queue/"));
     let rules = rules.map(|queue| {
         let to = format!("{queue}/dead");
@@ -41,8 +42,9 @@ pub(super) fn judge(record: &Record, left: &Left, done_again: usize) -> Verdict 
             // Retention removed the message before a driver could read it.
             continue;
         }
+        let relayed = record.relays.get(&one.address);
         let plan = Plan {
-            places: vec![one.address.clone()],
+            places: vec![relayed.unwrap_or(&one.address).clone()],
             copies: Copies::One,
             lane: key(number),
         };
@@ -51,6 +53,7 @@ pub(super) fn judge(record: &Record, left: &Left, done_again: usize) -> Verdict 
         // Drivers do not report the partition of a topic.
         if let PublishOutcome::Stored(Some(offset)) = one.outcome
             && one.address.starts_with("queue/")
+            && relayed.is_none()
         {
             ledger.expect_at(number, (0, offset));
         }

@@ -37,6 +37,7 @@ type command struct {
 	Concurrency int
 	OrderBy     string
 	Group       string
+	To          string
 	AttemptsMax int
 }
 
@@ -173,6 +174,8 @@ func (driver *driver) run(ctx context.Context, next command) error {
 			}
 		}
 		return nil
+	case "relay":
+		return driver.relay(ctx, next)
 	case "readGroup":
 		return driver.readGroup(ctx, next)
 	case "read":
@@ -215,6 +218,35 @@ func (driver *driver) readGroup(ctx context.Context, next command) error {
 		return nil
 	}
 	return err
+}
+
+// relay moves each message of a queue or topic with a commit.
+func (driver *driver) relay(ctx context.Context, next command) error {
+	client, concurrency := driver.client, millrace.Concurrency(next.Concurrency)
+	pass := func(ctx context.Context, commit *millrace.Commit, taken millrace.Message) error {
+		_, err := commit.Publish(next.To, millrace.Message{Payload: taken.Payload, Key: taken.Key}).Send(ctx)
+		number := *numberOf(taken.Payload)
+		if err == nil && number%16 == 7 {
+			time.Sleep(2 * linger)
+			_, err = commit.Send(ctx) // fails if a lost lease has ended the context
+		}
+		if err == nil {
+			say(event{"event": "committed", "number": number})
+		}
+		return err
+	}
+	if strings.HasPrefix(next.Address, "queue/") {
+		return client.Work(ctx, next.Address, func(ctx context.Context, taken *millrace.Delivery) error {
+			return pass(ctx, client.Commit().Accept(taken), taken.Message)
+		}, concurrency)
+	}
+	return client.ReadGroup(ctx, next.Address, "relays", func(ctx context.Context, taken *millrace.Event) error {
+		err := pass(ctx, client.Commit().Advance(taken), taken.Message)
+		if err == nil && *numberOf(taken.Payload)%16 == 2 {
+			return errFail
+		}
+		return err
+	}, concurrency)
 }
 
 func (driver *driver) publish(ctx context.Context, address string, number uint64, size int) {

@@ -433,6 +433,286 @@ export function writeCommit(to: Writer, message: Draft<Commit>): void {
   }
 }
 
+export interface CommitCursor {
+  topic: string;
+  partition: number;
+  first: bigint;
+  next: bigint;
+}
+
+export function readCommitCursor(from: Reader, end: number): CommitCursor {
+  const made: CommitCursor = {
+    topic: "",
+    partition: 0,
+    first: 0n,
+    next: 0n,
+  };
+  while (from.at < end) {
+    const tag = from.number();
+    switch (tag) {
+      case 10:
+        made.topic = from.string();
+        break;
+      case 16:
+        made.partition = from.number();
+        break;
+      case 24:
+        made.first = from.big();
+        break;
+      case 32:
+        made.next = from.big();
+        break;
+      default:
+        from.skip(tag);
+    }
+  }
+  from.check(end);
+  return made;
+}
+
+export function writeCommitCursor(to: Writer, message: Draft<CommitCursor>): void {
+  if (message.next) {
+    to.big(32, message.next);
+  }
+  if (message.first) {
+    to.big(24, message.first);
+  }
+  if (message.partition) {
+    to.number(16, message.partition);
+  }
+  if (message.topic) {
+    to.string(10, message.topic);
+  }
+}
+
+export interface CommitCursors {
+  group: string;
+  member: string;
+  instance: string;
+  epoch: number;
+  cursors: CommitCursor[];
+}
+
+export function readCommitCursors(from: Reader, end: number): CommitCursors {
+  const made: CommitCursors = {
+    group: "",
+    member: "",
+    instance: "",
+    epoch: 0,
+    cursors: [],
+  };
+  while (from.at < end) {
+    const tag = from.number();
+    switch (tag) {
+      case 10:
+        made.group = from.string();
+        break;
+      case 18:
+        made.member = from.string();
+        break;
+      case 26:
+        made.instance = from.string();
+        break;
+      case 32:
+        made.epoch = from.number();
+        break;
+      case 42:
+        made.cursors.push(readCommitCursor(from, from.end()));
+        break;
+      default:
+        from.skip(tag);
+    }
+  }
+  from.check(end);
+  return made;
+}
+
+export function writeCommitCursors(to: Writer, message: Draft<CommitCursors>): void {
+  for (const one of (message.cursors ?? []).toReversed()) {
+    const before = to.length;
+    writeCommitCursor(to, one);
+    to.nest(42, before);
+  }
+  if (message.epoch) {
+    to.number(32, message.epoch);
+  }
+  if (message.instance) {
+    to.string(26, message.instance);
+  }
+  if (message.member) {
+    to.string(18, message.member);
+  }
+  if (message.group) {
+    to.string(10, message.group);
+  }
+}
+
+export interface CommitPublish {
+  address: string;
+  message: Message | undefined;
+  partition: number | undefined;
+  requireRoute: boolean;
+}
+
+export function readCommitPublish(from: Reader, end: number): CommitPublish {
+  const made: CommitPublish = {
+    address: "",
+    message: undefined,
+    partition: undefined,
+    requireRoute: false,
+  };
+  while (from.at < end) {
+    const tag = from.number();
+    switch (tag) {
+      case 10:
+        made.address = from.string();
+        break;
+      case 18:
+        made.message = readMessage(from, from.end());
+        break;
+      case 24:
+        made.partition = from.number();
+        break;
+      case 32:
+        made.requireRoute = from.boolean();
+        break;
+      default:
+        from.skip(tag);
+    }
+  }
+  from.check(end);
+  return made;
+}
+
+export function writeCommitPublish(to: Writer, message: Draft<CommitPublish>): void {
+  if (message.requireRoute) {
+    to.boolean(32, message.requireRoute);
+  }
+  if (message.partition !== undefined) {
+    to.number(24, message.partition);
+  }
+  if (message.message !== undefined) {
+    const before = to.length;
+    writeMessage(to, message.message);
+    to.nest(18, before);
+  }
+  if (message.address) {
+    to.string(10, message.address);
+  }
+}
+
+export interface CommitRequest {
+  id: Uint8Array;
+  age: Duration | undefined;
+  settlements: Settlement[];
+  publishes: CommitPublish[];
+  cursors: CommitCursors | undefined;
+  sender: string;
+}
+
+export function readCommitRequest(from: Reader, end: number): CommitRequest {
+  const made: CommitRequest = {
+    id: NO_BYTES,
+    age: undefined,
+    settlements: [],
+    publishes: [],
+    cursors: undefined,
+    sender: "",
+  };
+  while (from.at < end) {
+    const tag = from.number();
+    switch (tag) {
+      case 10:
+        made.id = from.blob();
+        break;
+      case 18:
+        made.age = readDuration(from, from.end());
+        break;
+      case 26:
+        made.settlements.push(readSettlement(from, from.end()));
+        break;
+      case 34:
+        made.publishes.push(readCommitPublish(from, from.end()));
+        break;
+      case 42:
+        made.cursors = readCommitCursors(from, from.end());
+        break;
+      case 50:
+        made.sender = from.string();
+        break;
+      default:
+        from.skip(tag);
+    }
+  }
+  from.check(end);
+  return made;
+}
+
+export function writeCommitRequest(to: Writer, message: Draft<CommitRequest>): void {
+  if (message.sender) {
+    to.string(50, message.sender);
+  }
+  if (message.cursors !== undefined) {
+    const before = to.length;
+    writeCommitCursors(to, message.cursors);
+    to.nest(42, before);
+  }
+  for (const one of (message.publishes ?? []).toReversed()) {
+    const before = to.length;
+    writeCommitPublish(to, one);
+    to.nest(34, before);
+  }
+  for (const one of (message.settlements ?? []).toReversed()) {
+    const before = to.length;
+    writeSettlement(to, one);
+    to.nest(26, before);
+  }
+  if (message.age !== undefined) {
+    const before = to.length;
+    writeDuration(to, message.age);
+    to.nest(18, before);
+  }
+  if (message.id) {
+    to.blob(10, message.id);
+  }
+}
+
+export interface CommitResponse {
+  duplicate: boolean;
+  arrived: boolean;
+}
+
+export function readCommitResponse(from: Reader, end: number): CommitResponse {
+  const made: CommitResponse = {
+    duplicate: false,
+    arrived: false,
+  };
+  while (from.at < end) {
+    const tag = from.number();
+    switch (tag) {
+      case 8:
+        made.duplicate = from.boolean();
+        break;
+      case 16:
+        made.arrived = from.boolean();
+        break;
+      default:
+        from.skip(tag);
+    }
+  }
+  from.check(end);
+  return made;
+}
+
+export function writeCommitResponse(to: Writer, message: Draft<CommitResponse>): void {
+  if (message.arrived) {
+    to.boolean(16, message.arrived);
+  }
+  if (message.duplicate) {
+    to.boolean(8, message.duplicate);
+  }
+}
+
 export interface ConsumeClose {
 }
 

@@ -3,17 +3,20 @@
 `Client` is for asyncio. `millrace_client.sync.Client` has the same methods, which block.
 """
 
+from ._commit import Committed
 from ._consumer import Delivery
 from ._core import Outcome
 from ._group import GroupOptions
 from ._health import Health
-from .client import Client, Publisher
+from .client import Client, Commit, Publisher
 from .errors import MillraceError, PublishError, Reject, Retry
 from .message import Answer, Death, Event, Origin, Receipt
 
 __all__ = [
     "Answer",
     "Client",
+    "Commit",
+    "Committed",
     "Death",
     "Delivery",
     "Event",

@@ -294,6 +294,13 @@ class Session:
 
     # The next methods run on the client's thread.
 
+    def committed(self, delivery: Delivery) -> None:
+        """Forgets a message that a commit has accepted."""
+        # An extension that came after the commit has found the lease ended.
+        delivery._is_settled, delivery.is_lost = True, False
+        self._held.pop(delivery._tag, None)
+        self._woken()
+
     def _start(self) -> None:
         self._changed = asyncio.Event()
         self._task = asyncio.get_running_loop().create_task(self._run())

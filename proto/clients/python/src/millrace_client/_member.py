@@ -230,6 +230,7 @@ class Member:
             if time.monotonic() >= self._live_until or (turn := self._held.begin()) is None:
                 return
             partition, event = turn
+            event._member, event._epoch = self._settings.opening.open, partition.epoch
             done = functools.partial(self._call_soon, self._settle, partition)
             self._running[partition] = self._launch(event, done)
 
@@ -242,6 +243,9 @@ class Member:
         if self._is_cancelled:
             # The result of a handler that was interrupted says nothing about the message.
             return
+        if error is not None and partition.begun is not None and partition.begun._is_committed:
+            log.error("a handler of %s failed after its commit", self._address, exc_info=error)
+            error = None
         if error is None:
             self._held.succeed(partition)
             self._handled += 1

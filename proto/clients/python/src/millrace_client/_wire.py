@@ -68,6 +68,9 @@ ConsumeFrame = _message("millrace.v1.ConsumeFrame")
 ConsumeReply = _message("millrace.v1.ConsumeReply")
 Settlement = _message("millrace.v1.Settlement")
 
+CommitRequest = _message("millrace.v1.CommitRequest")
+CommitResponse = _message("millrace.v1.CommitResponse")
+
 CancelRequest = _message("millrace.v1.CancelRequest")
 CancelResponse = _message("millrace.v1.CancelResponse")
 

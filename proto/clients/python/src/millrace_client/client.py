@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from . import _arguments
 from . import message as _message
+from ._commit import BaseCommit, Committed
 from ._consumer import Delivery, Session
 from ._core import Outcome
 from ._group import GroupOptions
@@ -88,6 +89,10 @@ class Client(Base):
         Raises `MillraceError` with the reason `NO_ANSWER` if none comes within `timeout` seconds.
         """
         return await asyncio.wrap_future(self._asking(address, payload, timeout, fields))
+
+    def commit(self) -> Commit:
+        """Returns an empty commit. Sending it needs feature level 5."""
+        return Commit(self._core, self._namespace)
 
     def publisher(self, address: str, *, partition: int | None = None) -> Publisher:
         """Returns a publisher for many messages. The end of `async with` waits for all of them.
@@ -225,6 +230,18 @@ class Client(Base):
                 stopped.cancel()
                 member.stop()
                 await reading
+
+
+class Commit(BaseCommit):
+    """Accepts deliveries, publishes messages and moves a group's cursors: all or nothing."""
+
+    async def send(self) -> Committed:
+        """Commits, and repeats the call safely after transient errors.
+
+        After a `MillraceError` with `applied` "no" nothing has changed. After one with "unknown",
+        `send` may be called again: the commit takes effect at most once.
+        """
+        return await asyncio.wrap_future(self._sending())
 
 
 class Publisher:

@@ -337,13 +337,17 @@ class Content:
 class Event(Content):
     """A message that was read from a topic."""
 
-    __slots__ = ("offset", "partition", "stored_at")
+    __slots__ = ("_epoch", "_is_committed", "_member", "offset", "partition", "stored_at")
 
     def __init__(self, stored: Any) -> None:
         super().__init__(stored.message)
         self.partition: int = stored.partition
         self.offset: int = stored.offset
         self.stored_at: datetime = _wire.time(stored.stored_at)
+        self._member: Any = None
+        """The `SubscribeOpen` of the group's member that has read the message."""
+        self._epoch = 0
+        self._is_committed = False
 
     def __repr__(self) -> str:
         return f"<Event partition={self.partition} offset={self.offset} {self.payload[:40]!r}>"

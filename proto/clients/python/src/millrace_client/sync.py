@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from . import _arguments
 from . import message as _message
+from ._commit import BaseCommit, Committed
 from ._consumer import Delivery, Session
 from ._core import Outcome
 from ._group import GroupOptions
@@ -77,6 +78,10 @@ class Client(Base):
             return asking.result()
         finally:
             asking.cancel()
+
+    def commit(self) -> Commit:
+        """Returns an empty commit. Sending it needs feature level 5."""
+        return Commit(self._core, self._namespace)
 
     def publisher(self, address: str, *, partition: int | None = None) -> Publisher:
         """Returns a publisher for many messages. The end of `with` waits for all of them.
@@ -187,6 +192,18 @@ class Client(Base):
             finally:
                 member.stop()
                 reading.result()
+
+
+class Commit(BaseCommit):
+    """Accepts deliveries, publishes messages and moves a group's cursors: all or nothing."""
+
+    def send(self) -> Committed:
+        """Commits, and repeats the call safely after transient errors.
+
+        After a `MillraceError` with `applied` "no" nothing has changed. After one with "unknown",
+        `send` may be called again: the commit takes effect at most once.
+        """
+        return self._sending().result()
 
 
 class Publisher:

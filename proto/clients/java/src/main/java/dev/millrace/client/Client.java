@@ -138,6 +138,12 @@ public final class Client implements AutoCloseable {
     return cancel(whole, receipt.offset().getAsLong());
   }
 
+  /** Returns an empty commit. Sending it needs feature level 5. */
+  public Commit commit() {
+    checkOpen();
+    return new Commit(connection, options, address -> complete(address, "queue", "topic"));
+  }
+
   /** Returns a publisher for many messages. Closing it waits for all of them. */
   public Publisher publisher(String address) {
     checkOpen();

@@ -4,6 +4,11 @@ import java.time.Instant;
 
 /** A message that was read from a topic. */
 public final class Event extends Message {
+  /** The group's member that has read the message; null outside of a group. */
+  Protocol.SubscribeOpen member;
+
+  int epoch;
+  volatile boolean isCommitted;
   private final Protocol.StreamMessage stored;
 
   Event(Protocol.StreamMessage stored) {

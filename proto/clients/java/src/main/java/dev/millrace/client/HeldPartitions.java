@@ -26,7 +26,7 @@ final class HeldPartitions {
     int failures;
     boolean isRunning;
     boolean isPaused;
-    private final int epoch;
+    final int epoch;
 
     /** One past the last handled message. */
     private long done;

@@ -29,6 +29,11 @@ final class Lease {
   private volatile boolean isBegun;
   private volatile boolean isLost;
   private volatile Runnable onLoss;
+  private volatile boolean isCommitting;
+  private volatile boolean isCommitted;
+
+  /** The session has dropped the lease. This is no loss if a commit has ended it. */
+  private volatile boolean isDropped;
 
   Lease(String tag, int size, Duration timeLeft, Session session) {
     this.tag = tag;
@@ -76,7 +81,32 @@ final class Lease {
     return isLost;
   }
 
+  void beginCommit() {
+    isCommitting = true;
+  }
+
+  void committed() {
+    isCommitted = true;
+    verdict.compareAndSet(null, Verdict.ACCEPT);
+    session.settle(this);
+  }
+
+  boolean isCommitted() {
+    return isCommitted;
+  }
+
+  void endCommit() {
+    isCommitting = false;
+    if (isDropped && !isLost) {
+      lose();
+    }
+  }
+
   void lose() {
+    isDropped = true;
+    if (isCommitting || isCommitted) {
+      return;
+    }
     isLost = true;
     Runnable told = onLoss;
     if (told != null) {

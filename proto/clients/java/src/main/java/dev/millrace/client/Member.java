@@ -303,6 +303,8 @@ final class Member implements Stream.Listener<Protocol.SubscribeReply> {
       }
       running++;
       Event event = partition.begun;
+      event.member = opening;
+      event.epoch = partition.epoch;
       threads.execute(() -> work(partition, event));
     }
   }
@@ -336,6 +338,10 @@ final class Member implements Stream.Listener<Protocol.SubscribeReply> {
     // The result of a handler that was interrupted says nothing about the message.
     if (phase == Phase.READING || phase == Phase.FINISHING) {
       if (thrown == null) {
+        succeed(partition);
+      } else if (partition.begun.isCommitted) {
+        String line = "a handler of " + opening.address + " failed after its commit";
+        Connection.LOG.log(Logger.Level.ERROR, line, thrown);
         succeed(partition);
       } else {
         repeat(partition, thrown);

@@ -363,7 +363,7 @@ public class Message {
     return new Message(made, delay);
   }
 
-  private Protocol.Message copy() {
+  final Protocol.Message copy() {
     Protocol.Message made = new Protocol.Message();
     made.payload = wire.payload;
     made.noPayload = wire.noPayload;

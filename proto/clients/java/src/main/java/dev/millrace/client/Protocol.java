@@ -290,6 +290,206 @@ final class Protocol {
     }
   }
 
+  static final class CommitCursor implements WireWriter.Part {
+    String topic = "";
+    int partition;
+    long first;
+    long next;
+
+    static CommitCursor read(WireReader from, int end) {
+      CommitCursor made = new CommitCursor();
+      while (from.at() < end) {
+        int tag = from.integer();
+        switch (tag) {
+          case 10 -> made.topic = from.string();
+          case 16 -> made.partition = from.integer();
+          case 24 -> made.first = from.number();
+          case 32 -> made.next = from.number();
+          default -> from.skip(tag);
+        }
+      }
+      from.check(end);
+      return made;
+    }
+
+    @Override
+    public void write(WireWriter to) {
+      if (next != 0) {
+        to.number(32, next);
+      }
+      if (first != 0) {
+        to.number(24, first);
+      }
+      if (partition != 0) {
+        to.integer(16, partition);
+      }
+      if (!topic.isEmpty()) {
+        to.string(10, topic);
+      }
+    }
+  }
+
+  static final class CommitCursors implements WireWriter.Part {
+    String group = "";
+    String member = "";
+    String instance = "";
+    int epoch;
+    final List<CommitCursor> cursors = new ArrayList<>();
+
+    static CommitCursors read(WireReader from, int end) {
+      CommitCursors made = new CommitCursors();
+      while (from.at() < end) {
+        int tag = from.integer();
+        switch (tag) {
+          case 10 -> made.group = from.string();
+          case 18 -> made.member = from.string();
+          case 26 -> made.instance = from.string();
+          case 32 -> made.epoch = from.integer();
+          case 42 -> made.cursors.add(CommitCursor.read(from, from.end()));
+          default -> from.skip(tag);
+        }
+      }
+      from.check(end);
+      return made;
+    }
+
+    @Override
+    public void write(WireWriter to) {
+      for (int place = cursors.size() - 1; place >= 0; place--) {
+        to.message(42, cursors.get(place));
+      }
+      if (epoch != 0) {
+        to.integer(32, epoch);
+      }
+      if (!instance.isEmpty()) {
+        to.string(26, instance);
+      }
+      if (!member.isEmpty()) {
+        to.string(18, member);
+      }
+      if (!group.isEmpty()) {
+        to.string(10, group);
+      }
+    }
+  }
+
+  static final class CommitPublish implements WireWriter.Part {
+    String address = "";
+    Message message;
+    Integer partition;
+    boolean requireRoute;
+
+    static CommitPublish read(WireReader from, int end) {
+      CommitPublish made = new CommitPublish();
+      while (from.at() < end) {
+        int tag = from.integer();
+        switch (tag) {
+          case 10 -> made.address = from.string();
+          case 18 -> made.message = Message.read(from, from.end());
+          case 24 -> made.partition = from.integer();
+          case 32 -> made.requireRoute = from.bool();
+          default -> from.skip(tag);
+        }
+      }
+      from.check(end);
+      return made;
+    }
+
+    @Override
+    public void write(WireWriter to) {
+      if (requireRoute) {
+        to.bool(32, requireRoute);
+      }
+      if (partition != null) {
+        to.integer(24, partition);
+      }
+      if (message != null) {
+        to.message(18, message);
+      }
+      if (!address.isEmpty()) {
+        to.string(10, address);
+      }
+    }
+  }
+
+  static final class CommitRequest implements WireWriter.Part {
+    byte[] id = WireReader.NO_BYTES;
+    Duration age;
+    final List<Settlement> settlements = new ArrayList<>();
+    final List<CommitPublish> publishes = new ArrayList<>();
+    CommitCursors cursors;
+    String sender = "";
+
+    static CommitRequest read(WireReader from, int end) {
+      CommitRequest made = new CommitRequest();
+      while (from.at() < end) {
+        int tag = from.integer();
+        switch (tag) {
+          case 10 -> made.id = from.blob();
+          case 18 -> made.age = from.duration();
+          case 26 -> made.settlements.add(Settlement.read(from, from.end()));
+          case 34 -> made.publishes.add(CommitPublish.read(from, from.end()));
+          case 42 -> made.cursors = CommitCursors.read(from, from.end());
+          case 50 -> made.sender = from.string();
+          default -> from.skip(tag);
+        }
+      }
+      from.check(end);
+      return made;
+    }
+
+    @Override
+    public void write(WireWriter to) {
+      if (!sender.isEmpty()) {
+        to.string(50, sender);
+      }
+      if (cursors != null) {
+        to.message(42, cursors);
+      }
+      for (int place = publishes.size() - 1; place >= 0; place--) {
+        to.message(34, publishes.get(place));
+      }
+      for (int place = settlements.size() - 1; place >= 0; place--) {
+        to.message(26, settlements.get(place));
+      }
+      if (age != null) {
+        to.duration(18, age);
+      }
+      if (id.length > 0) {
+        to.blob(10, id);
+      }
+    }
+  }
+
+  static final class CommitResponse implements WireWriter.Part {
+    boolean duplicate;
+    boolean arrived;
+
+    static CommitResponse read(WireReader from, int end) {
+      CommitResponse made = new CommitResponse();
+      while (from.at() < end) {
+        int tag = from.integer();
+        switch (tag) {
+          case 8 -> made.duplicate = from.bool();
+          case 16 -> made.arrived = from.bool();
+          default -> from.skip(tag);
+        }
+      }
+      from.check(end);
+      return made;
+    }
+
+    @Override
+    public void write(WireWriter to) {
+      if (arrived) {
+        to.bool(16, arrived);
+      }
+      if (duplicate) {
+        to.bool(8, duplicate);
+      }
+    }
+  }
+
   static final class ConsumeClose implements WireWriter.Part {
 
     static ConsumeClose read(WireReader from, int end) {

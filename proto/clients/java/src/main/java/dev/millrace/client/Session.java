@@ -250,7 +250,10 @@ final class Session implements Stream.Listener<Protocol.ConsumeReply> {
   private void work() {
     left += expired.getAndSet(0);
     for (Lease lease = verdicts.poll(); lease != null; lease = verdicts.poll()) {
-      if (held.get(lease.tag) == lease) {
+      if (lease.isCommitted()) {
+        held.remove(lease.tag, lease);
+        lease.decided.complete(null);
+      } else if (held.get(lease.tag) == lease) {
         settlements.add(lease, lease.verdict());
       } else {
         lease.decided.completeExceptionally(MillraceException.stale());
@@ -466,7 +469,7 @@ final class Session implements Stream.Listener<Protocol.ConsumeReply> {
       Lease lease = held.remove(tag);
       if (lease != null && !lease.isSettled()) {
         lease.lose();
-        inHand++;
+        inHand += lease.isLost() ? 1 : 0;
       }
     }
     int withdrawn = mailbox.remove(delivery -> !held.containsKey(delivery.lease.tag)).size();

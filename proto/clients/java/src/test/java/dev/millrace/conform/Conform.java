@@ -5,6 +5,7 @@ import com.google.gson.GsonBuilder;
 import dev.millrace.client.Applied;
 import dev.millrace.client.Client;
 import dev.millrace.client.ClientOptions;
+import dev.millrace.client.Commit;
 import dev.millrace.client.Deliveries;
 import dev.millrace.client.Delivery;
 import dev.millrace.client.Event;
@@ -62,6 +63,7 @@ public final class Conform {
     int concurrency;
     String orderBy;
     String group;
+    String to;
     int attemptsMax;
 
     // `do` is a keyword in Java.
@@ -131,6 +133,7 @@ public final class Conform {
         case "work" -> work(command);
         case "consume" -> consume(command);
         case "read" -> read(command);
+        case "relay" -> relay(command);
         case "readGroup" -> readGroup(command);
         default -> throw new IllegalArgumentException("nobody knows how to " + command.what);
       }
@@ -253,6 +256,36 @@ public final class Conform {
         throw failure;
       }
       say("gaveUp", Map.of());
+    }
+  }
+
+  /** Moves each message of a queue or topic with a commit. */
+  private void relay(Command command) {
+    if (command.address.startsWith("topic/")) {
+      GroupOptions how = GroupOptions.defaults().withConcurrency(command.concurrency);
+      GroupReader reader =
+          client.readGroup(command.address, "relays", it -> pass(command.to, it), how);
+      takers.add(reader);
+      reader.join();
+    } else {
+      Work how = Work.concurrency(command.concurrency);
+      Worker worker = client.work(command.address, it -> pass(command.to, it), how);
+      takers.add(worker);
+      worker.join();
+    }
+  }
+
+  private void pass(String to, Message taken) throws InterruptedException {
+    Commit commit = client.commit().publish(to, taken);
+    (taken instanceof Event event ? commit.advance(event) : commit.accept((Delivery) taken)).send();
+    long number = numberOf(taken.payload());
+    if (number % 16 == 7) {
+      Thread.sleep(2 * LINGER.toMillis()); // A lost lease would interrupt this.
+      commit.send();
+    }
+    say("committed", fields("number", number));
+    if (taken instanceof Event && number % 16 == 2) {
+      throw new IllegalStateException(AS_TOLD);
     }
   }
 
