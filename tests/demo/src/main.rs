@@ -2,6 +2,7 @@
 //! and prints it. No process and no data is left, also after Ctrl-C or SIGTERM.
 
 mod command_line;
+mod exactly_once;
 mod output;
 mod packages;
 mod page;

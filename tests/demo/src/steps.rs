@@ -1,6 +1,6 @@
 //! The demonstration with one broker and the command line. A topic routes lines into two queues, a
 //! message that fails twice becomes a dead letter, and a broker that is killed under load still has
-//! everything that it acknowledged.
+//! everything that it acknowledged. A worker that is killed has each of its results once.
 
 use std::io::{self, Write};
 use std::process::Stdio;
@@ -14,7 +14,7 @@ use millrace_test_kit::process::Process;
 use crate::command_line::CommandLine;
 use crate::output::{show, tell};
 use crate::packages::{self, LockedPackage};
-use crate::{Args, SHOP, page, traffic};
+use crate::{Args, SHOP, exactly_once, page, traffic};
 
 /// The topology file, relative to the clone.
 const TOPOLOGY: &str = "crds/examples/dependencies.yaml";
@@ -33,7 +33,10 @@ pub(crate) async fn run(args: &Args) -> Result<()> {
     let packages = packages::read()?;
     let topology = std::fs::read_to_string(TOPOLOGY).context(TOPOLOGY)?;
     let page = ports::free()?;
-    let mut node = Node::new(&format!("{topology}---\n{SHOP}"))?;
+    let mut node = Node::new(&format!(
+        "{topology}---\n{SHOP}---{}",
+        exactly_once::TOPOLOGY
+    ))?;
     node.set(["--ui-listen", &page.to_string()]);
     let broker = node.start().await?;
     let server = broker.url();
@@ -47,6 +50,7 @@ pub(crate) async fn run(args: &Args) -> Result<()> {
     dead_letter(&millrace, &packages).await?;
     let mut broker = killed_under_load(&millrace, &mut node, broker, &packages).await?;
     nothing_is_lost(&millrace, &packages).await?;
+    exactly_once::run(&millrace).await?;
     if args.stay {
         return traffic::run(&millrace, page, || {
             ensure!(!broker.has_ended()?, "the broker has ended");
@@ -162,7 +166,7 @@ fn count_of(packages: &[LockedPackage], origin: &str) -> usize {
 }
 
 /// The first number in the row of a queue: messages that are ready for delivery.
-fn ready(table: &[String], queue: &str) -> usize {
+pub(crate) fn ready(table: &[String], queue: &str) -> usize {
     let name = format!("queue/default/{queue} ");
     let row = table.iter().find(|line| line.contains(&name));
     let mut words = row.into_iter().flat_map(|row| row.split_whitespace());

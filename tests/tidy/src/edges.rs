@@ -166,7 +166,7 @@ const ALLOWED: [(&str, &[&str]); 30] = [
             "millrace-types",
         ],
     ),
-    ("millrace-demo", &["millrace-test-kit"]),
+    ("millrace-demo", &["millrace-client", "millrace-test-kit"]),
     ("millrace-tidy", &[]),
     ("millrace-xtask", &[]),
 ];
