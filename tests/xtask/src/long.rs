@@ -48,7 +48,7 @@ pub(crate) enum Area {
     Demo,
     /// Kafka's own tools, and its clients in other languages
     Kafka,
-    /// The SDKs for SQS in other languages, Celery, and Moto's tests
+    /// The SDKs for SQS and SNS in other languages, Celery, Moto's tests, and Terraform
     Sqs,
     /// Clients of RabbitMQ with their own tests, and random sequences beside RabbitMQ itself
     Rabbitmq,
@@ -120,6 +120,8 @@ impl Area {
             Self::Sqs => {
                 report.run("sdks", &[], || nextest::run(house, Group::SqsClients));
                 report.run("moto", &[Need::Python, Need::Namespaces], || moto(house));
+                let needs = [Need::Micromamba, Need::Namespaces];
+                report.run("terraform", &needs, || terraform(house));
             }
             Self::Rabbitmq => {
                 let scenarios = || nextest::run(house, Group::RabbitmqClients);
@@ -217,4 +219,11 @@ fn moto(house: &House) -> Result<Tally> {
     let mut script = house.command(house.root().join("tests/cluster/sqs/moto/run"));
     script.arg(house.binary("millrace"));
     Tally::count(script.arg(house.cache().join("moto")).arg("--quiet"))
+}
+
+fn terraform(house: &House) -> Result<Tally> {
+    house.build(&["millrace"])?;
+    let mut script = house.command(house.root().join("tests/cluster/sqs/terraform/run"));
+    script.arg(house.binary("millrace"));
+    crate::house::succeed(script.arg(house.cache().join("terraform"))).map(|()| Tally::of(true))
 }

@@ -123,6 +123,29 @@ fn each_target_gets_one_copy_also_through_a_cycle_of_exchanges() {
 }
 
 #[test]
+fn a_replacement_is_refused_if_another_client_has_changed_the_pair() {
+    let mut desk = Desk::declaring(vec![exchange(X), queue(A)]);
+    let mut replace = |old: &[&str], new: &[&str]| {
+        let routes = |keys: &[&str]| Vec::from_iter(keys.iter().map(|key| route(X, key, A)));
+        let (made, removed) = (routes(new), routes(old));
+        let replace = command(ExchangeCommand::Replace { made, removed });
+        assert_eq!(replace.needs().map(|it| it.level), Some(5));
+        desk.apply(replace).outcome.err().map(|it| it.code)
+    };
+    let conflict = Some(ErrorCode::RevisionConflict);
+    assert_eq!(replace(&[], &["a"]), None);
+    assert_eq!(replace(&[], &["c"]), conflict);
+    assert_eq!(replace(&["a"], &["b"]), None);
+    assert_eq!(replace(&["a"], &["b"]), None, "a repeat");
+    assert_eq!(replace(&["a"], &["c"]), conflict);
+    assert_eq!(replace(&["a"], &[]), conflict);
+    assert_eq!(
+        ["a", "b", "c"].map(|key| desk.targets(X, key).len()),
+        [0, 1, 0]
+    );
+}
+
+#[test]
 fn the_alternate_gets_what_no_binding_matches() {
     let to = |name| move |it: &mut DeclaredExchange| it.alternate = Some(address(name));
     let exchanges = [exchange_with(X, to(Y)), exchange_with(Y, to(X))];

@@ -11,6 +11,8 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/credentials"
+	"github.com/aws/aws-sdk-go-v2/service/sns"
+	snstypes "github.com/aws/aws-sdk-go-v2/service/sns/types"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 )
@@ -50,6 +52,41 @@ func run(ctx context.Context, endpoint string) error {
 	var invalid *types.ReceiptHandleIsInvalid
 	if !errors.As(err, &invalid) {
 		return fmt.Errorf("want ReceiptHandleIsInvalid, not %w", err)
+	}
+	return fanOut(ctx, client, url)
+}
+
+// fanOut subscribes the queue to a topic, and publishes there.
+func fanOut(ctx context.Context, queues *sqs.Client, url *string) error {
+	same := queues.Options()
+	client := sns.New(sns.Options{BaseEndpoint: same.BaseEndpoint, Region: same.Region, Credentials: same.Credentials})
+	topic, err := client.CreateTopic(ctx, &sns.CreateTopicInput{Name: aws.String("news")})
+	if err != nil {
+		return err
+	}
+	_, err = client.Subscribe(ctx, &sns.SubscribeInput{
+		TopicArn:   topic.TopicArn,
+		Protocol:   aws.String("sqs"),
+		Endpoint:   aws.String("arn:aws:sqs:eu-west-1:default:orders"),
+		Attributes: map[string]string{"RawMessageDelivery": "true"},
+	})
+	if err != nil {
+		return err
+	}
+	news := &sns.PublishInput{TopicArn: topic.TopicArn, Message: aws.String("größe 🎉")}
+	if _, err := client.Publish(ctx, news); err != nil {
+		return err
+	}
+	answer, err := queues.ReceiveMessage(ctx, &sqs.ReceiveMessageInput{QueueUrl: url, WaitTimeSeconds: 10})
+	if err != nil || len(answer.Messages) != 1 || *answer.Messages[0].Body != *news.Message {
+		return fmt.Errorf("want the news, not %+v: %w", answer, err)
+	}
+	if _, err := client.DeleteTopic(ctx, &sns.DeleteTopicInput{TopicArn: topic.TopicArn}); err != nil {
+		return err
+	}
+	var missing *snstypes.NotFoundException
+	if _, err := client.Publish(ctx, news); !errors.As(err, &missing) {
+		return fmt.Errorf("want NotFoundException, not %w", err)
 	}
 	return nil
 }

@@ -6,6 +6,9 @@ import software.amazon.awssdk.auth.credentials.AwsBasicCredentials;
 import software.amazon.awssdk.auth.credentials.StaticCredentialsProvider;
 import software.amazon.awssdk.core.SdkBytes;
 import software.amazon.awssdk.regions.Region;
+import software.amazon.awssdk.services.sns.SnsClient;
+import software.amazon.awssdk.services.sns.model.NotFoundException;
+import software.amazon.awssdk.services.sns.model.PublishBatchRequestEntry;
 import software.amazon.awssdk.services.sqs.SqsClient;
 import software.amazon.awssdk.services.sqs.model.MessageAttributeValue;
 import software.amazon.awssdk.services.sqs.model.QueueDoesNotExistException;
@@ -28,6 +31,14 @@ final class Client {
       send(sqs, url);
       receive(sqs, url);
       errors(sqs, url);
+      try (var sns =
+          SnsClient.builder()
+              .endpointOverride(URI.create(arguments[0]))
+              .region(Region.EU_WEST_1)
+              .credentialsProvider(StaticCredentialsProvider.create(key))
+              .build()) {
+        fanOut(sns, sqs, url);
+      }
     }
     System.out.println("all good");
   }
@@ -66,6 +77,27 @@ final class Client {
     }
     check(found.get(BODY).get("price").stringValue().equals("1.50"), found);
     check(found.get(BODY).get("image").binaryValue().asByteArray()[1] == -1, found);
+  }
+
+  private static void fanOut(SnsClient sns, SqsClient sqs, String url) {
+    String topic = sns.createTopic(it -> it.name("news").tags(List.of())).topicArn();
+    String queue = "arn:aws:sqs:eu-west-1:default:orders";
+    var raw = Map.of("RawMessageDelivery", "true");
+    sns.subscribe(it -> it.topicArn(topic).protocol("sqs").endpoint(queue).attributes(raw));
+    var attributes = sns.getTopicAttributes(it -> it.topicArn(topic)).attributes();
+    check(attributes.get("SubscriptionsConfirmed").equals("1"), attributes);
+    var entry = PublishBatchRequestEntry.builder().id("a").message(BODY).build();
+    var batch = sns.publishBatch(it -> it.topicArn(topic).publishBatchRequestEntries(entry));
+    check(batch.successful().size() == 1 && batch.failed().isEmpty(), batch);
+    var messages = sqs.receiveMessage(it -> it.queueUrl(url).waitTimeSeconds(10)).messages();
+    check(messages.get(0).body().equals(BODY), messages);
+    sns.deleteTopic(it -> it.topicArn(topic));
+    try {
+      sns.publish(it -> it.topicArn(topic).message("late"));
+      check(false, "there is such a topic");
+    } catch (NotFoundException expected) {
+      // The type is what programs catch.
+    }
   }
 
   private static void errors(SqsClient sqs, String url) {

@@ -50,9 +50,17 @@ def millrace() -> Iterator[Any]:
                 broker.kill()
 
 
+@pytest.fixture(scope="session")
+def topics() -> Any:
+    """A client for SNS."""
+    return boto3.Session().client("sns", region_name="us-east-1")
+
+
 @pytest.fixture(autouse=True)
-def no_queues(millrace: Any) -> None:
-    """Deletes the queues of earlier tests."""
+def no_queues(millrace: Any, topics: Any) -> None:
+    """Deletes the queues and topics of earlier tests."""
+    for arn in topics.get_paginator("list_topics").paginate().search("Topics[].TopicArn"):
+        topics.delete_topic(TopicArn=arn)
     for url in millrace.list_queues().get("QueueUrls", []):
         millrace.delete_queue(QueueUrl=url)
 

@@ -1,5 +1,6 @@
 // What a service does with the AWS SDK for JavaScript 3: node client.js http://HOST:PORT
 import assert from "node:assert/strict";
+import { NotFoundException, SNS } from "@aws-sdk/client-sns";
 import {
   DeleteMessageCommand,
   GetQueueUrlCommand,
@@ -53,6 +54,20 @@ assert.ok(found.has("second"));
 await assert.rejects(sqs.send(new GetQueueUrlCommand({ QueueName: "none" })), QueueDoesNotExist);
 const invented = new DeleteMessageCommand({ QueueUrl, ReceiptHandle: "invented" });
 await assert.rejects(sqs.send(invented), ReceiptHandleIsInvalid);
+
+const sns = new SNS(options);
+const { TopicArn } = await sns.createTopic({ Name: "news", Tags: [], Attributes: {} });
+const Endpoint = "arn:aws:sqs:eu-west-1:default:orders";
+const Attributes = { FilterPolicy: '{"price": [1.5]}' };
+const { SubscriptionArn } = await sns.subscribe({ TopicArn, Protocol: "sqs", Endpoint, Attributes });
+assert.equal((await sns.getSubscriptionAttributes({ SubscriptionArn })).Attributes.Endpoint, Endpoint);
+await sns.publish({ TopicArn, Message: "filtered out" });
+const news = [{ Id: "a", Message: "news", MessageAttributes: attributes }];
+const { Successful } = await sns.publishBatch({ TopicArn, PublishBatchRequestEntries: news });
+const { Messages } = await sqs.send(new ReceiveMessageCommand({ QueueUrl, WaitTimeSeconds: 10 }));
+assert.equal(JSON.parse(Messages[0].Body).MessageId, Successful[0].MessageId);
+await sns.deleteTopic({ TopicArn });
+await assert.rejects(sns.publish({ TopicArn, Message: "late" }), NotFoundException);
 
 // The SDK notices by the time in the refusal that its own clock is wrong.
 const now = Date.now;

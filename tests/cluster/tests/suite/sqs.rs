@@ -12,7 +12,7 @@ use millrace_test_kit::broker::Node;
 use millrace_test_kit::program;
 use serde_json::json;
 
-use crate::given;
+use crate::{given, sqs_clients};
 
 const TOPOLOGY: &str = r#"
 apiVersion: millrace.dev/v1alpha1
@@ -69,6 +69,42 @@ pub(crate) async fn serve(python: PathBuf) -> Result<()> {
         .collect();
     let image = Value::Binary(vec![0, 255].into());
     assert_eq!(values, [Value::Integer(8), image]);
+    broker.stop().await
+}
+
+const FANOUT: &str = "
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata: {name: declared}
+spec: {storage: None, type: Fanout}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: small}
+spec: {bindings: [{topic: {name: declared}}], limits: {maxMessages: 1}}
+";
+const FANOUT_RIGHTS: &str = "
+users:
+- {name: owner, token: of-owner, accessKey: {id: AKOWNER, secret: secret-of-owner}}
+- {name: sender, token: of-sender, accessKey: {id: AKSENDER, secret: secret-of-sender}}
+rights:
+- users: [owner]
+  verbs: [publish, consume, browse, declare, manage]
+  queues: [default/*]
+  topics: [default/*]
+- {users: [sender], verbs: [publish], topics: [default/forms], queues: [default/*]}
+";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_fans_out_through_sns() -> Result<()> {
+    let mut service = Command::new(python().await?);
+    let mut node = Node::new(FANOUT)?.with(["--client-objects", "20"]);
+    let access = node.file("access.yaml");
+    std::fs::write(&access, FANOUT_RIGHTS)?;
+    node.set(["--auth", access.to_str().context("the path is no text")?]);
+    let (broker, url) = sqs_clients::start(&mut node).await?;
+    service.arg(sqs_clients::script("sns.py")).arg(url);
+    sqs_clients::succeed(service).await?;
     broker.stop().await
 }
 

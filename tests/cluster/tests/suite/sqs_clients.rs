@@ -26,7 +26,8 @@ users:
   token: of-service
   accessKey: {id: AKSERVICE, secret: secret-of-service}
 rights:
-- {users: [service], verbs: [publish, consume], queues: [default/orders]}
+- {users: [service], verbs: [publish, consume, declare], queues: [default/orders]}
+- {users: [service], verbs: [publish, consume, declare], topics: [default/news]}
 ";
 
 /// Path of a file of the clients.
@@ -36,7 +37,7 @@ fn source(name: &str) -> PathBuf {
 }
 
 /// Starts a broker with the port for SQS, and returns its URL.
-async fn start(node: &mut Node) -> Result<(Broker, String)> {
+pub(crate) async fn start(node: &mut Node) -> Result<(Broker, String)> {
     node.set(["--sqs-listen", "127.0.0.1:0"]);
     let broker = node.start().await?;
     let address = broker.addresses().sqs.context("the port for SQS")?;
@@ -44,7 +45,7 @@ async fn start(node: &mut Node) -> Result<(Broker, String)> {
 }
 
 /// Runs a client to its end. Its last line has to be `all good`.
-async fn succeed(mut client: Command) -> Result<()> {
+pub(crate) async fn succeed(mut client: Command) -> Result<()> {
     // Without this, an SDK may ask the machine's cloud for settings.
     client.env("AWS_EC2_METADATA_DISABLED", "true");
     let said = program::run(client, "").await?;
@@ -55,7 +56,7 @@ async fn succeed(mut client: Command) -> Result<()> {
 
 /// Runs a client that signs its requests, against a broker that checks the signatures.
 async fn signing(mut client: Command) -> Result<()> {
-    let mut node = Node::new(TOPOLOGY)?;
+    let mut node = Node::new(TOPOLOGY)?.with(["--client-objects", "10"]);
     let access = node.file("access.yaml");
     fs::write(&access, ACCESS)?;
     node.set(["--auth", access.to_str().context("the path is no text")?]);
@@ -116,13 +117,20 @@ async fn a_service_with_the_sdk_for_java_works() -> Result<()> {
 /// Celery creates its queue by itself.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_celery_worker_retries_and_waits() -> Result<()> {
+    with_celery("sqs_celery.py").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kombu_fans_out_through_sns() -> Result<()> {
+    with_celery("sns_kombu.py").await
+}
+
+async fn with_celery(name: &str) -> Result<()> {
     let python = Environment::Celery.interpreter().await?;
     let mut node = Node::new(TOPOLOGY)?.with(["--client-objects", "10"]);
     let (broker, url) = start(&mut node).await?;
     let mut worker = Command::new(python);
-    worker
-        .arg(script("sqs_celery.py"))
-        .arg(url.replace("http://", ""));
+    worker.arg(script(name)).arg(url.replace("http://", ""));
     succeed(worker).await?;
     broker.stop().await
 }

@@ -1,0 +1,71 @@
+"""Random filter policies must select the same messages as in Moto."""
+
+import json
+import random
+from typing import Any
+
+import boto3
+from moto.sns.utils import FilterPolicyMatcher
+
+TEXTS = ["a", "A", "ab", "b", "a%", "a_", "'", "!a"]
+NUMBERS = [-2, 0, 1, 1.5, 10]
+
+
+def random_policy(chance: random.Random, depth: int) -> dict[str, Any]:
+    text, number = chance.choice(TEXTS), chance.choice(NUMBERS)
+    exists = {"exists": chance.random() < 0.5}
+    of_text = [
+        {it: chance.choice(TEXTS)}
+        for it in ("prefix", "suffix", "equals-ignore-case", "anything-but")
+    ]
+    bounds = [[chance.choice(["=", "<", "<=", ">", ">="]), number], [">", number, "<=", number + 2]]
+    conditions = {
+        "text": [text, exists, *of_text, {"anything-but": {"prefix": text}}],
+        "number": [number, exists, {"anything-but": [number]}, *({"numeric": it} for it in bounds)],
+        "list": [text, exists, chance.choice(TEXTS)],
+    }
+    names = chance.sample(list(conditions), chance.randint(1, 2))
+    policy: dict[str, Any] = {
+        it: chance.sample(conditions[it], chance.randint(1, 2)) for it in names
+    }
+    if depth and chance.random() < 0.3:
+        policy["$or"] = [random_policy(chance, depth - 1) for _ in range(2)]
+    return policy
+
+
+def random_attributes(chance: random.Random) -> dict[str, tuple[str, Any]]:
+    values = {
+        "text": ("String", chance.choice(TEXTS)),
+        "number": ("Number", chance.choice(NUMBERS)),
+        "list": ("String.Array", json.dumps(chance.sample(TEXTS, 3))),
+    }
+    return {name: values[name] for name in chance.sample(list(values), chance.randint(2, 3))}
+
+
+def test_random_policies_select_as_in_moto(millrace: Any) -> None:
+    sns, chance = boto3.client("sns", region_name="us-east-1"), random.Random(1)
+    topic = sns.create_topic(Name="random")["TopicArn"]
+    url = millrace.create_queue(QueueName="random")["QueueUrl"]
+    made = sns.subscribe(TopicArn=topic, Protocol="sqs", Endpoint=topic.replace("sns", "sqs"))
+    subscription = {"SubscriptionArn": made["SubscriptionArn"], "AttributeName": "FilterPolicy"}
+    expected, found = set(), set()
+    for _ in range(200):
+        policy, entries = random_policy(chance, 1), []
+        sns.set_subscription_attributes(**subscription, AttributeValue=json.dumps(policy))
+        for place in range(10):
+            values = random_attributes(chance)
+            case = f"{policy} {values}"
+            sent = {
+                name: {"DataType": kind, "StringValue": str(it)}
+                for name, (kind, it) in values.items()
+            }
+            entries.append({"Id": str(place), "Message": case, "MessageAttributes": sent})
+            seen = {name: {"Type": kind, "Value": it} for name, (kind, it) in values.items()}
+            if FilterPolicyMatcher(policy, None).matches(seen, ""):
+                expected.add(case)
+        sns.publish_batch(TopicArn=topic, PublishBatchRequestEntries=entries)
+    wanted = {"QueueUrl": url, "MaxNumberOfMessages": 10, "WaitTimeSeconds": 2}
+    while messages := millrace.receive_message(**wanted).get("Messages"):
+        found.update(json.loads(it["Body"])["Message"] for it in messages)
+    assert len(expected) > 300
+    assert found == expected
