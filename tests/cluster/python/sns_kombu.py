@@ -2,7 +2,7 @@
 
 import sys
 
-from kombu import Connection, Exchange, Queue
+from kombu import Connection, Exchange, Message, Queue
 
 OPTIONS = {
     "is_secure": False,
@@ -15,7 +15,7 @@ queues = [Queue(name, exchange) for name in ("one", "two")]
 found = []
 
 
-def take(body, message) -> None:
+def take(body: object, message: Message) -> None:
     found.append(body)
     message.ack()
 

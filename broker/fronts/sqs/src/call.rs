@@ -47,6 +47,8 @@ pub(crate) struct Call {
     /// Beginning of queue URLs, by which the client reaches this cluster.
     base: String,
     pub(crate) region: String,
+    /// True for Terraform's provider, which refuses a topic's ARN without an account id.
+    pub(crate) wants_account_id: bool,
     /// The header `X-Amzn-Trace-Id`, which tracing libraries set.
     pub(crate) trace: Option<String>,
 }
@@ -144,6 +146,8 @@ impl Call {
             namespace: namespace.unwrap_or_else(|| front.settings.namespace.clone()),
             base: format!("{scheme}://{}", host.unwrap_or_else(|| "localhost".into())),
             region: signature.map_or(REGION, |it| it.region).to_owned(),
+            wants_account_id: header(USER_AGENT.as_str())
+                .is_some_and(|it| it.contains("terraform-provider-aws")),
             trace: header("x-amzn-trace-id"),
             front,
             caller: caller.awaiting_leader(LEADER_WAIT),

@@ -29,9 +29,7 @@ impl QueueName {
     /// Creates the name from its parts. An AWS account id stands for the client's own namespace, so
     /// that URLs in the settings of a program keep working.
     pub(crate) fn new(account: &str, name: &str, own: &str) -> Self {
-        let is_account =
-            account.len() == ACCOUNT_DIGITS && account.bytes().all(|b| b.is_ascii_digit());
-        let namespace = if is_account || account.is_empty() {
+        let namespace = if is_account_id(account) || account.is_empty() {
             own
         } else {
             account
@@ -95,6 +93,10 @@ impl QueueName {
         });
         found
     }
+}
+
+pub(crate) fn is_account_id(text: &str) -> bool {
+    text.len() == ACCOUNT_DIGITS && text.bytes().all(|b| b.is_ascii_digit())
 }
 
 /// Whether messages of a queue are ordered by their group.

@@ -457,15 +457,7 @@ async fn relay(client: Client, how: Relay, mut stopped: watch::Receiver<bool>) {
         let handler = |delivery: Arc<Delivery>| {
             let (client, to) = (client.clone(), how.to.clone());
             async move {
-                pass(
-                    client.commit().accept(&delivery),
-                    to.clone(),
-                    &delivery.message,
-                )
-                .await?;
-                if delivery.is_lost() {
-                    say(&json!({"event": "failed", "address": to, "reason": "the lease is lost"}));
-                }
+                pass(client.commit().accept(&delivery), to, &delivery.message).await?;
                 Ok(())
             }
         };

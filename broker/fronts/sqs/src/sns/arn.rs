@@ -5,7 +5,7 @@ use millrace_types::{Address, NAME_BYTES_MAX, NAMESPACE_BYTES_MAX};
 use super::invalid;
 use crate::call::Call;
 use crate::fault::Fault;
-use crate::names::{FIFO, QueueName, decode, encode};
+use crate::names::{FIFO, QueueName, decode, encode, is_account_id};
 
 #[derive(Clone, Debug)]
 pub(super) struct TopicArn {
@@ -18,8 +18,12 @@ impl TopicArn {
     /// A topic of the client's namespace.
     pub(super) fn named(call: &Call, name: &str) -> Self {
         let (region, namespace) = (&call.region, call.namespace.clone());
+        let account = match call.wants_account_id && !is_account_id(&namespace) {
+            true => "000000000000",
+            false => namespace.as_str(),
+        };
         Self {
-            text: format!("arn:aws:sns:{region}:{namespace}:{}", encode(name)),
+            text: format!("arn:aws:sns:{region}:{account}:{}", encode(name)),
             address: Address::Topic {
                 namespace,
                 name: name.to_owned(),
