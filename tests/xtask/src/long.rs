@@ -117,12 +117,7 @@ impl Area {
             Self::Kafka => {
                 report.run("kafka", &[], || nextest::run(house, Group::KafkaClients));
             }
-            Self::Sqs => {
-                report.run("sdks", &[], || nextest::run(house, Group::SqsClients));
-                report.run("moto", &[Need::Python, Need::Namespaces], || moto(house));
-                let needs = [Need::Micromamba, Need::Namespaces];
-                report.run("terraform", &needs, || terraform(house));
-            }
+            Self::Sqs => sqs(house, report),
             Self::Rabbitmq => {
                 let scenarios = || nextest::run(house, Group::RabbitmqClients);
                 report.run("rabbitmq scenarios", &[], scenarios);
@@ -219,6 +214,13 @@ fn moto(house: &House) -> Result<Tally> {
     let mut script = house.command(house.root().join("tests/cluster/sqs/moto/run"));
     script.arg(house.binary("millrace"));
     Tally::count(script.arg(house.cache().join("moto")).arg("--quiet"))
+}
+
+fn sqs(house: &House, report: &mut Report) {
+    report.run("sdks", &[], || nextest::run(house, Group::SqsClients));
+    report.run("moto", &[Need::Python, Need::Namespaces], || moto(house));
+    let needs = [Need::Micromamba, Need::Namespaces];
+    report.run("terraform", &needs, || terraform(house));
 }
 
 fn terraform(house: &House) -> Result<Tally> {

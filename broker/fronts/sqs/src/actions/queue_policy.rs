@@ -27,7 +27,7 @@ pub(super) fn read(text: &str) -> Result<String, Fault> {
     };
     if !each(&policy["Statement"]).iter().all(lets_sns_send) {
         return Err(Fault::unsupported(
-            "The attribute Policy may only allow SNS to send: permissions are those of the cluster.",
+            "The attribute Policy may only allow SNS to send: the cluster has the permissions.",
         ));
     }
     Ok(policy.to_string())
