@@ -30,7 +30,7 @@ pub use step::{
 /// What the commands and questions about commits need.
 pub const NEEDS: Needs = Needs {
     level: TRANSACTIONS_LEVEL,
-    field: "a commit",
+    field: "Commit",
 };
 /// Upper bound of the copies that one commit makes.
 pub const COMMIT_COPIES_MAX: usize = 10_000;

@@ -13,6 +13,7 @@ mod catalogue_scale;
 mod classes;
 mod client_sessions;
 mod clients;
+mod commits;
 mod compaction;
 mod dead_letters;
 mod dedup;

@@ -140,3 +140,48 @@ async fn only_its_own_user_resumes_a_session_through_any_node() {
     }
     join_all(nodes.iter_mut().map(Node::stop)).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_part_of_a_commit_needs_its_right_and_ids_belong_to_their_users() {
+    let (node, held) = delivered().await;
+    let mut client = v1::committer_client::CommitterClient::new(node.clients().await);
+    let accepting = |held: &[v1::Delivery]| v1::CommitRequest {
+        id: "the same".into(),
+        settlements: vec![settlement(Outcome::Accept, held)],
+        sender: "one home".into(),
+        ..Default::default()
+    };
+    let (mut publishing, mut moving) = (accepting(&held[..1]), accepting(&held[..1]));
+    publishing.publishes.push(v1::CommitPublish {
+        address: QUEUE.into(),
+        ..Default::default()
+    });
+    let cursor = v1::CommitCursor {
+        topic: "topic/test/events".into(),
+        next: 1,
+        ..Default::default()
+    };
+    moving.cursors = Some(v1::CommitCursors {
+        group: "workers".into(),
+        cursors: vec![cursor],
+        ..Default::default()
+    });
+
+    for (request, part) in [
+        (accepting(&held), "tags[1]"),
+        (publishing, "publishes[0]"),
+        (moving, "cursors"),
+    ] {
+        let status = client.commit(by("of-ann", request)).await.unwrap_err();
+        let error = millrace_cluster::detail(&status).unwrap();
+        assert_eq!(
+            (&*error.reason, &*error.metadata["part"]),
+            ("FORBIDDEN", part)
+        );
+    }
+    assert_eq!(settle(&node, "of-ann", &held[..1]).await.settled, 1);
+    for (token, duplicate) in [("of-ann", false), ("of-bob", false), ("of-ann", true)] {
+        let answer = client.commit(by(token, accepting(&[]))).await.unwrap();
+        assert_eq!(answer.get_ref().duplicate, duplicate);
+    }
+}

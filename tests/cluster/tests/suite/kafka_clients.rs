@@ -2,6 +2,7 @@
 //! --long kafka`. The name of a test says which language it needs.
 
 mod across;
+mod chain;
 mod frameworks;
 mod verifiable;
 

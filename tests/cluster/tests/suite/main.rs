@@ -8,6 +8,7 @@ mod bad_input;
 mod bad_volume;
 mod closing;
 mod command_line;
+mod commit;
 mod conformance;
 mod crash;
 mod damage;
