@@ -266,7 +266,7 @@ impl PublishLayer {
     }
 
     /// Repeats a step by the retry policy of the entrance.
-    async fn outlasting<T, F>(
+    pub(super) async fn outlasting<T, F>(
         &self,
         entrance: &Entrance<'_>,
         step: impl Fn() -> F,

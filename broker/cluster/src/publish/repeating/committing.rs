@@ -8,7 +8,7 @@ use millrace_engine::commit::ExchangeWay;
 use millrace_engine::outbox::{LaneTarget, TargetKind};
 use millrace_node::{CatalogueView, CommitCopies, LiveMessage, PlannedCommit, WhenFull};
 use millrace_proto::v1;
-use millrace_types::{Address, Qos, Refusal};
+use millrace_types::{Address, ErrorCode, Qos, Refusal};
 use prost::Message as _;
 
 use super::ADDRESSES_MAX;
@@ -95,7 +95,8 @@ impl Committing {
 }
 
 impl Publishable for Committing {
-    type Plan = Destinations;
+    /// A commit pays for all its messages at once, so that one that is refused pays for none.
+    type Plan = (Destinations, Amount);
 
     fn lookup(&self) -> Lookup {
         Lookup::Catalogue(self.wanted.partition)
@@ -109,7 +110,7 @@ impl Publishable for Committing {
         mut self,
         cluster: &PublishLayer,
         view: &CatalogueView,
-    ) -> Result<(Destinations, Amount), Refusal> {
+    ) -> Result<(Self::Plan, Amount), Refusal> {
         let (mut all, amount) = self.single().plan(cluster, view)?;
         let address = &self.wanted.address;
         if let Some(partition) = self.wanted.partition.filter(|_| !address.is_queue()) {
@@ -117,14 +118,14 @@ impl Publishable for Committing {
                 (copy.shard, copy.log.id) = view.require_partition(address, partition)?;
             }
         }
-        Ok((all, amount))
+        Ok(((all, amount), Amount::default()))
     }
 
     fn route(
         mut self,
         cluster: &PublishLayer,
         router: &mut Router<'_>,
-    ) -> Result<(Destinations, Amount), Refusal> {
+    ) -> Result<(Self::Plan, Amount), Refusal> {
         let (mut all, mut amount) = self.single().route(cluster, router)?;
         let wanted = self.wanted;
         if let Some(refusal) = all.refusal() {
@@ -150,7 +151,7 @@ impl Publishable for Committing {
                 }
             }
         }
-        Ok((all, amount))
+        Ok(((all, amount), Amount::default()))
     }
 }
 
@@ -170,11 +171,12 @@ impl PublishLayer {
             _ => Entrance::Stream(&rights),
         };
         let mut routes = CommitRoutes::default();
+        let mut costs: BTreeMap<String, (Address, Amount)> = BTreeMap::new();
         for (at, wanted) in messages.into_iter().enumerate() {
             let (address, is_optional) = (wanted.address.clone(), wanted.is_optional);
             let one = Committing { wanted, spread };
             let prepared = self.prepare(entrance, &address, one, Payment::InParts);
-            let (all, view) = match prepared.await {
+            let ((all, amount), view) = match prepared.await {
                 Ok(prepared) => prepared.into_parts(),
                 Err(refusal) if is_optional && is_missing_queue(&refusal) => {
                     routes.counts.push(0);
@@ -182,6 +184,12 @@ impl PublishLayer {
                 }
                 Err(refusal) => return Err(of_publish(refusal, at)),
             };
+            if self.has_quotas() && amount.messages > 0 {
+                let cost = costs.entry(address.namespace().to_owned());
+                let (_, sum) = cost.or_insert((address.clone(), Amount::default()));
+                sum.messages += amount.messages;
+                sum.bytes += amount.bytes;
+            }
             for copy in &all.shards.copies {
                 routes.first.entry(copy.log.address.clone()).or_insert(at);
             }
@@ -189,6 +197,11 @@ impl PublishLayer {
             routes.counts.push(u32::try_from(count).unwrap_or(u32::MAX));
             let added = self.add_copies(&view, all, &mut commit.copies);
             added.map_err(|refusal| of_publish(refusal, at))?;
+        }
+        for (address, amount) in costs.into_values() {
+            let charge = || self.charge(caller, &address, amount, Payment::InParts);
+            let charged = Box::pin(self.outlasting(entrance, charge)).await;
+            charged.map_err(|refusal| unless_too_large(refusal, amount))?;
         }
         Ok(routes)
     }
@@ -236,10 +249,25 @@ impl PublishLayer {
     }
 }
 
+/// No wait helps a commit that is larger than the whole quota of its namespace.
+fn unless_too_large(refusal: Refusal, amount: Amount) -> Refusal {
+    let detail = |key: &str| refusal.metadata.get(key).map(String::as_str);
+    let limit = detail("limit").and_then(|it| it.parse::<u64>().ok());
+    let Some(limit) = limit.filter(|it| detail("what") == Some("bytes") && *it < amount.bytes)
+    else {
+        return refusal;
+    };
+    let bytes = amount.bytes;
+    Refusal {
+        code: ErrorCode::LimitReached,
+        message: format!("the commit has {bytes} bytes, and its namespace may keep {limit}"),
+        ..refusal
+    }
+}
+
 /// A queue that is hidden from the caller has the same code, but is not missing.
 fn is_missing_queue(refusal: &Refusal) -> bool {
-    refusal.code == millrace_types::ErrorCode::NoSuchQueue
-        && !refusal.metadata.contains_key("principal")
+    refusal.code == ErrorCode::NoSuchQueue && !refusal.metadata.contains_key("principal")
 }
 
 fn of_publish(refusal: Refusal, at: usize) -> Refusal {

@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use futures::StreamExt as _;
 use futures::future::join;
 use millrace_client::{
-    Client, ConsumerOptions, GroupOptions, HandlerError, ReadOptions, StoredMessage,
+    Client, ConsumerOptions, GroupOptions, HandlerError, Position, ReadOptions, StoredMessage,
 };
 use millrace_test_kit::nodes::Nodes;
 use millrace_test_kit::wait;
@@ -112,11 +112,20 @@ async fn consume_queues(client: &Client) {
     }
 }
 
+const fn earliest(messages_max: u32) -> ReadOptions {
+    ReadOptions {
+        partition: 0,
+        from: Position::Earliest,
+        messages_max,
+        bytes_max: 0,
+    }
+}
+
 async fn await_results(client: &Client, count: u64) -> Result<()> {
     let mut seen = 0;
     while seen < count {
         let more = async || {
-            let read = client.reader(OUTPUT).read(ReadOptions::default()).await;
+            let read = client.reader(OUTPUT).read(earliest(1)).await;
             Ok(read
                 .ok()
                 .map(|it| it.available.end)
@@ -166,13 +175,7 @@ async fn each_result_appears_once_although_a_broker_and_the_workers_are_killed()
 
     run(&mut nodes, COUNT, 1).await?;
 
-    let read = async || {
-        let all = ReadOptions {
-            messages_max: 10_000,
-            ..ReadOptions::default()
-        };
-        Ok(client.reader(OUTPUT).read(all).await.ok())
-    };
+    let read = async || Ok(client.reader(OUTPUT).read(earliest(10_000)).await.ok());
     let mut results = Vec::new();
     for result in wait::until("the results", given::SOON, read)
         .await?
