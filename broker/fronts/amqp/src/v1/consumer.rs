@@ -110,7 +110,6 @@ impl LinkConsumer {
     /// Serves the link. Its unsettled messages are back in the queue when this returns.
     pub(super) async fn run(mut self: Box<Self>, link: &mut SendingEnd) -> Result<Parting, Fault> {
         let result = self.serve(link).await;
-        link.end.session.forget(link.end.handle);
         // If this is refused, the end of the session gives the messages back.
         self.send_gathered().ok();
         match &result {

@@ -20,6 +20,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use millrace_cluster::{CopyCount, Shortfall};
 use millrace_proto::v1;
 use millrace_types::{Address, Applied, ErrorCode, Refusal};
+use prost::Message as _;
 use tokio::time::{Instant, sleep};
 
 use super::address::{Node, NodeKind};
@@ -232,7 +233,14 @@ impl Publisher<'_> {
                 };
                 self.link
                     .settle(id, DeliveryState::TransactionalState(state));
-                let memory = one.arrived.memory;
+                // The properties are kept as they came, and once more as native fields.
+                let copied = (*converted)
+                    .as_ref()
+                    .map_or(0, |(_, it)| it.encoded_len() - it.payload.len());
+                let memory = one.arrived.memory.map(|it| {
+                    let bytes = it.bytes() + copied as u64;
+                    it.fit(bytes)
+                });
                 enlistment.fill((*converted).map(|(node, message)| StagedSend {
                     node,
                     message,

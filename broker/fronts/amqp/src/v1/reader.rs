@@ -71,8 +71,12 @@ struct OpenLink {
     inbox: LinkInbox,
     incomplete: Option<Assembly>,
     ended: CancellationToken,
-    _handle: Arc<TakenNumber>,
+    _handle: Arc<LinkHandle>,
 }
+
+/// Lasts until both sides have ended a link. Its deliveries stay known for as long, so that a
+/// transaction fails if it accepts one whose lease has ended with the link.
+struct LinkHandle(TakenNumber, Arc<Session>);
 
 enum LinkInbox {
     Sender(InboxSender<ToSender>),
@@ -206,10 +210,11 @@ impl FrameReader {
             return Err(fault.named("amqp:session:handle-in-use"));
         }
         let (container, client) = (Arc::clone(&self.container), &self.container.client);
-        let handle = Arc::new(open.handles.take(client, remote, LINK_BYTES + 4 * bytes)?);
+        let number = open.handles.take(client, remote, LINK_BYTES + 4 * bytes)?;
+        let handle = Arc::new(LinkHandle(number, Arc::clone(&open.session)));
         let memory = client.keep("a link", DECODED_FACTOR * bytes)?;
         let session = Arc::clone(&open.session);
-        let end = LinkEnd::new(container, session, handle.value.into(), &asked, memory);
+        let end = LinkEnd::new(container, session, handle.0.value.into(), &asked, memory);
         let (name, ended) = (asked.name.clone(), CancellationToken::new());
         let (inbox, serving) = match asked.role {
             Role::Receiver => start_sender(end, Box::new(asked)),
@@ -259,7 +264,7 @@ impl FrameReader {
             )));
         };
         let (inbox, share, earlier) = (inbox.clone(), *share, link.incomplete.take());
-        if transfer.aborted || inbox.is_closed() {
+        if transfer.aborted {
             inbox.send(ToReceiver::Aborted {
                 _place: place(&self.places).await,
             });
@@ -381,6 +386,12 @@ impl OpenLink {
             LinkInbox::Sender(inbox) => inbox.send(ToSender::Part(parting)),
             LinkInbox::Receiver(inbox, _) => inbox.send(ToReceiver::Part(parting)),
         };
+    }
+}
+
+impl Drop for LinkHandle {
+    fn drop(&mut self) {
+        self.1.forget(self.0.value.into());
     }
 }
 
