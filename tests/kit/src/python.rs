@@ -25,6 +25,8 @@ pub enum Environment {
     Kubernetes,
     /// pika, a client of RabbitMQ.
     Pika,
+    /// Qpid Proton, a client of AMQP 1.0. Its installation needs a C compiler.
+    Proton,
     /// paho-mqtt, and pika for its requests.
     Mqtt,
     /// A client for each protocol, for the demonstration.
@@ -47,6 +49,7 @@ impl Environment {
             Self::Celery => "celery",
             Self::Kubernetes => "kubernetes",
             Self::Pika => "pika",
+            Self::Proton => "proton",
             Self::Mqtt => "mqtt",
             Self::Demo => "demo",
             Self::Recorded => "recorded",

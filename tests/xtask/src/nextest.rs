@@ -94,7 +94,7 @@ const GROUPS: &[(Group, &str)] = &[
     ),
     (
         Group::RabbitmqClients,
-        "binary(suite) & test(/^rabbitmq_clients::|^fronts::amqp::a_rolling_/)",
+        "binary(suite) & test(/^rabbitmq_clients::|^fronts::amqp1?::a_rolling_/)",
     ),
     (
         Group::MqttClients,

@@ -67,7 +67,7 @@ async fn settled(node: &Node, holds: impl Fn(v1::QueueStats) -> bool) {
 async fn bad_frames_close_the_connection_with_their_codes() {
     let (_node, address) = node().await;
     let mut other = Wire(tokio::net::TcpStream::connect(address).await.unwrap());
-    other.send(b"AMQP\x03\x01\0\0").await;
+    other.send(b"AMQP\x01\x01\0\x0a").await;
     let mut answer = Vec::new();
     within(other.0.read_to_end(&mut answer)).await.unwrap();
     assert_eq!(answer, b"AMQP\0\0\x09\x01");

@@ -52,6 +52,11 @@ async fn the_java_client_compiles_and_passes_its_linters() -> Result<()> {
     java::client().await.map(drop)
 }
 
+#[tokio::test]
+async fn proton_compiles() -> Result<()> {
+    python::Environment::Proton.interpreter().await.map(drop)
+}
+
 /// Checks files and directories of the repository with gofmt, which succeeds whatever it finds.
 async fn go_is_formatted(paths: &[impl AsRef<str>]) -> Result<()> {
     let mut gofmt = Command::new("gofmt");

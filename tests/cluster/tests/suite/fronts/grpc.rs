@@ -31,7 +31,7 @@ pub(crate) struct Grpc {
     runtime: Option<Runtime>,
     handle: Handle,
     client: Client,
-    publisher: Option<Publisher>,
+    publishers: BTreeMap<&'static str, Publisher>,
     consumer: Option<Consumer>,
     held: BTreeMap<Receipt, Delivery>,
 }
@@ -60,7 +60,7 @@ impl Front for Grpc {
 
 impl Driver for Grpc {
     async fn publish(&mut self, queue: Queue, messages: &[Outgoing]) -> Result<Vec<Answer>> {
-        let publisher = self.publisher.get_or_insert_with(|| {
+        let publisher = self.publishers.entry(queue.name).or_insert_with(|| {
             let _inside = self.handle.enter();
             let options = PublisherOptions::default();
             self.client.publisher(queue.address(), options)
@@ -149,7 +149,7 @@ impl Grpc {
             client: Client::connect(options)?,
             runtime: Some(runtime),
             handle: handle.clone(),
-            publisher: None,
+            publishers: BTreeMap::new(),
             consumer: None,
             held: BTreeMap::new(),
         })

@@ -1,0 +1,72 @@
+//! The scenarios through AMQP 1.0, with Proton. It knows one address, as that of a Service, with
+//! three brokers behind it.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Result;
+use millrace_cluster_tests::python::Environment;
+use millrace_test_kit::broker::Node;
+use millrace_test_kit::fronts::{Connection, Front, Habits, Subprocess};
+use millrace_test_kit::nodes::Nodes;
+use millrace_test_kit::{ports, program};
+
+use super::amqp::Amqp;
+
+millrace_test_kit::scenarios!(Amqp1);
+millrace_test_kit::bad_days!(super::Amqp1);
+
+const TOPOLOGY: &str = "
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: unused}
+spec: {}
+";
+
+pub(crate) struct Amqp1;
+
+impl Front for Amqp1 {
+    type Driver = Subprocess;
+
+    const HABITS: Habits = Habits {
+        unauthorized: "amqp:unauthorized-access",
+        over_quota: "amqp:resource-limit-exceeded",
+        ..Amqp::HABITS
+    };
+
+    fn listen(node: &mut Node, address: SocketAddr) {
+        Amqp::listen(node, address);
+    }
+
+    async fn connect(connection: &Connection) -> Result<Subprocess> {
+        let mut driver = proton("python/amqp1_driver.py", &[connection.service]).await?;
+        driver.args(&connection.token_file);
+        Subprocess::start(driver)
+    }
+}
+
+async fn proton(script: &str, addresses: &[SocketAddr]) -> Result<Command> {
+    let ports: Vec<String> = addresses.iter().map(|it| it.port().to_string()).collect();
+    let mut command = Command::new(Environment::Proton.interpreter().await?);
+    command
+        .arg("-B")
+        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join(script));
+    command.arg(ports.join(","));
+    Ok(command)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn links_keep_their_rules_at_any_of_three_nodes() -> Result<()> {
+    let addresses = [ports::free()?, ports::free()?, ports::free()?];
+    let cases = proton("python/amqp1_links.py", &addresses).await?;
+    let mut nodes = Nodes::new(3, TOPOLOGY, &[["--client-objects", "100"]]).await?;
+    for (node, address) in addresses.into_iter().enumerate() {
+        Amqp1::listen(nodes.disk(node), address);
+    }
+    nodes.disk(2).set(["--amqp-create-queues", "false"]);
+    nodes.start_all().await?;
+    nodes.whole().await?;
+    program::succeed(cases).await?;
+    nodes.all_run()
+}
