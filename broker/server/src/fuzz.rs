@@ -6,7 +6,7 @@ use millrace_node::TopologyDelta;
 use millrace_proto::v1;
 use millrace_types::Refusal;
 
-pub use millrace_amqp::fuzz::frames as amqp_frames;
+pub use millrace_amqp::fuzz::{amqp1_frames, frames as amqp_frames};
 pub use millrace_cluster::argument::address;
 pub use millrace_cluster::fuzz::{batch, message};
 pub use millrace_grpc::fuzz::{error, lease, position, settlements};

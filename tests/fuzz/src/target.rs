@@ -2,8 +2,8 @@
 
 use crate::allocation;
 use crate::targets::{
-    amqp, backup, catalogue, commands, directory, journal, kafka, mqtt, peers, records, routing,
-    selector, tag, texts, wire, yaml,
+    amqp, amqp1, backup, catalogue, commands, directory, journal, kafka, mqtt, peers, records,
+    routing, selector, tag, texts, wire, yaml,
 };
 
 /// A function under test, and the promises that it checks.
@@ -29,7 +29,7 @@ const ALLOCATED_BASE: usize = 64 << 20;
 const ALLOCATED_PER_BYTE: usize = 4096;
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 22] = [
+pub const TARGETS: [Target; 23] = [
     Target {
         name: "journal_files",
         promises: "a journal with any content opens or returns an error, also the second time",
@@ -121,6 +121,14 @@ pub const TARGETS: [Target; 22] = [
                    limit, and reach a consumer unchanged",
         check: amqp::check,
         seeds: amqp::seeds,
+        bytes_max: 2048,
+    },
+    Target {
+        name: "amqp1",
+        promises: "frames are decoded or refused; a message that is accepted breaks no native \
+                   limit, and its bare part reaches a consumer byte for byte",
+        check: amqp1::check,
+        seeds: amqp1::seeds,
         bytes_max: 2048,
     },
     Target {

@@ -1,6 +1,7 @@
 //! The fuzz targets, with a module for each kind of input.
 
 pub(crate) mod amqp;
+pub(crate) mod amqp1;
 pub(crate) mod backup;
 pub(crate) mod catalogue;
 pub(crate) mod commands;

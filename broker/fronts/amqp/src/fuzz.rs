@@ -6,6 +6,8 @@ use crate::arguments::{ConsumerArguments, QueueSettings};
 use crate::message::{self, Outbound};
 use crate::wire::{Content, ContentHeader, Frame, FrameKind, Method, Properties};
 
+pub use crate::v1::fuzz::amqp1_frames;
+
 /// Decodes all frames of a stream.
 ///
 /// # Panics

@@ -12,6 +12,8 @@ mod container;
 mod coordinator;
 mod encoded;
 mod frame;
+#[cfg(feature = "test-util")]
+pub(crate) mod fuzz;
 mod handshake;
 mod link;
 mod management;

@@ -39,7 +39,7 @@ pub(super) const APPLICATION_PROPERTIES: u8 = 0x74;
 const DATA: u8 = 0x75;
 const SEQUENCE: u8 = 0x76;
 pub(super) const VALUE: u8 = 0x77;
-const FOOTER: u8 = 0x78;
+pub(super) const FOOTER: u8 = 0x78;
 /// The symbolic descriptor and the type of each section, from `HEADER` on.
 const SECTIONS: [(&str, Option<u8>); 9] = [
     ("amqp:header:list", Some(LIST)),
@@ -165,7 +165,7 @@ impl Inbound {
         matches!(kind.integer::<u8>(), Some(1 | 3))
     }
 
-    fn raw(&self, code: u8) -> &[u8] {
+    pub(super) fn raw(&self, code: u8) -> &[u8] {
         &self.bytes[self.sections[usize::from(code - HEADER)].clone()]
     }
 
