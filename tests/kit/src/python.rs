@@ -33,6 +33,8 @@ pub enum Environment {
     Demo,
     /// Clients of Kafka, RabbitMQ and MQTT, for the data of released versions.
     Recorded,
+    /// RabbitMQ's client of AMQP 1.0.
+    RabbitmqAmqp1,
 }
 
 impl Environment {
@@ -53,6 +55,7 @@ impl Environment {
             Self::Mqtt => "mqtt",
             Self::Demo => "demo",
             Self::Recorded => "recorded",
+            Self::RabbitmqAmqp1 => "rabbitmq-amqp1",
         };
         let requirements = format!("tests/cluster/python/requirements/{name}.txt");
         let install = async |folder: &Path| {

@@ -54,6 +54,8 @@ pub(crate) enum Area {
     Rabbitmq,
     /// Clients of MQTT for Java, Go and the browser
     Mqtt,
+    /// Qpid JMS, Spring and other clients of AMQP 1.0, with ActiveMQ Artemis as the control
+    Jms,
     /// Lost brokers, full queues and disks, and stalled clients, beside a bystander
     BadDays,
     /// The web page in Chromium, and each verdict from a real fault
@@ -126,6 +128,7 @@ impl Area {
                 });
             }
             Self::Mqtt => _ = report.run("mqtt", &[], || nextest::run(house, Group::MqttClients)),
+            Self::Jms => _ = report.run("jms", &[], || nextest::run(house, Group::JmsClients)),
             Self::BadDays => {
                 _ = report.run("bad days", &[], || nextest::run(house, Group::BadDays))
             }

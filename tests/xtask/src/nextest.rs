@@ -43,6 +43,8 @@ pub(crate) enum Group {
     RabbitmqClients,
     /// The scenarios with clients of MQTT other than paho-mqtt, and that of lasting sessions.
     MqttClients,
+    /// Clients of AMQP 1.0 other than Proton.
+    JmsClients,
     /// The client libraries' own tests, and their conformance.
     Clients,
     /// Other tests that start broker processes.
@@ -86,6 +88,7 @@ const GROUPS: &[(Group, &str)] = &[
         Group::Backup,
         "binary(suite) & test(/^backup::(long::|grown::a_busy_cluster_)/)",
     ),
+    (Group::JmsClients, "binary(suite) & test(/^jms_clients::/)"),
     (Group::Manual, "binary(suite) & test(/^manual::/)"),
     (Group::Languages, "binary(suite) & test(/^prepare::/)"),
     (
@@ -116,7 +119,7 @@ const NEEDS: [(Need, &str); 13] = [
         Need::Go,
         "^go_client::|the_go_client|go_programs|_for_go_|amqp091_go|paho_golang",
     ),
-    (Need::Java, "java_"),
+    (Need::Java, "java_|_of_artemis"),
     (
         Need::Node,
         "^node_client::|the_node_client|node_programs|javascript|azurite|schema_of_grafana|^page::",
@@ -165,7 +168,7 @@ impl Group {
         match self {
             // These install what they need, or start several unoptimised brokers under load.
             Self::Released | Self::SqsClients | Self::KafkaClients | Self::Benchmarks => 1,
-            Self::Page | Self::MqttClients | Self::Backup => 1,
+            Self::Page | Self::MqttClients | Self::JmsClients | Self::Backup => 1,
             // Many of these wait for registries, and none depends on time.
             Self::Languages => cores + cores / 2,
             _ => cores,

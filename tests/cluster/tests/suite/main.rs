@@ -19,6 +19,7 @@ mod given;
 mod go_client;
 mod group_readers;
 mod java_client;
+mod jms_clients;
 mod journey;
 mod kafka_clients;
 mod kafka_transactions;

@@ -1,0 +1,9 @@
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: grouped}
+spec: {ordering: Key}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: work}
+spec: {}
