@@ -1,6 +1,7 @@
 """Cases for RabbitMQ's client of AMQP 1.0, which declares through /management: PORT,..."""
 
 import sys
+from typing import Any
 from urllib.parse import urlencode
 
 import rabbitmq_amqp_python_client as rabbit
@@ -9,44 +10,44 @@ QUEUE, DEAD = "orders / größer", "failed"
 ACCEPTED, RELEASED = rabbit.OutcomeState.ACCEPTED, rabbit.OutcomeState.RELEASED
 
 
-class Taken(Exception):
+class TakenError(Exception):
     """Ends the consumer's loop."""
 
 
-class Rejecter(rabbit.AMQPMessagingHandler):
-    def on_amqp_message(self, event):
+class Rejecter(rabbit.AMQPMessagingHandler):  # type: ignore[misc]
+    def on_amqp_message(self, event: Any) -> None:
         self.delivery_context.discard(event)
-        raise Taken(event.message)
+        raise TakenError(event.message)
 
 
-def connect(port):
+def connect(port: str) -> Any:
     connection = rabbit.Environment(uri=f"amqp://guest:guest@127.0.0.1:{port}/").connection()
     connection.dial()
     return connection
 
 
-def reject_next(queue):
+def reject_next(queue: str) -> Any:
     other = connect(ports[-1])
     try:
         other.consumer(rabbit.AddressHelper.queue_address(queue), Rejecter()).run()
-    except Taken as taken:
+    except TakenError as taken:
         other.close()
         return taken.args[0]
     raise AssertionError(f"{queue} has no message")
 
 
-def publish(exchange, key, **properties):
+def publish(exchange: str, key: str, **properties: object) -> Any:
     message = rabbit.Message(body=b"hello", application_properties=properties)
     message.address = rabbit.AddressHelper.exchange_address(exchange, key)
     return publisher.publish(message).remote_state
 
 
-def request(method, path, status, body=None):
+def request(method: str, path: str, status: int, body: object = None) -> Any:
     """The client raises an error for any other status."""
     return management.request(body, path, method, [status]).body
 
 
-def queues_and_exchanges():
+def queues_and_exchanges() -> None:
     management.declare_exchange(rabbit.ExchangeSpecification("shop"))
     management.declare_queue(rabbit.ClassicQueueSpecification(DEAD))
     management.bind(rabbit.ExchangeToQueueBindingSpecification("amq.fanout", DEAD, ""))
@@ -70,7 +71,7 @@ def queues_and_exchanges():
     assert publish("shop", "a b") == RELEASED
 
 
-def bindings_with_arguments():
+def bindings_with_arguments() -> None:
     management.bind(rabbit.ExchangeToExchangeBindingSpecification("shop", "amq.headers", "h"))
     for mode in ({}, {"x-match": "all"}, {"x-match": "any"}):
         arguments = {"colour": "red", "size": 7, **mode}
@@ -84,7 +85,7 @@ def bindings_with_arguments():
         assert publish("shop", "h", colour="red", size=7) == RELEASED
 
 
-def refusals():
+def refusals() -> None:
     assert "absent" in request("GET", "/queues/absent", 404)
     assert "colour" in request("PUT", "/queues/q", 400, {"colour": "red"})
     assert "durable" in request("PUT", "/queues/q", 400, {"durable": "yes"})
@@ -99,7 +100,7 @@ def refusals():
         raise AssertionError("a queue was declared with other arguments")
 
 
-def deletions():
+def deletions() -> None:
     management.delete_queue(DEAD)
     request("GET", f"/queues/{DEAD}", 404)
     management.delete_exchange("shop")

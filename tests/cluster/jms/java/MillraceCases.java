@@ -82,7 +82,7 @@ final class MillraceCases extends Cases {
   }
 
   public void subscriptionsInUseCannotChange() throws Exception {
-    var consumer = connect().createSharedDurableConsumer(topic, name);
+    final var consumer = connect().createSharedDurableConsumer(topic, name);
     var other = connect();
     refused(JMSRuntimeException.class, () -> other.unsubscribe(name));
     refused(JMSRuntimeException.class, () -> other.createSharedDurableConsumer(topic, name, "a=1"));

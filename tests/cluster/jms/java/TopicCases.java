@@ -17,7 +17,7 @@ final class TopicCases extends Cases {
 
   public void wildcardsMatchWords() throws Exception {
     var one = connect().createConsumer(new JmsTopic(name + ".*"));
-    var any = connect().createConsumer(new JmsTopic(name + ".#"));
+    final var any = connect().createConsumer(new JmsTopic(name + ".#"));
     send(connect(), new JmsTopic(name + ".a.b"), "deep");
     send(connect(), topic, "flat");
     only(one, "flat");
@@ -33,7 +33,7 @@ final class TopicCases extends Cases {
   public void noLocalLeavesOutTheOwnMessages() throws Exception {
     var context = identified();
     var plain = context.createConsumer(topic, null, true);
-    var durable = context.createDurableConsumer(topic, "s", "text <> 'b'", true);
+    final var durable = context.createDurableConsumer(topic, "s", "text <> 'b'", true);
     send(context, topic, "own");
     send(connect(), topic, "a", "b");
     only(plain, "a", "b");

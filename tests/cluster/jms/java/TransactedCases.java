@@ -12,7 +12,7 @@ final class TransactedCases extends Cases {
   public void sendsAppearAtTheCommit() throws Exception {
     var reader = connect();
     var all = List.of(queue, topic, reader.createTemporaryQueue());
-    var consumers = all.stream().map(reader::createConsumer).toList();
+    final var consumers = all.stream().map(reader::createConsumer).toList();
     all.forEach(to -> send(session, to, "dropped"));
     session.rollback();
     all.forEach(to -> send(session, to, "a", "b"));
