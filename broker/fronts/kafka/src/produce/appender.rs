@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use millrace_cluster::{
     Acknowledge, Decided, Decision, Kind, Layout, Partitioning, Publish, Publisher,
+    TransactionFault,
 };
 use millrace_front::{Link, MemoryAccount, Reservation};
 use millrace_records::{KafkaBatch, ProducerSequence};
@@ -263,8 +264,12 @@ impl Flight {
 
     fn leave(&self, numbered: Option<Numbered>, result: &Result<Offset, Refusal>) {
         if let Some((pair, next)) = numbered {
-            match result.as_ref().map_err(|refusal| refusal.code) {
-                Ok(_) | Err(ErrorCode::OutOfSequence | ErrorCode::StaleProducer) => {
+            // A partition checks the transaction before it looks at the producer.
+            match result
+                .as_ref()
+                .map_err(|it| (it.code, TransactionFault::of(it)))
+            {
+                Ok(_) | Err((ErrorCode::OutOfSequence | ErrorCode::StaleProducer, None)) => {
                     self.orders().known(&pair, Instant::now().into_std());
                 }
                 Err(_) => self.orders().refused(&pair, next),
