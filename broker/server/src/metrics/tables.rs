@@ -282,7 +282,7 @@ pub(super) const PEER: [Metric<PeerStatus>; 2] = [
     ),
     gauge(
         "peer_encrypted",
-        "1 while all connections with the node use TLS, 0 otherwise",
+        "1 while all connections with the node use mutual TLS, 0 otherwise",
         |p| p.is_encrypted().map(|is| f64::from(u8::from(is))),
     ),
 ];

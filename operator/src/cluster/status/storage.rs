@@ -95,14 +95,8 @@ const TAKE_BACK: &str = "lower spec.storage.size (or autoExpand.max) again";
 
 /// Advice for disks that their driver expands only while no pod uses them. All pods have to be
 /// removed, because a pending pod counts as a user, too.
-fn offline(desired: &Desired) -> String {
-    let set = desired.key.stateful_set();
-    format!(
-        "its driver expands it only while no pod uses it: set spec.reconcile to Paused, kubectl \
-         scale statefulset {set} --replicas 0, wait until the PVCs have grown, and set it to \
-         Active again"
-    )
-}
+const OFFLINE: &str = "its driver expands it only while no pod uses it: set spec.hibernate until \
+                       the PVCs have grown";
 
 /// The problem of a disk that should grow; `None` if it has the size that it should.
 fn growth(desired: &Desired, observed: &Observed, claim: &Claim) -> Option<DiskTrouble> {
@@ -147,7 +141,7 @@ fn growth(desired: &Desired, observed: &Observed, claim: &Claim) -> Option<DiskT
         let wanted = wanted.as_str();
         if let Some(why) = &volume.trouble {
             let help = match volume.is_offline {
-                true => offline(desired),
+                true => OFFLINE.to_owned(),
                 false => format!("kubectl describe pvc {name} has the storage provider's events"),
             };
             let message = format!(

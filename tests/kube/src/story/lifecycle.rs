@@ -65,6 +65,11 @@ pub(super) const CASES: &[Case] = &[
         run: scale::scaled_up_and_down,
     },
     Case {
+        name: "one broker with one copy becomes three with three under load",
+        need: Need::None,
+        run: replicas::replicated,
+    },
+    Case {
         name: "an operator that dies in the middle of a change finishes it",
         need: Need::None,
         run: control::operator_dies,

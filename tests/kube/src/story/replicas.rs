@@ -86,11 +86,6 @@ pub(super) const GROWTH: &[Case] = &[
         need: Need::None,
         run: first_deleted,
     },
-    Case {
-        name: "one broker with one copy becomes three with three under load",
-        need: Need::None,
-        run: replicated,
-    },
 ];
 
 /// The queue for the load.
@@ -168,13 +163,17 @@ fn grown(world: &mut World) -> Result<Verdict> {
     Ok(Verdict::Holds)
 }
 
-fn replicated(world: &mut World) -> Result<Verdict> {
+pub(super) fn replicated(world: &mut World) -> Result<Verdict> {
     const HOME: &str = "millrace-test-copies";
     let resize = |world: &World, count: u32| {
         let cluster = serde_json::json!({
             "apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster",
             "metadata": { "name": CLUSTER },
-            "spec": { "replicas": count, "config": { "replication": count, "shards": 4 } },
+            "spec": {
+                "replicas": count, "config": { "replication": count, "shards": 4 },
+                // Kubernetes waits half the grace period before it finishes deleting a namespace.
+                "shutdown": { "drainTimeout": "10s" },
+            },
         });
         world.shell.apply(HOME, &cluster.to_string())?;
         wait_stable(world, HOME)
