@@ -203,7 +203,8 @@ impl Broker {
             let queue = known.and_then(LogFacts::queue);
             messages += match (queue, known.and_then(LogFacts::partition)) {
                 (Some(stats), _) => unsettled(stats),
-                (_, Some(partition)) => partition.messages(),
+                // Confirmed messages may lie behind an open transaction.
+                (_, Some(partition)) => partition.messages() + partition.unstable,
                 (_, None) => {
                     let text = format!("shard {shard} does not know {address} yet");
                     let refusal = Refusal::new(ErrorCode::ShardUnavailable, text);

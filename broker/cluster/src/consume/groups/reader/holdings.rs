@@ -335,3 +335,30 @@ impl Holdings {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_partition_with_a_pending_cursor_waits_for_its_transaction() {
+        let mut holdings = Holdings::new(&[], Credit::default());
+        holdings
+            .partitions
+            .extend([0, 1].map(|it| (it, Holding::default())));
+        let mut start = |offset, pending| {
+            let (stored, mut events) = ([(0, offset), (1, offset)].into(), VecDeque::new());
+            holdings.start(&StartCursors { stored, pending }, &mut events);
+            (Vec::from(events), holdings.is_starting())
+        };
+        let assigned = |partition, start| {
+            vec![GroupEvent::Assigned(v1::Assigned {
+                partition,
+                start,
+                epoch: 0,
+            })]
+        };
+        assert_eq!(start(3, BTreeSet::from([1])), (assigned(0, 3), true));
+        assert_eq!(start(9, BTreeSet::new()), (assigned(1, 9), false));
+    }
+}
