@@ -178,9 +178,9 @@ impl Broker {
         batch: Batch,
     ) -> Result<Checked, Refusal> {
         let object = view.require(address)?;
-        let (partition, shard, log) = self.place(address, &object, &batch.records)?;
+        let (partition, shard, log) = self.place(address, &object, &batch)?;
         check(address, &object, &batch)?;
-        self.check_delays(address, &object, &batch)?;
+        self.check_delays(address, &object, &batch.records)?;
         let declared = object.address.cloned();
         Ok(Checked {
             address: declared.unwrap_or_else(|| Arc::new(address.clone())),
