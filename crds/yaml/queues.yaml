@@ -150,6 +150,12 @@ spec:
                       - All
                       - Any
                       type: string
+                    selector:
+                      description: |-
+                        A condition in the SQL of JMS that a message also has to fulfil, such as
+                        `region = 'eu' AND total > 100`. At most 4096 bytes. Default: none.
+                      maxLength: 4096
+                      type: string
                     start:
                       description: |-
                         The first message that a new binding copies. `Earliest`: the first one that the topic still

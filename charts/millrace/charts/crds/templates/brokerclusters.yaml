@@ -253,6 +253,11 @@ spec:
                     - message: shards can be raised, but not lowered
                       rule: self >= oldSelf
                 type: object
+              hibernate:
+                description: |-
+                  Stops all brokers at once, and keeps their disks. Remove the field to start them again.
+                  Default: false.
+                type: boolean
               image:
                 description: |-
                   Image of the brokers, with tag or digest. Default: the operator's own when the cluster is
@@ -319,6 +324,16 @@ spec:
                         x-kubernetes-validations:
                         - message: is the port for gRPC
                           rule: self != 7070
+                      proxyProtocolFrom:
+                        description: |-
+                          Address ranges of proxies, which must send the PROXY protocol. The brokers restart when it
+                          changes. At most 32. Default: those of the Service.
+                        items:
+                          maxLength: 43
+                          pattern: ^[0-9a-fA-F.:]+/[0-9]{1,3}$
+                          type: string
+                        maxItems: 32
+                        type: array
                       tls:
                         description: Whether clients have to use TLS.
                         enum:
@@ -363,6 +378,16 @@ spec:
                         x-kubernetes-validations:
                         - message: is the port for gRPC
                           rule: self != 7070
+                      proxyProtocolFrom:
+                        description: |-
+                          Address ranges of proxies, which must send the PROXY protocol. The brokers restart when it
+                          changes. At most 32. Default: those of the Service.
+                        items:
+                          maxLength: 43
+                          pattern: ^[0-9a-fA-F.:]+/[0-9]{1,3}$
+                          type: string
+                        maxItems: 32
+                        type: array
                       tls:
                         description: Whether clients have to use TLS.
                         enum:
@@ -454,6 +479,16 @@ spec:
                         x-kubernetes-validations:
                         - message: is the port for gRPC
                           rule: self != 7070
+                      proxyProtocolFrom:
+                        description: |-
+                          Address ranges of proxies, which must send the PROXY protocol. The brokers restart when it
+                          changes. At most 32. Default: those of the Service.
+                        items:
+                          maxLength: 43
+                          pattern: ^[0-9a-fA-F.:]+/[0-9]{1,3}$
+                          type: string
+                        maxItems: 32
+                        type: array
                       service:
                         description: The Service that each broker gets, `POD-kafka`. Can be changed at any time.
                         properties:
@@ -504,6 +539,16 @@ spec:
                               most 32.
                             items:
                               maxLength: 43
+                              type: string
+                            maxItems: 32
+                            type: array
+                          proxyProtocolFrom:
+                            description: |-
+                              Address ranges of proxies, which must send the PROXY protocol at all ports of this Service.
+                              The brokers restart when it changes. At most 32. Default: none.
+                            items:
+                              maxLength: 43
+                              pattern: ^[0-9a-fA-F.:]+/[0-9]{1,3}$
                               type: string
                             maxItems: 32
                             type: array
@@ -592,6 +637,16 @@ spec:
                         x-kubernetes-validations:
                         - message: is the port for gRPC
                           rule: self != 7070
+                      proxyProtocolFrom:
+                        description: |-
+                          Address ranges of proxies, which must send the PROXY protocol. The brokers restart when it
+                          changes. At most 32. Default: those of the Service.
+                        items:
+                          maxLength: 43
+                          pattern: ^[0-9a-fA-F.:]+/[0-9]{1,3}$
+                          type: string
+                        maxItems: 32
+                        type: array
                       tls:
                         description: Whether clients have to use TLS.
                         enum:
@@ -642,6 +697,16 @@ spec:
                         x-kubernetes-validations:
                         - message: is the port for gRPC
                           rule: self != 7070
+                      proxyProtocolFrom:
+                        description: |-
+                          Address ranges of proxies, which must send the PROXY protocol. The brokers restart when it
+                          changes. At most 32. Default: those of the Service.
+                        items:
+                          maxLength: 43
+                          pattern: ^[0-9a-fA-F.:]+/[0-9]{1,3}$
+                          type: string
+                        maxItems: 32
+                        type: array
                       tls:
                         description: Whether clients have to use TLS.
                         enum:
@@ -689,6 +754,16 @@ spec:
                         x-kubernetes-validations:
                         - message: is the port for gRPC
                           rule: self != 7070
+                      proxyProtocolFrom:
+                        description: |-
+                          Address ranges of proxies, which must send the PROXY protocol. The brokers restart when it
+                          changes. At most 32. Default: those of the Service.
+                        items:
+                          maxLength: 43
+                          pattern: ^[0-9a-fA-F.:]+/[0-9]{1,3}$
+                          type: string
+                        maxItems: 32
+                        type: array
                       tls:
                         description: Whether clients have to use TLS.
                         enum:
@@ -728,6 +803,16 @@ spec:
                         x-kubernetes-validations:
                         - message: is the port for gRPC
                           rule: self != 7070
+                      proxyProtocolFrom:
+                        description: |-
+                          Address ranges of proxies, which must send the PROXY protocol. The brokers restart when it
+                          changes. At most 32. Default: those of the Service.
+                        items:
+                          maxLength: 43
+                          pattern: ^[0-9a-fA-F.:]+/[0-9]{1,3}$
+                          type: string
+                        maxItems: 32
+                        type: array
                       tls:
                         description: Whether clients have to use TLS.
                         enum:
@@ -792,6 +877,16 @@ spec:
                         x-kubernetes-validations:
                         - message: is the port for gRPC
                           rule: self != 7070
+                      proxyProtocolFrom:
+                        description: |-
+                          Address ranges of proxies, which must send the PROXY protocol. The brokers restart when it
+                          changes. At most 32. Default: those of the Service.
+                        items:
+                          maxLength: 43
+                          pattern: ^[0-9a-fA-F.:]+/[0-9]{1,3}$
+                          type: string
+                        maxItems: 32
+                        type: array
                       tls:
                         description: Whether clients have to use TLS.
                         enum:
@@ -3142,6 +3237,16 @@ spec:
                       type: string
                     maxItems: 32
                     type: array
+                  proxyProtocolFrom:
+                    description: |-
+                      Address ranges of proxies, which must send the PROXY protocol at all ports of this Service.
+                      The brokers restart when it changes. At most 32. Default: none.
+                    items:
+                      maxLength: 43
+                      pattern: ^[0-9a-fA-F.:]+/[0-9]{1,3}$
+                      type: string
+                    maxItems: 32
+                    type: array
                   trafficDistribution:
                     description: "As in Kubernetes' Service. Default: connections go to any broker."
                     enum:
@@ -3297,8 +3402,9 @@ spec:
                         string(self).matches('^[0-9]{1,19}([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$') && quantity(string(self)).compareTo(quantity('1Gi')) >= 0 && quantity(string(self)).compareTo(quantity('512Pi')) <= 0
                   storageClassName:
                     description: |-
-                      StorageClass of the disks. Default: the default of the Kubernetes cluster. Cannot be
-                      changed, added or removed later.
+                      StorageClass of the disks. Default: the default of the Kubernetes cluster. A change moves
+                      the data to new disks, with one additional broker, and deletes the old ones. Cannot be
+                      removed.
                     maxLength: 253
                     minLength: 1
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
@@ -3314,10 +3420,8 @@ spec:
                 type: object
                 x-kubernetes-validations:
                 - fieldPath: .storageClassName
-                  message: storageClassName cannot be changed, added or removed
-                  rule: >-
-                    has(self.storageClassName) == has(oldSelf.storageClassName) &&
-                    (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
+                  message: "cannot be removed: name the class that the disks should have"
+                  rule: has(self.storageClassName) || !has(oldSelf.storageClassName)
                 - fieldPath: .reserve
                   message: must be smaller than size
                   rule: "!has(self.reserve) || quantity(string(self.reserve)).compareTo(quantity(string(self.size))) < 0"
@@ -3834,6 +3938,12 @@ spec:
                   type: object
                 maxItems: 16
                 type: array
+              movingToStorageClass:
+                description: >-
+                  The StorageClass that the disks are moving to. Absent when no move is in
+                  progress.
+                maxLength: 253
+                type: string
               nodes:
                 description: The brokers, by the names of their pods.
                 items:
@@ -3921,7 +4031,9 @@ spec:
                     format: date-time
                     type: string
                   type:
-                    description: "Kind of the step: `RestartPod`, `EmptyNode`, `RemovePod`, `ReplaceNode` or `Recover`."
+                    description: |-
+                      Kind of the step: `RestartPod`, `EmptyNode`, `RemovePod`, `MoveVolume`, `ReplaceNode` or
+                      `Recover`.
                     maxLength: 64
                     type: string
                 required:

@@ -117,6 +117,12 @@ spec:
                       - All
                       - Any
                       type: string
+                    selector:
+                      description: |-
+                        A condition in the SQL of JMS that a message also has to fulfil, such as
+                        `region = 'eu' AND total > 100`. At most 4096 bytes. Default: none.
+                      maxLength: 4096
+                      type: string
                     subject:
                       description: |-
                         Compared with the subject of a message as the `type` of the exchange says. At most 255
