@@ -17,7 +17,7 @@ use millrace_types::TRANSACTIONS_LEVEL;
 use crate::call::Call;
 use crate::reader::Reader;
 use crate::slices::Slices;
-use crate::{admin, fetch, frame, groups, list_offsets, metadata, produce, transactions};
+use crate::{admin, fetch, frame, groups, list_offsets, metadata, transactions};
 
 /// The feature and its level by which clients choose the transactions of KIP-890.
 const TRANSACTION_FEATURE: (&str, i16) = ("transaction.version", 2);
