@@ -52,7 +52,7 @@ pub(super) const fn gauge<T>(
 }
 
 /// Metrics of the whole node. The name of a counter gets the suffix `_total`.
-pub(super) const NODE: [Metric<Stats>; 29] = [
+pub(super) const NODE: [Metric<Stats>; 31] = [
     counter(
         "published_messages",
         "Messages that publishers sent and this node acknowledged",
