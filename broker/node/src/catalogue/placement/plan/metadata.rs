@@ -41,8 +41,17 @@ impl MetadataPlanner<'_> {
     /// and adds one on each node without a replica.
     fn go_on(self) {
         let stuck = stuck(self.roster, ShardId::METADATA, &self.draft.wishes);
-        let wishes = &mut self.draft.wishes;
-        wishes.retain(|wish| !stuck.contains(&wish.node));
+        let kept = |wish: &WantedReplica| {
+            if !stuck.contains(&wish.node) {
+                return Some(*wish);
+            }
+            // Without the catalogue, a leader could not hand over the only replica of a shard.
+            self.replicas.actual().find(wish.replica?)?;
+            let role = Role::Learner;
+            self.keeps_view(wish)
+                .then_some(WantedReplica { role, ..*wish })
+        };
+        self.draft.wishes = self.draft.wishes.iter().filter_map(kept).collect();
         if self.draft.voters().count() == 0 {
             // The voters that were to be replaced still have the state, so they stay.
             let there: Vec<WantedReplica> = voters_there(self.replicas).collect();

@@ -94,6 +94,24 @@ fn three_nodes_become_one_when_two_are_cordoned() {
 }
 
 #[test]
+fn a_cordoned_voter_keeps_the_catalogue_until_its_data_has_moved() {
+    let mut world = World::of(18, 4, no_zone);
+    let voter = world.voters(0)[0];
+    world.apply(RosterCommand::CordonNode { node: node(voter) });
+    // The second plan comes before the leader has taken the node's vote away.
+    world.plan();
+    world.plan();
+    assert!(
+        world
+            .roster()
+            .wanted(ShardId::METADATA, node(voter))
+            .is_some()
+    );
+    world.settle();
+    assert!(!world.roster().is_in_use(node(voter)));
+}
+
+#[test]
 fn a_wiped_nodes_replicas_go_to_the_node_that_has_its_address() {
     let mut world = World::of(4, 3, no_zone);
     world.down.insert(node(2));
