@@ -108,8 +108,8 @@ impl CatalogueLayer {
                 result => return result.map(|()| wanted),
             }
         }
-        let text = format!("other clients keep changing the binding of {queue} to {exchange}");
-        Err(Refusal::new(ErrorCode::Overloaded, text))
+        let text = format!("a change of the binding of {queue} to {exchange} was not confirmed");
+        Err(Refusal::new(ErrorCode::Overloaded, text).unknown())
     }
 }
 

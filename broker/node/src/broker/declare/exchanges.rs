@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::join;
 use millrace_engine::catalogue::{CatalogueCommand, ExchangeCommand, ListenerChange};
-use millrace_types::Refusal;
+use millrace_types::{ErrorCode, Refusal};
 
 use super::{APPLY_WAIT_MAX, Attempts, Broker, CatalogueView};
 use crate::node::{Node, unanswered};
@@ -15,10 +15,18 @@ impl Broker {
     /// # Errors
     /// The refusal of the catalogue; otherwise as `declare`.
     pub async fn change_exchanges(&self, command: ExchangeCommand) -> Result<(), Refusal> {
+        let is_conditional = matches!(command, ExchangeCommand::Replace { .. });
         let exchange = Some(command);
         let mut attempts = Attempts::begin(&self.node)?;
         let command = CatalogueCommand::Exchange { exchange };
-        let revision = attempts.order_surely(command).await?;
+        let revision = if is_conditional {
+            // The same command would conflict again, so the caller has to read the bindings anew.
+            let text = "the bindings may have changed since they were read";
+            let outdated = || Refusal::new(ErrorCode::RevisionConflict, text);
+            attempts.order(command).await?.ok_or_else(outdated)?
+        } else {
+            attempts.order_surely(command).await?
+        };
         self.routed_everywhere(revision).await
     }
 
