@@ -56,9 +56,8 @@ fn again(request: &CommitRequest, seconds: i64) -> CommitRequest {
 }
 
 async fn send(broker: &Broker, request: CommitRequest) -> Result<CommitResponse, Error> {
-    let mut client = CommitterClient::connect(broker.url())
-        .await
-        .expect("the broker listens");
+    let endpoint = tonic::transport::Endpoint::from_shared(broker.url());
+    let mut client = CommitterClient::new(endpoint.expect("the URL is valid").connect_lazy());
     Ok(client.commit(request).await?.into_inner())
 }
 
