@@ -20,8 +20,6 @@ use crate::world::{CLUSTER, World};
 
 use consumer::Consumer;
 
-/// Pause between two lines.
-const PACE: Duration = Duration::from_millis(5);
 /// How long publisher and consumer try to reconnect: longer than a node is away in these tests.
 const PATIENCE: &str = "180s";
 /// Time without a message after which the consumer ends by itself. The test ends it earlier.
@@ -94,7 +92,8 @@ impl Load {
         mut consumer: Consumer,
         mut publisher: Command,
     ) -> Result<Self> {
-        let source = FedPublisher::start(name, &mut publisher)?;
+        let pace = Duration::from_millis(world.options.pace_ms);
+        let source = FedPublisher::start(name, &mut publisher, pace)?;
         let runs = wait::until_true("the first line arrives", START_LIMIT, || {
             Ok(last(&consumer, world, name)? > 0)
         });
@@ -186,7 +185,7 @@ struct FedPublisher {
 }
 
 impl FedPublisher {
-    fn start(name: &'static str, publisher: &mut Command) -> Result<Self> {
+    fn start(name: &'static str, publisher: &mut Command, pace: Duration) -> Result<Self> {
         publisher
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -194,7 +193,7 @@ impl FedPublisher {
         let mut publisher = publisher.spawn().context("cannot start the publisher")?;
         let pipe = publisher.stdin.take().context("stdin is piped")?;
         let (stop, stopped) = mpsc::channel();
-        let feeder = thread::spawn(move || feed(pipe, name, &stopped));
+        let feeder = thread::spawn(move || feed(pipe, name, pace, &stopped));
         Ok(Self {
             publisher,
             feeder,
@@ -269,9 +268,14 @@ fn line(name: &str, number: u64) -> String {
 }
 
 /// Writes numbered lines until the sender of `stopped` is dropped. Returns their number.
-fn feed(mut pipe: impl Write, name: &str, stopped: &Receiver<()>) -> io::Result<u64> {
+fn feed(
+    mut pipe: impl Write,
+    name: &str,
+    pace: Duration,
+    stopped: &Receiver<()>,
+) -> io::Result<u64> {
     let mut number = 0;
-    while stopped.recv_timeout(PACE) == Err(RecvTimeoutError::Timeout) {
+    while stopped.recv_timeout(pace) == Err(RecvTimeoutError::Timeout) {
         number += 1;
         writeln!(pipe, "{}", line(name, number))?;
     }

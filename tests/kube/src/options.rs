@@ -61,6 +61,9 @@ pub(crate) struct Options {
     /// With `measure`: GiB of messages that move from broker to broker
     #[arg(long, default_value_t = 10)]
     pub(crate) gib: u64,
+    /// Milliseconds between two messages of the load; raise it on a busy machine
+    #[arg(long, default_value_t = 5)]
+    pub(crate) pace_ms: u64,
     /// Keep all objects at the end
     #[arg(long)]
     pub(crate) keep: bool,
