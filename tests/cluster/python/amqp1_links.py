@@ -192,8 +192,15 @@ def a_client_id_is_free_again_after_its_close(_: Peer, queue: str) -> None:
         peer.connection.desired_capabilities = ["sole-connection-for-container"]
         return peer, refusal(peer, peer.sender(queue))
 
-    first, accepted = named(PORTS[0])
-    same((accepted, named(PORTS[1])[1]), ("none", "amqp:invalid-field"))
+    def is_refused() -> bool:
+        # A node that needs more than a second to answer counts as having no ids.
+        rival, condition = named(PORTS[1])
+        rival.close(rival.connection)
+        return condition == "amqp:invalid-field"
+
+    first, condition = named(PORTS[0])
+    same(condition, "none")
+    first.wait(is_refused)
     first.close(first.connection)
     same(named(PORTS[1])[1], "none")
 

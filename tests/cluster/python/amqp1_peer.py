@@ -37,13 +37,14 @@ class Peer:
         self.transport.sasl().allow_insecure_mechs = True
         self.transport.sasl().allowed_mechs("PLAIN")
         self.transport.bind(self.connection)
-        self.connection.open()
         self.session = self.connection.session()
         self.session.open()
 
     def poll(self, holds: Callable[[], object], seconds: float) -> bool:
         """Exchanges frames until a condition holds. False if the time is over first."""
         until = time.monotonic() + seconds
+        if self.connection.state & Endpoint.LOCAL_UNINIT:
+            self.connection.open()
         while True:
             while (count := self.transport.pending()) > 0:
                 self.transport.pop(self.socket.send(self.transport.peek(count)))
