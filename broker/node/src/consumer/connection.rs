@@ -10,6 +10,7 @@
 
 mod drain;
 mod leases;
+mod returning;
 #[cfg(test)]
 mod tests;
 mod verdicts;
@@ -90,6 +91,7 @@ struct ConnectionState {
     /// Number of messages that the session may have in flight now; 0 while the client accepts none.
     open: Count,
     drain: Option<DrainStage>,
+    returning: Option<returning::Returning>,
     closed: bool,
     /// Whether the node is stopping. No deliveries are sent then, so that the client can finish.
     draining: bool,
@@ -187,6 +189,7 @@ impl Connection {
                 dry_since: None,
                 open: wanted.min(window.messages),
                 drain: None,
+                returning: None,
                 closed: false,
                 draining: false,
                 is_relayed: false,
@@ -253,6 +256,7 @@ impl Connection {
         let mut state = self.lock();
         // Leases that were never sent were ended by the broker, so they are no sign of life.
         let by_client = !state.leases.end(held).is_empty();
+        self.end_return(&mut state, None);
         if by_client && state.verdicts.forget() {
             drop(state);
             self.changed.notify_one();
@@ -468,6 +472,7 @@ impl Connection {
         if state.closed {
             return Health::Good;
         }
+        self.end_return(&mut state, Some(now));
         if state.verdicts.tries_again(now) {
             self.changed.notify_one();
         }
@@ -527,7 +532,7 @@ impl ConnectionState {
         let wanted = in_flight(self.leases.sent_len(), self.messages);
         let wanted = wanted.min(self.window.messages);
         let wanted = wanted.min(self.verdicts.in_flight_max());
-        let grows = wanted > self.open && self.has_credit();
+        let grows = wanted > self.open && self.has_credit() && self.returning.is_none();
         if grows {
             self.open = wanted;
         }

@@ -60,6 +60,7 @@ impl Dispatcher {
     async fn serve(&mut self) -> Result<(), Refusal> {
         match self.connection.drain_stage() {
             None | Some(DrainStage::Sending) => return self.lease_matches().await,
+            Some(DrainStage::Leasing) if self.connection.is_returning() => return Ok(()),
             Some(DrainStage::Leasing) => {
                 // A committed command proves that this node leads and knows all earlier publishes.
                 self.commit_window().await?;

@@ -421,7 +421,8 @@ impl DataShard {
                 self.work.tallies.delivered(queue, &deliveries);
                 // Without a connection, the messages wait: a client that attaches gets them.
                 if let Some(connection) = self.work.connections.get(&session) {
-                    connection.deliver(&deliveries, now);
+                    let overtaking = connection.deliver_in_order(&deliveries, now);
+                    self.give_back(queue, session, &overtaking, now);
                 }
             }
             Effect::LeasesLost {

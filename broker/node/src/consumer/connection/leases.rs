@@ -85,6 +85,10 @@ impl Leases {
         self.tells_begun
     }
 
+    pub(super) fn has(&self, held: &LeaseId) -> bool {
+        self.get(held).is_some()
+    }
+
     /// Whether the client has a message.
     pub(super) fn is_sent(&self, held: &LeaseId) -> bool {
         self.get(held).is_some_and(DeliveryStage::is_sent)

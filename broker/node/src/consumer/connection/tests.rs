@@ -302,6 +302,27 @@ fn what_waits_for_credit_for_long_goes_back_and_comes_with_credit_alone() {
 }
 
 #[test]
+fn a_later_lease_does_not_overtake_messages_on_their_way_back() {
+    let (now, long) = (Instant::now(), Duration::from_secs(60));
+    let connection = connection(0, 1_000, now);
+    connection.deliver(&[delivery(0)], now);
+    let health = connection.health(now + CREDIT_WAIT_MAX, long, long);
+    assert_eq!(health, Health::Stuck(vec![delivery(0)]));
+    connection.begin_return(&[delivery(0)], now);
+    connection.credit(credit(4), now);
+
+    assert_eq!(
+        connection.deliver_in_order(&[delivery(1)], now),
+        [delivery(1)]
+    );
+    connection.settled([held(0)]);
+    assert!(matches!(connection.next(), Next::Wait));
+    connection.settled([held(1)]);
+    assert!(matches!(connection.next(), Next::Resume));
+    assert!(connection.deliver_in_order(&[delivery(0)], now).is_empty());
+}
+
+#[test]
 fn what_is_due_and_was_not_sent_is_not_sent_any_more() {
     let now = Instant::now();
     let connection = connection(9, 1_000, now);

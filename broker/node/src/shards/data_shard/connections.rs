@@ -364,6 +364,7 @@ impl DataShard {
                         messages: 0,
                         bytes: 0,
                     };
+                    connection.begin_return(&unsent, now);
                     self.set_window(session, closed, now);
                     self.give_back(connection.queue, session, &unsent, now);
                 }
