@@ -21,7 +21,7 @@ class Rejecter(rabbit.AMQPMessagingHandler):  # type: ignore[misc]
 
 
 def connect(port: str) -> Any:
-    connection = rabbit.Environment(uri=f"amqp://guest:guest@127.0.0.1:{port}/").connection()
+    connection = rabbit.Environment(f"amqp://guest:guest@127.0.0.1:{port}/default").connection()
     connection.dial()
     return connection
 

@@ -92,7 +92,7 @@ final class TopicCases extends Cases {
     var one = connect(JMSContext.AUTO_ACKNOWLEDGE, pull).createSharedConsumer(topic, name);
     var other = connect(JMSContext.AUTO_ACKNOWLEDGE, pull).createSharedConsumer(topic, name);
     send(connect(), topic, "a", "b", "c");
-    next(one, "a");
+    equal("a", one.receiveBodyNoWait(String.class));
     next(other, "b");
     one.close();
     only(other, "c");

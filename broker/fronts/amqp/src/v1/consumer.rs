@@ -177,7 +177,14 @@ impl LinkConsumer {
                 Some(_) => {}
                 None => self.advance(link)?,
             }
-            if self.settling.len() < SETTLING_MAX || is_stopping {
+            // Until a drain has closed the window, each settlement would lease a further message,
+            // which other consumers then miss.
+            let is_closing = self.granted == 0
+                && matches!(
+                    self.drain,
+                    DrainState::Running | DrainState::RunningForClient
+                );
+            if (self.settling.len() < SETTLING_MAX && !is_closing) || is_stopping {
                 self.send_gathered()?;
             }
         }

@@ -197,14 +197,18 @@ pub(super) async fn open(
 
 /// Sends the broker's `open`. `terms` is `None` if a `close` with the refusal follows.
 pub(super) fn answer(outbox: &Outbox, terms: Option<&Terms>) {
+    // RabbitMQ's client for Python refuses any other product. Only `vhost:` hints at such a client.
+    let names_host = terms.is_some_and(|it| it.virtual_host != "/");
     let texts = [
-        ("product", "Millrace"),
+        ("product", if names_host { "RabbitMQ" } else { "Millrace" }),
         ("version", RABBITMQ_VERSION),
         ("millrace-version", env!("CARGO_PKG_VERSION")),
         ("node", "millrace"),
     ];
     let texts = texts.map(|(name, text)| (name.into(), Value::String(text.to_owned())));
     let mut properties: Fields = texts.into_iter().collect();
+    // Weak detection: only a connection that asks to be the sole one is compared with others.
+    properties.insert("sole-connection-detection-policy".into(), Value::Uint(1));
     if terms.is_none() {
         properties.insert(
             "amqp:connection-establishment-failed".into(),

@@ -422,7 +422,11 @@ fn start_receiver(end: LinkEnd, asked: Attach) -> (LinkInbox, BoxFuture<'static,
     let serving = async move {
         let result = match checked.map(|()| target) {
             Err(fault) => Err(fault),
-            Ok(TargetArchetype::Coordinator(it)) => coordinator::serve(&mut link, it).boxed().await,
+            Ok(TargetArchetype::Coordinator(it)) => {
+                coordinator::serve(&mut link, it, asked.source)
+                    .boxed()
+                    .await
+            }
             Ok(TargetArchetype::Target(it)) if share == Share::Publishes => {
                 publisher::serve(&mut link, it).await
             }

@@ -263,20 +263,25 @@ impl Session {
     }
 
     /// Keeps deliveries until [`Session::commit`] or [`Session::roll_back`], and returns their ids.
+    /// Also returns whether the session still has all of them.
     pub(super) fn enlist(
         &self,
         disposition: &Disposition,
         outcome: &Settle,
-    ) -> Vec<(u32, SettleTag)> {
-        let mut enlisted = Vec::new();
+    ) -> (Vec<(u32, SettleTag)>, bool) {
+        let (mut enlisted, mut known) = (Vec::new(), 0);
         lock(&self.state).retain(disposition, |id, one| {
             one.is_settled |= disposition.settled;
+            known += 1;
             if !std::mem::replace(&mut one.is_enlisted, true) {
                 enlisted.push((id, one.tag(outcome)));
             }
             true
         });
-        enlisted
+        let further = disposition
+            .last
+            .map_or(0, |last| ahead(disposition.first, last));
+        (enlisted, known > further)
     }
 
     pub(super) fn commit(&self, id: u32, outcome: &Settle) {

@@ -45,7 +45,7 @@ pub(super) struct Work {
     /// Each with its session and delivery id.
     pub(super) outcomes: Vec<(Arc<Session>, u32, SettleTag)>,
     expected_sends: usize,
-    /// The first refusal of a send. Clients do not wait for it, so it fails the commit.
+    /// The first send or outcome that has failed, and with it the commit.
     fault: Option<Fault>,
 }
 
@@ -108,10 +108,15 @@ impl Transactions {
         let Some(((work, _), outcome)) = table.open.get(&state.txn_id).zip(outcome) else {
             return session.settle(disposition, None);
         };
-        let enlisted = session.enlist(disposition, &outcome).into_iter();
-        lock(work)
-            .outcomes
-            .extend(enlisted.map(|(id, tag)| (Arc::clone(session), id, tag)));
+        let (enlisted, is_complete) = session.enlist(disposition, &outcome);
+        let mut work = lock(work);
+        for (id, tag) in enlisted {
+            work.outcomes.push((Arc::clone(session), id, tag));
+        }
+        if !is_complete {
+            let text = "one of its deliveries was settled before, or its link has ended";
+            work.fault.get_or_insert_with(|| Fault::precondition(text));
+        }
     }
 }
 
