@@ -166,6 +166,7 @@ pub(crate) fn declared(name: &str, spec: DeclaredSpec) -> Declared {
     let wire = wire.replace(", subscriber_namespaces: [], bindings: []", "");
     let wire = wire.replace(", compaction: None", "");
     let wire = wire.replace(", route: None", "");
+    let wire = wire.replace(", selector: None", "");
     Declared {
         address: address(name),
         uid: format!("uid of {name}"),
