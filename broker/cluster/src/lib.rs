@@ -18,7 +18,7 @@ mod publish;
 
 // Turns an `async fn` into a `fn` that returns a boxed future. Every public one has it: otherwise
 // each front compiles the future again, with all that it awaits.
-use async_recursion::async_recursion as boxed;
+use millrace_boxed::boxed;
 
 pub use admin::AdminLayer;
 pub use admin::autoscale::{Activations, DemandMetric, DemandSource, GroupStart, ScaleTrigger};

@@ -17,6 +17,7 @@ const ALLOWED: [(&str, &[&str]); 30] = [
     ("millrace-records", &["millrace-proto", "millrace-types"]),
     ("millrace-crds", &["millrace-proto", "millrace-types"]),
     ("millrace-access", &["millrace-crds", "millrace-types"]),
+    ("millrace-boxed", &[]),
     ("millrace-http2", &[]),
     ("millrace-client", &["millrace-http2", "millrace-proto"]),
     (
@@ -48,6 +49,7 @@ const ALLOWED: [(&str, &[&str]); 30] = [
         "millrace-cluster",
         &[
             "millrace-access",
+            "millrace-boxed",
             "millrace-engine",
             "millrace-node",
             "millrace-peers",

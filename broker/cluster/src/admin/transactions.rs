@@ -32,10 +32,10 @@ impl AdminLayer {
     /// `INVALID_ARGUMENT` below feature level 5; `NOT_LEADER` or `SHARD_UNAVAILABLE` if a shard
     /// does not answer.
     #[crate::boxed]
-    pub async fn open_transactions(
+    pub async fn open_transactions<'a>(
         &self,
         caller: &Caller,
-        namespace: Option<&str>,
+        namespace: Option<&'a str>,
     ) -> Result<v1::ListTransactionsResponse, Refusal> {
         let known = &self.admit_known(caller).await?;
         let shards = self.group_shards().await?.into_iter();

@@ -213,10 +213,10 @@ impl AuthLayer {
     /// # Errors
     /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`.
     #[crate::boxed]
-    pub async fn quotas_for(
+    pub async fn quotas_for<'a>(
         &self,
         caller: &Caller,
-        namespace: Option<&str>,
+        namespace: Option<&'a str>,
     ) -> Result<Vec<NamespaceUse>, Refusal> {
         let caller = &self.admit_known(caller).await?;
         let own = caller

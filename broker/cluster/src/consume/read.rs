@@ -106,10 +106,10 @@ impl ConsumeLayer {
     /// # Errors
     /// The refusal.
     #[crate::boxed]
-    pub async fn read_packed(
+    pub async fn read_packed<'a>(
         &self,
         caller: &Caller,
-        (address, partition): (&Address, u32),
+        (address, partition): (&'a Address, u32),
         from: Offset,
         bytes_max: u64,
         isolation: Isolation,

@@ -22,10 +22,10 @@ impl ConsumeLayer {
     /// `INVALID_ARGUMENT` if there are too many tags; the refusal if the caller is not known, or
     /// may not consume the queue with this address.
     #[crate::boxed]
-    pub async fn settle(
+    pub async fn settle<'a>(
         &self,
         caller: &Caller,
-        address: Option<&Address>,
+        address: Option<&'a Address>,
         tags: Vec<SettleTag>,
     ) -> Result<TagResults, Refusal> {
         match address {

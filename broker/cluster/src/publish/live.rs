@@ -63,11 +63,11 @@ impl PublishLayer {
     /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`; `NO_SUCH_TOPIC`; `WRONG_KIND` unless it is an
     /// exchange of the type `Topic`; `INVALID_ARGUMENT`, also below feature level 4.
     #[crate::boxed]
-    pub async fn live_exchange(
+    pub async fn live_exchange<'a>(
         &self,
         caller: &Caller,
         namespace: &str,
-        name: Option<&str>,
+        name: Option<&'a str>,
     ) -> Result<Address, Refusal> {
         self.admit_known(caller).await?;
         let exchange = Address::Topic {

@@ -19,12 +19,12 @@ impl AuthLayer {
     /// `UNAUTHENTICATED`, `CREDENTIAL_EXPIRED`, `AUTHORIZATION_UNAVAILABLE`, `QUOTA_EXCEEDED`;
     /// `FORBIDDEN` with the `resource` `groups`; `INVALID_ARGUMENT` for a malformed namespace.
     #[crate::boxed]
-    pub async fn admit_group<'a>(
+    pub async fn admit_group<'a, 'c: 'a>(
         &self,
-        caller: &'a Caller,
+        caller: &'c Caller,
         verbs: &[Verb],
         group: &ConsumerGroup,
-    ) -> Result<Cow<'a, Caller>, Refusal> {
+    ) -> Result<Cow<'c, Caller>, Refusal> {
         check_namespace(&group.namespace)?;
         self.admit_to(caller, verbs, group).await
     }
@@ -38,7 +38,11 @@ impl AuthLayer {
     /// True if a list of the groups in a namespace, or in all, may lack some because of the
     /// caller's rights. The answer does not depend on what exists.
     #[crate::boxed]
-    pub async fn filters_group_list(&self, caller: &Caller, namespace: Option<&str>) -> bool {
+    pub async fn filters_group_list<'a>(
+        &self,
+        caller: &Caller,
+        namespace: Option<&'a str>,
+    ) -> bool {
         if self.access().mode() != Mode::Enforce {
             return false;
         }
