@@ -103,7 +103,11 @@ impl Client {
             return Ok(());
         };
         let (view, exchange) = (self.broker.routing_view().await?, exchange());
-        let targets = view.route(&exchange, &[format!("{key}.a").as_str()], &[])?;
+        let targets = view.route(
+            &exchange,
+            &[format!("{key}.a").as_str()],
+            &Default::default(),
+        )?;
         if targets.len() != ROUTED_QUEUES {
             let node = self.place.node;
             self.misrouted(format!("node {node} routes the key {key} to {targets:?}"));
