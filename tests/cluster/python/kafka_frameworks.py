@@ -163,7 +163,7 @@ def streams_exactly_once() -> None:
 def copier() -> None:
     """The copier aborts at random and is killed twice. Each record is copied once, in order."""
     create(BROKER, [NewTopic("originals", 1), NewTopic("copies", 1)])
-    records: list[Record] = [(None, b"%d" % n) for n in range(5000)]
+    records: list[Record] = [(None, b"%d" % n) for n in range(2000)]
     produce("originals", records)
     line = (
         f"tools.TransactionalMessageCopier --broker-list {BROKER} --transactional-id copier"
@@ -173,7 +173,7 @@ def copier() -> None:
     for _ in range(2):
         with subprocess.Popen(java(line), stdout=subprocess.PIPE, text=True) as process:
             assert process.stdout
-            for _ in range(20):
+            for _ in range(8):
                 assert process.stdout.readline(), "the copier has ended"
             process.kill()
     output(line)

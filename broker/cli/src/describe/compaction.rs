@@ -25,6 +25,6 @@ pub(super) fn settings(fields: &mut FieldTable, spec: &TopicSpec) {
 pub(super) fn removed(fields: &mut FieldTable, described: &DescribeResponse) {
     let removed: u64 = described.partitions.iter().map(|it| it.compacted).sum();
     if removed > 0 {
-        fields.add("Removed by compaction", format_args!("{removed} messages"));
+        fields.add("Compacted or aborted", format_args!("{removed} messages"));
     }
 }

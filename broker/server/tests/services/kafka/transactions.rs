@@ -180,24 +180,26 @@ async fn the_search_for_the_last_stored_record_passes_a_gap_at_the_end() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_address_forwards_transactional_writes_and_uncommitted_reads() {
-    let (nodes, mut wires) = (three().await, Vec::new());
-    for node in &nodes {
-        wires.push(Wire::connect(node.running().addresses().listeners["kafkasingle"]).await);
-    }
-    // Leaders can move meanwhile, so each request is repeated until it succeeds.
-    within(async {
-        let mut worker = loop {
-            if let Ok(worker) = Worker::init(&mut wires[0], HOUR_MS).await {
-                break worker;
+    let nodes = three().await;
+    let single = |node: &Node| Wire::connect(node.running().addresses().listeners["kafkasingle"]);
+    let mut worker: Option<Worker> = None;
+    for (written, node) in (1..).zip(&nodes) {
+        let wire = &mut single(node).await;
+        // Leaders can move meanwhile, so each request is repeated until it succeeds.
+        within(async {
+            while worker.is_none() {
+                worker = Worker::init(wire, HOUR_MS).await.ok();
             }
-        };
-        for (written, wire) in (1..).zip(&mut wires) {
-            while worker.write(wire, 12, "events").await != 0 {}
+            while worker.as_mut().unwrap().write(wire, 12, "events").await != 0 {}
             while latest(wire, UNCOMMITTED).await != written {}
             while latest(wire, COMMITTED).await != 0 {}
-        }
-        while worker.end(&mut wires[1], 5, COMMIT).await != 0 {}
-        while latest(&mut wires[2], COMMITTED).await != 3 {}
+        })
+        .await;
+    }
+    let wire = &mut single(&nodes[0]).await;
+    within(async {
+        while worker.unwrap().end(wire, 5, COMMIT).await != 0 {}
+        while latest(wire, COMMITTED).await != 3 {}
     })
     .await;
 }
