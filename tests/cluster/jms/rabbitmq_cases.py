@@ -5,6 +5,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 import rabbitmq_amqp_python_client as rabbit
+from rabbitmq_amqp_python_client.qpid.proton.utils import SendException
 
 QUEUE, DEAD = "orders / größer", "failed"
 ACCEPTED, RELEASED = rabbit.OutcomeState.ACCEPTED, rabbit.OutcomeState.RELEASED
@@ -39,7 +40,10 @@ def reject_next(queue: str) -> Any:
 def publish(exchange: str, key: str, **properties: object) -> Any:
     message = rabbit.Message(body=b"hello", application_properties=properties)
     message.address = rabbit.AddressHelper.exchange_address(exchange, key)
-    return publisher.publish(message).remote_state
+    try:
+        return publisher.publish(message).remote_state
+    except SendException as error:
+        return error.state
 
 
 def request(method: str, path: str, status: int, body: object = None) -> Any:

@@ -51,6 +51,8 @@ pub(crate) struct Fault {
     reason: Option<ErrorCode>,
     /// The error condition of AMQP 1.0, where code and reason do not tell it.
     condition: Option<&'static str>,
+    /// The message that is refused, in AMQP 1.0.
+    pub(crate) delivery_tag: Option<Box<[u8]>>,
 }
 
 impl Fault {
@@ -61,6 +63,7 @@ impl Fault {
             method: MethodId::default(),
             reason: code.reason(),
             condition: None,
+            delivery_tag: None,
         }
     }
 

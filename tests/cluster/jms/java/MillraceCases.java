@@ -1,7 +1,6 @@
 import jakarta.jms.InvalidDestinationRuntimeException;
 import jakarta.jms.JMSContext;
 import jakarta.jms.JMSRuntimeException;
-import jakarta.jms.TransactionRolledBackRuntimeException;
 import java.util.List;
 import org.apache.qpid.jms.JmsQueue;
 import org.apache.qpid.jms.JmsTemporaryQueue;
@@ -71,7 +70,7 @@ final class MillraceCases extends Cases {
     next(consumer, "input");
     send(session, queue, "dropped");
     session.createProducer().send(new JmsQueue("grouped"), new byte[(1 << 20) + 1]);
-    refused(TransactionRolledBackRuntimeException.class, session::commit);
+    equal(true, refused(JMSRuntimeException.class, session::commit).contains("is rolled back"));
     only(consumer, "input");
   }
 

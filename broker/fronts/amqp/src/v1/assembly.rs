@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use fe2o3_amqp_types::definitions::ReceiverSettleMode;
 use fe2o3_amqp_types::messaging::DeliveryState;
 use fe2o3_amqp_types::performatives::Transfer;
 use fe2o3_amqp_types::transaction::TransactionId;
@@ -19,8 +20,9 @@ use crate::fault::{Code, Fault};
 
 /// Approximate memory of a message beside its bytes.
 const MESSAGE_BYTES: usize = 2 << 10;
-/// The specification's upper bound.
+/// The specification's upper bounds.
 const TRANSACTION_ID_BYTES_MAX: usize = 32;
+const TAG_BYTES_MAX: usize = 32;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const SELF_WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -38,6 +40,7 @@ pub(super) struct Assembler {
 #[derive(Debug)]
 pub(super) struct Assembly {
     pub(super) id: u32,
+    pub(super) tag: Option<Box<[u8]>>,
     pub(super) is_settled: bool,
     pub(super) transaction: Option<TransactionId>,
     /// After a fault, further frames are dropped.
@@ -58,8 +61,23 @@ impl Assembler {
 
     pub(super) fn begin(&self, first: &Transfer, share: Share) -> Result<Assembly, Fault> {
         let missing = || Fault::invalid_field("the first transfer of a message has no delivery-id");
+        if first.delivery_tag.is_none() && first.settled != Some(true) {
+            return Err(Fault::invalid_field(
+                "an unsettled message has no delivery-tag",
+            ));
+        }
+        if matches!(first.rcv_settle_mode, Some(ReceiverSettleMode::Second)) {
+            return Err(Fault::invalid_field(
+                "the link's rcv-settle-mode is first, not second",
+            ));
+        }
+        let tag = first
+            .delivery_tag
+            .as_ref()
+            .filter(|it| it.len() <= TAG_BYTES_MAX);
         Ok(Assembly {
             id: first.delivery_id.ok_or_else(missing)?,
+            tag: tag.map(|it| it.as_slice().into()),
             is_settled: false,
             transaction: None,
             content: match first.message_format {

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use fe2o3_amqp_types::messaging::{Accepted, DeliveryState, Source};
+use fe2o3_amqp_types::messaging::{Accepted, DeliveryState};
 use fe2o3_amqp_types::transaction::{
     Coordinator, Declare, Declared, Discharge, TransactionId, TxnCapability,
 };
@@ -13,7 +13,6 @@ use tokio::time::Instant;
 
 use super::address::Node;
 use super::container::Container;
-use super::frame::has;
 use super::message::Inbound;
 use super::receiving::ReceivingEnd;
 use super::session::Parting;
@@ -30,13 +29,7 @@ const CAPABILITIES: [TxnCapability; 3] = [
 const TRANSACTION_BYTES: u64 = 1 << 10;
 const XA: &str = "a distributed transaction (XA)";
 
-pub(super) async fn serve(
-    link: &mut ReceivingEnd,
-    asked: Coordinator,
-    source: Option<Box<Source>>,
-) -> Result<Parting, Fault> {
-    let outcomes = source.and_then(|it| it.outcomes);
-    let may_reject = outcomes.is_none() || has(&outcomes, "amqp:rejected:list");
+pub(super) async fn serve(link: &mut ReceivingEnd, asked: Coordinator) -> Result<Parting, Fault> {
     if !asked
         .capabilities
         .into_iter()
@@ -57,10 +50,10 @@ pub(super) async fn serve(
             let text = "a message to the coordinator is settled, or part of a transaction";
             return Err(Fault::new(Code::CommandInvalid, text));
         }
-        let request = Inbound::parse(arrived.content?)?;
+        let request = Inbound::parse(arrived.content.clone()?)?;
         match execute(&link.end.container, &mut open, &request).await {
             Ok(state) => link.settle(arrived.id, state),
-            Err(fault) => link.reject(arrived.id.filter(|_| may_reject), fault)?,
+            Err(fault) => link.reject(&arrived, fault)?,
         }
     }
 }

@@ -2,7 +2,8 @@
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use fe2o3_amqp_types::definitions::{Error, ErrorCondition, Fields};
-use fe2o3_amqp_types::primitives::{Array, Symbol};
+use fe2o3_amqp_types::primitives::{Array, Symbol, Value};
+use serde_amqp::descriptor::Descriptor;
 use serde_amqp::serde::Serialize;
 
 use crate::fault::{Code, Fault};
@@ -16,7 +17,7 @@ pub(super) const EMPTY_FRAME: &[u8] = &[0, 0, 0, 8, 2, 0, 0, 0];
 pub(super) const TRANSFER_BYTES: usize = 33;
 const HEAD_BYTES: usize = 8;
 /// Upper bound for the rest of a frame that has the description of an error.
-const AROUND_ERROR_BYTES: usize = 192;
+const AROUND_ERROR_BYTES: usize = 256;
 
 /// The layer that a protocol header begins, and that a frame belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,7 +124,14 @@ pub(super) fn error(fault: &Fault, frame_bytes_max: usize) -> Error {
     let text = fault.text();
     let text = &text[..text.floor_char_boundary(frame_bytes_max - AROUND_ERROR_BYTES)];
     let condition = ErrorCondition::Custom(fault.condition().into());
-    Error::new(condition, text.to_owned(), None::<Fields>)
+    let info = fault.delivery_tag.as_ref().map(|tag| {
+        let entry = (
+            Symbol::from("delivery-tag"),
+            Value::Binary(tag.to_vec().into()),
+        );
+        [entry].into_iter().collect::<Fields>()
+    });
+    Error::new(condition, text.to_owned(), info)
 }
 
 pub(super) fn symbols(names: &[&str]) -> Array<Symbol> {
@@ -132,6 +140,18 @@ pub(super) fn symbols(names: &[&str]) -> Array<Symbol> {
 
 pub(super) fn has(capabilities: &Option<Array<Symbol>>, name: &str) -> bool {
     capabilities.iter().flatten().any(|it| it.as_str() == name)
+}
+
+/// The content of a value that has this numeric or symbolic descriptor.
+pub(super) fn described<'a>(value: &'a Value, (code, name): (u64, &str)) -> Option<&'a Value> {
+    let Value::Described(value) = value else {
+        return None;
+    };
+    let is_it = match &value.descriptor {
+        Descriptor::Code(it) => *it == code,
+        Descriptor::Name(it) => it.as_str() == name,
+    };
+    is_it.then_some(&value.value)
 }
 
 /// The distance between two serial numbers; 0 if `to` is behind `from`.

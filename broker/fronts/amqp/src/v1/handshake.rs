@@ -21,7 +21,7 @@ use super::frame::{EMPTY_FRAME, FRAME_BYTES_MAX, FRAME_BYTES_MIN, Protocol, has,
 use super::transaction::Transactions;
 use crate::client::{Terms, general_fault};
 use crate::connection::{Ending, FrameSource, Greeting, Welcome, credentials};
-use crate::fault::Fault;
+use crate::fault::{Code, Fault};
 use crate::inbox::{Inbox, inbox};
 use crate::outbox::{Outbox, Traffic};
 
@@ -292,6 +292,9 @@ async fn expect<T: DeserializeOwned>(
     loop {
         let split = |buffer: &mut BytesMut, bytes_max| layer.split(buffer, bytes_max);
         let frame = source.next_with(split, None).await?;
+        if layer == Protocol::Amqp && frame.channel != 0 {
+            return Err(Fault::new(Code::FrameError, "`open` is not on channel 0").into());
+        }
         if !frame.body.is_empty() || layer == Protocol::Sasl {
             return Ok(decode::<T>(&frame.body)?.0);
         }

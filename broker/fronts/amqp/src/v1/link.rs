@@ -5,15 +5,18 @@ use std::sync::Arc;
 use fe2o3_amqp_types::definitions::{Handle, ReceiverSettleMode, Role};
 use fe2o3_amqp_types::messaging::{Source, TargetArchetype};
 use fe2o3_amqp_types::performatives::{Attach, Detach};
+use fe2o3_amqp_types::primitives::Value;
 use millrace_front::Reservation;
 use millrace_types::MESSAGE_BYTES_MAX;
 use tracing::debug;
 
 use super::container::{CAPABILITIES, Container};
-use super::frame::{error, has, symbols};
+use super::frame::{described, error, has, symbols};
 use super::session::{Parting, Session};
 use crate::client::Client;
 use crate::fault::{Code, Fault};
+
+const DELETE_ON_CLOSE: (u64, &str) = (0x2b, "amqp:delete-on-close:list");
 
 #[derive(Debug)]
 pub(super) struct LinkEnd {
@@ -112,10 +115,33 @@ pub(super) fn is_fatal(fault: &Fault) -> bool {
 }
 
 pub(super) fn check_attach(asked: &Attach) -> Result<(), Fault> {
-    match asked.unsettled.as_ref().is_some_and(|it| !it.is_empty()) {
-        true => Err(Fault::not_supported(
+    if asked.unsettled.as_ref().is_some_and(|it| !it.is_empty()) {
+        return Err(Fault::not_supported(
             "resuming a link with unsettled deliveries",
-        )),
-        false => Ok(()),
+        ));
     }
+    let properties = match (
+        &asked.role,
+        asked.source.as_deref(),
+        asked.target.as_deref(),
+    ) {
+        (Role::Receiver, Some(it), _) => &it.dynamic_node_properties,
+        (Role::Sender, _, Some(TargetArchetype::Target(it))) => &it.dynamic_node_properties,
+        _ => return Ok(()),
+    };
+    // The answer repeats these, so they have to be true of a temporary queue.
+    for (name, value) in properties.iter().flatten() {
+        let is_true = match name.as_str() {
+            "lifetime-policy" => described(value, DELETE_ON_CLOSE).is_some(),
+            "supported-dist-modes" => {
+                matches!(value, Value::Symbol(_) | Value::String(_) | Value::Array(_))
+            }
+            _ => false,
+        };
+        if !is_true {
+            let text = format!("a temporary node cannot have this {:?}", name.as_str());
+            return Err(Fault::invalid_field(text));
+        }
+    }
+    Ok(())
 }

@@ -220,7 +220,7 @@ impl Publisher<'_> {
                 .push(copies.map(|it| (one, node, it)).boxed()),
             Admission::Refused(fault) => {
                 self.blocked -= usize::from(one.short.is_some());
-                self.link.reject(id, fault)?;
+                self.link.reject(&one.arrived, fault)?;
             }
             Admission::Staged(enlistment, converted) => {
                 let outcome = Some(match &*converted {
@@ -278,14 +278,14 @@ impl Publisher<'_> {
                 self.pause = Some(RETRY_AFTER);
                 self.waiting.insert(one.number, one);
             }
-            Err(short) => self.refuse(id, node, &short)?,
+            Err(short) => self.refuse(&one.arrived, node, &short)?,
         }
         Ok(())
     }
 
-    fn refuse(&self, id: Option<u32>, node: &Node, short: &Shortfall) -> Result<(), Fault> {
+    fn refuse(&self, message: &Arrived, node: &Node, short: &Shortfall) -> Result<(), Fault> {
         let (client, mut refusal) = (self.link.end.client(), short.refusal.clone());
-        let (code, why) = (refusal.code, &short.refusal.message);
+        let (id, code, why) = (message.id, refusal.code, &short.refusal.message);
         let is_dropped = match code {
             // A reply is lost with its client, and must not end the link of the worker.
             _ if matches!(node, Node::Inbox(_)) && code.is_retryable() => true,
@@ -309,7 +309,7 @@ impl Publisher<'_> {
             Some(address) => client.refused(address, &refusal),
             None => general_fault(&refusal),
         };
-        self.link.reject(id, fault)
+        self.link.reject(message, fault)
     }
 }
 

@@ -288,6 +288,7 @@ impl FrameReader {
         };
         let arrived = Arrived {
             id: (!message.is_settled).then_some(message.id),
+            tag: message.tag,
             _place: match message.memory {
                 Some(_) => None,
                 None => place(&self.places).await,
@@ -422,11 +423,7 @@ fn start_receiver(end: LinkEnd, asked: Attach) -> (LinkInbox, BoxFuture<'static,
     let serving = async move {
         let result = match checked.map(|()| target) {
             Err(fault) => Err(fault),
-            Ok(TargetArchetype::Coordinator(it)) => {
-                coordinator::serve(&mut link, it, asked.source)
-                    .boxed()
-                    .await
-            }
+            Ok(TargetArchetype::Coordinator(it)) => coordinator::serve(&mut link, it).boxed().await,
             Ok(TargetArchetype::Target(it)) if share == Share::Publishes => {
                 publisher::serve(&mut link, it).await
             }

@@ -7,7 +7,7 @@ use fe2o3_amqp_types::performatives::Attach;
 use millrace_front::Reservation;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::frame::error;
+use super::frame::{error, has};
 use super::link::{LinkEnd, is_fatal};
 use super::session::{LinkCredit, LinkFlow, Parting, ToSender};
 use super::transaction::Enlistment;
@@ -22,6 +22,8 @@ pub(super) struct ReceivingEnd {
     pub(super) end: LinkEnd,
     pub(super) inbox: Inbox<ToReceiver>,
     state: LinkCredit,
+    /// False if the client has listed its outcomes, and `rejected` is not among them.
+    may_reject: bool,
 }
 
 /// What the task of such a link is told.
@@ -41,6 +43,7 @@ pub(super) enum ToReceiver {
 pub(super) struct Arrived {
     /// The delivery id; `None` if the client wants no outcome.
     pub(super) id: Option<u32>,
+    pub(super) tag: Option<Box<[u8]>>,
     pub(super) content: Result<Bytes, Fault>,
     pub(super) enlistment: Option<Enlistment>,
     pub(super) memory: Option<Reservation>,
@@ -56,7 +59,15 @@ impl ReceivingEnd {
             delivery_count: asked.initial_delivery_count.unwrap_or(0),
             ..LinkCredit::default()
         };
-        (sender, Self { end, inbox, state })
+        let outcomes = asked.source.as_ref().map(|it| &it.outcomes);
+        let may_reject = outcomes.is_none_or(|it| it.is_none() || has(it, "amqp:rejected:list"));
+        let this = Self {
+            end,
+            inbox,
+            state,
+            may_reject,
+        };
+        (sender, this)
     }
 
     /// Returns the message that an item of the inbox has, or the end of the link.
@@ -111,11 +122,12 @@ impl ReceivingEnd {
     }
 
     /// Rejects a message. Returns the fault if only the end of the link can report it.
-    pub(super) fn reject(&self, id: Option<u32>, fault: Fault) -> Result<(), Fault> {
-        if id.is_none() || is_fatal(&fault) {
+    pub(super) fn reject(&self, message: &Arrived, mut fault: Fault) -> Result<(), Fault> {
+        fault.delivery_tag.clone_from(&message.tag);
+        if message.id.is_none() || !self.may_reject || is_fatal(&fault) {
             return Err(fault);
         }
-        self.settle(id, DeliveryState::Rejected(self.rejection(&fault)));
+        self.settle(message.id, DeliveryState::Rejected(self.rejection(&fault)));
         Ok(())
     }
 

@@ -9,13 +9,12 @@ use fe2o3_amqp_types::primitives::Value;
 use futures::FutureExt as _;
 use millrace_cluster::ConsumerOptions;
 use millrace_types::{Address, Expression};
-use serde_amqp::descriptor::Descriptor;
 
 use super::address::{Node, NodeKind};
 use super::browser::Browser;
 use super::consumer::LinkConsumer;
 use super::container::{Container, Lifetime};
-use super::frame::{has, symbols};
+use super::frame::{described, has, symbols};
 use super::message::SENDER_HEADER;
 use super::sending::SendingEnd;
 use super::session::Parting;
@@ -204,17 +203,6 @@ fn selector(source: &Source, sender: Option<&str>) -> Result<Option<Expression>,
         .map(|it| format!("({})", it.as_str()))
         .collect();
     parse(&terms.join(" AND "))
-}
-
-fn described<'a>(filter: &'a Value, (code, name): (u64, &str)) -> Option<&'a Value> {
-    let Value::Described(filter) = filter else {
-        return None;
-    };
-    let is_it = match &filter.descriptor {
-        Descriptor::Code(it) => *it == code,
-        Descriptor::Name(it) => it.as_str() == name,
-    };
-    is_it.then_some(&filter.value)
 }
 
 /// The priority of a consumer, as clients of ActiveMQ and of RabbitMQ set it.
