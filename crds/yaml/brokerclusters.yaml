@@ -301,6 +301,11 @@ spec:
                       Port for clients of RabbitMQ (AMQP 0-9-1), usually 5672; `tls` is RequiredInEnforce unless it is set.
                       The brokers restart when it is added or removed. Default: no such port.
                     properties:
+                      createQueues:
+                        description: |-
+                          Whether a JMS queue is created when a client first uses it, if the client may declare it.
+                          The brokers restart when it changes. Default: true.
+                        type: boolean
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
