@@ -164,9 +164,8 @@ pub(crate) fn declared(name: &str, spec: DeclaredSpec) -> Declared {
     let wire = format!("{name} {spec:?}").replace(&rules, "");
     let wire = wire.replace(", partitioner: Fnv", "");
     let wire = wire.replace(", subscriber_namespaces: [], bindings: []", "");
-    let wire = wire.replace(", compaction: None", "");
-    let wire = wire.replace(", route: None", "");
-    let wire = wire.replace(", selector: None", "");
+    let unset = ["compaction", "route", "selector"].map(|it| format!(", {it}: None"));
+    let wire = unset.iter().fold(wire, |wire, it| wire.replace(it, ""));
     Declared {
         address: address(name),
         uid: format!("uid of {name}"),
