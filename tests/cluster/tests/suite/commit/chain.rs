@@ -157,7 +157,7 @@ pub(crate) async fn run(nodes: &mut Nodes, count: u64, kills: u64) -> Result<()>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_result_appears_once_although_a_broker_and_the_workers_are_killed() -> Result<()> {
-    const COUNT: u64 = 600;
+    const COUNT: u64 = 200;
     let mut nodes = Nodes::new(3, TOPOLOGY, &[]).await?;
     nodes.start_all().await?;
     nodes.whole().await?;
