@@ -231,6 +231,22 @@ def a_transaction_with_a_refused_send_changes_nothing(peer: Peer, queue: str) ->
 
 
 @case
+def a_transaction_cannot_accept_on_a_closed_link(peer: Peer, queue: str) -> None:
+    control = peer.sender(None)
+    control.target.type = Terminus.COORDINATOR
+    peer.attach(control)
+    declared = peer.send(control, Message(Described(symbol("amqp:declare:list"), [None])))
+    txn, receiver = bytes(declared.remote.data[0]), peer.attach(peer.receiver(queue))
+    drained(peer, receiver, 1)
+    peer.close(receiver)
+    # Proton sends nothing for a closed link. This accepts delivery 0 in the transaction.
+    head = "0000002602000000" + "005315c0190541434041" + "005334c00f02a008"
+    peer.socket.sendall(bytes.fromhex(head + txn.hex() + "00532445"))
+    done = peer.send(control, Message(Described(symbol("amqp:discharge:list"), [txn, False])))
+    same(told(done.remote.condition)[0], "amqp:transaction:rollback")
+
+
+@case
 def a_wrong_frame_closes_the_connection_with_its_reason(_: Peer, queue: str) -> None:
     def frame(body: str) -> bytes:
         return (8 + len(body) // 2).to_bytes(4, "big") + bytes.fromhex("02000000" + body)

@@ -175,7 +175,9 @@ final class Selectors extends Cases {
       case 0 -> pick("i", "l", "d", "-i");
       case 1 -> pick("0", "1", "-2", "3", "1.5", "2.", "25E-1", "0x2");
       case 2 -> "(" + number(depth - 1) + ") / " + pick("2", "4.0");
-      default -> number(depth - 1) + pick(" + ", " - ", " * ") + number(depth - 1);
+      // Qpid JMS takes -0.0 for less than 0, and the sum has no such sign.
+      case 3 -> number(depth - 1) + " * " + number(depth - 1) + " + 0";
+      default -> number(depth - 1) + pick(" + ", " - ") + number(depth - 1);
     };
   }
 

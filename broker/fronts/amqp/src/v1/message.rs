@@ -92,7 +92,11 @@ enum Body<'a> {
 }
 
 impl Inbound {
-    pub(super) fn parse(bytes: Bytes) -> Result<Self, Fault> {
+    pub(super) fn parse(mut bytes: Bytes) -> Result<Self, Fault> {
+        // RabbitMQ's client for Python puts a null body before the properties.
+        if bytes.starts_with(&[0, 0x53, VALUE, NULL, 0, 0x53, PROPERTIES]) {
+            bytes = bytes.slice(4..);
+        }
         let mut sections: [Range<usize>; SECTIONS.len()] = Default::default();
         let (mut rest, mut last) = (&bytes[..], 0);
         while !rest.is_empty() {
