@@ -80,7 +80,7 @@ async fn printed(broker: &Broker, line: &str) -> Result<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bindings_keep_their_selectors_through_a_crash_and_a_checkpoint() -> Result<()> {
-    let mut node = Node::new(TOPOLOGY)?;
+    let mut node = Node::new(TOPOLOGY)?.with(["--client-objects", "10"]);
     let broker = node.start().await?;
     printed(&broker, "declare queue/own").await?;
     printed(&broker, "bind queue/own topic/stored --selector n>2").await?;
@@ -113,7 +113,7 @@ async fn bindings_keep_their_selectors_through_a_crash_and_a_checkpoint() -> Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_finds_its_messages_behind_others_also_at_a_new_leader() -> Result<()> {
-    let mut nodes = Nodes::new(3, TOPOLOGY, &[["--shards", "1"]]).await?;
+    let mut nodes = Nodes::new(3, TOPOLOGY, &[["--shards", "2"]]).await?;
     nodes.start_all().await?;
     publish(&nodes.client(0)?, JOBS, (0..20_000).chain([-1])).await?;
     let leader = nodes.leader_of(JOBS).await?;

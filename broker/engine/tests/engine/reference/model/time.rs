@@ -41,7 +41,12 @@ impl Model {
         // Things that are due happen before a command. So an expired message that the command sets
         // aside ends with the next entry, which the shard has to ask for at once.
         let is_new = |it: &Message| it.returned_at == self.entry && it.state != State::Waiting;
-        let ends = |it: &Message| it.is_at_rest() && it.has_surely_expired(now) && !is_new(it);
+        let is_over = |it: &Message| it.is_at_rest() && it.has_surely_expired(now);
+        // So do the messages of its key that have come back with it.
+        let follows_new = |it: &Message| {
+            it.deliveries > 0 && self.ahead_of(it).any(|it| is_over(it) && is_new(it))
+        };
+        let ends = |it: &Message| is_over(it) && !is_new(it) && !follows_new(it);
         for offset in self.offsets(ends) {
             self.effects
                 .extend([Dimension::Expiry, Dimension::ExpiryAction]);
