@@ -101,7 +101,7 @@ pub struct CursorInput {
 pub struct ExchangeCopy {
     /// The exchange, whose bindings play no part.
     pub exchange: Address,
-    /// What it does with the message.
+    /// Whether the message is for subscribers or has to wait.
     pub way: ExchangeWay,
     /// Index among the records of the commit.
     pub position: u16,

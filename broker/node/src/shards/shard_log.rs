@@ -77,7 +77,7 @@ pub(crate) struct ShardLog {
 }
 
 /// The next committed entry.
-pub(crate) enum Committed<E> {
+pub(crate) enum CommittedEntry<E> {
     /// A command that this replica has proposed.
     Own {
         index: LogIndex,
@@ -284,13 +284,13 @@ impl ShardLog {
     }
 
     /// Returns the next entry to apply.
-    pub(crate) fn next<E>(&mut self, proposed: &mut Proposed<E>) -> Option<Committed<E>> {
+    pub(crate) fn next<E>(&mut self, proposed: &mut Proposed<E>) -> Option<CommittedEntry<E>> {
         let (index, term) = self
             .committed
             .front()
             .map(|entry| (entry.index, entry.term))?;
         if let Some(entry) = proposed.take_before((index, term)) {
-            return Some(Committed::Replaced(entry));
+            return Some(CommittedEntry::Replaced(entry));
         }
         let entry = self.committed.pop_front()?;
         self.handed = index;
@@ -298,28 +298,28 @@ impl ShardLog {
             EntryKind::Lead if self.standing == Standing::Elected(term) => {
                 self.standing = Standing::Leads(term);
                 self.regrouped = true;
-                return Some(Committed::Begin { index });
+                return Some(CommittedEntry::Begin { index });
             }
             EntryKind::Lead | EntryKind::Members => {
                 // The entry may have added a member, so the node of the leader may be known only
                 // now.
                 self.moved = true;
                 self.regrouped = true;
-                return Some(Committed::Pass { index });
+                return Some(CommittedEntry::Pass { index });
             }
             EntryKind::Command => {}
         }
         let bytes = entry.bytes();
         let (header, body) = (entry.header, entry.body);
         let Some(entry) = proposed.take_at((index, term)) else {
-            return Some(Committed::Others {
+            return Some(CommittedEntry::Others {
                 index,
                 header,
                 body,
                 bytes,
             });
         };
-        Some(Committed::Own {
+        Some(CommittedEntry::Own {
             index,
             body,
             bytes,
@@ -429,7 +429,7 @@ mod tests {
     }
 
     impl Log {
-        fn next(&mut self) -> Option<Committed<&'static str>> {
+        fn next(&mut self) -> Option<CommittedEntry<&'static str>> {
             self.log.next(&mut self.proposed)
         }
 
@@ -474,7 +474,7 @@ mod tests {
     fn leading() -> Log {
         let mut log = alone();
         sync(&mut log);
-        assert!(matches!(log.next(), Some(Committed::Begin { .. })));
+        assert!(matches!(log.next(), Some(CommittedEntry::Begin { .. })));
         log.log.applied();
         log
     }
@@ -497,7 +497,7 @@ mod tests {
         assert!(!log.is_idle());
         let refusal = propose(&mut log, "early").unwrap_err();
         assert_eq!(refusal.code, ErrorCode::NotLeader);
-        assert!(matches!(log.next(), Some(Committed::Begin { .. })));
+        assert!(matches!(log.next(), Some(CommittedEntry::Begin { .. })));
         assert_eq!(log.log.standing(), Standing::Leads(Term::new(1)));
     }
 
@@ -512,7 +512,7 @@ mod tests {
         // The fourth record is the hard state with the new commit index.
         assert_eq!(sync(&mut log), 4);
         let mut names = Vec::new();
-        while let Some(Committed::Own { body, entry, .. }) = log.next() {
+        while let Some(CommittedEntry::Own { body, entry, .. }) = log.next() {
             assert_eq!(body, "body");
             names.push(entry);
         }
@@ -540,9 +540,11 @@ mod tests {
             header: Bytes::from("theirs"),
             body: Bytes::new(),
         });
-        assert!(matches!(log.next(), Some(Committed::Replaced("lost"))));
+        assert!(matches!(log.next(), Some(CommittedEntry::Replaced("lost"))));
         let theirs = log.next();
-        assert!(matches!(theirs, Some(Committed::Others { header, .. }) if header == "theirs"));
+        assert!(
+            matches!(theirs, Some(CommittedEntry::Others { header, .. }) if header == "theirs")
+        );
     }
 
     #[test]
@@ -555,7 +557,7 @@ mod tests {
         assert_eq!(unknown, ["unknown"]);
         assert!(matches!(
             log.next(),
-            Some(Committed::Own {
+            Some(CommittedEntry::Own {
                 entry: "synced",
                 ..
             })

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 
 use super::owned_shard::OwnedShard;
 use super::reading::ReadIndexQueue;
-use super::shard_log::{Committed, Lost, Proposed, ShardLog, Standing};
+use super::shard_log::{CommittedEntry, Lost, Proposed, ShardLog, Standing};
 use super::shard_work::{Ordered, ShardState, ShardWork};
 use super::slot::Content;
 use crate::broker::facts::ShardFacts;
@@ -118,7 +118,7 @@ impl<W: ShardWork> ShardReplica<W> {
             return Ok(false);
         };
         let (bytes, next) = match next {
-            Committed::Own {
+            CommittedEntry::Own {
                 index,
                 body,
                 bytes,
@@ -135,7 +135,7 @@ impl<W: ShardWork> ShardReplica<W> {
                     },
                 )
             }
-            Committed::Others {
+            CommittedEntry::Others {
                 index,
                 header,
                 body,
@@ -153,16 +153,16 @@ impl<W: ShardWork> ShardReplica<W> {
                     },
                 )
             }
-            Committed::Pass { index } => {
+            CommittedEntry::Pass { index } => {
                 self.state.pass(index);
                 return Ok(true);
             }
-            Committed::Begin { index } => {
+            CommittedEntry::Begin { index } => {
                 self.state.pass(index);
                 self.begin(now);
                 return Ok(true);
             }
-            Committed::Replaced((_, caller)) => {
+            CommittedEntry::Replaced((_, caller)) => {
                 W::refuse(caller, self.log.not_leader());
                 return Ok(true);
             }

@@ -25,7 +25,7 @@ use crate::publish::{Amount, PublishLayer};
 pub struct CommitMessage {
     /// A queue, a topic or an exchange.
     pub address: Address,
-    /// The message.
+    /// Checked and routed as in a single publish.
     pub message: v1::Message,
     /// An exchange routes by these keys as well as by the subject.
     pub more_keys: Vec<String>,
