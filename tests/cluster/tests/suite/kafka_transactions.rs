@@ -129,7 +129,13 @@ impl SharedHistories {
             counts.all(|(now, before)| now >= before + PROGRESS)
         };
         let read = self.read_until(nodes, healthy, has_more);
-        read.await.context("each client commits")
+        let counts = || {
+            format!(
+                "commits went from {before:?} to {:?}",
+                self.lock().commits()
+            )
+        };
+        read.await.with_context(counts)
     }
 
     /// Reads natively, until that has reached the end of all partitions and a condition holds.
