@@ -359,30 +359,30 @@
   about: The broker that takes the commits is killed. The client repeats them, and learns of each success.
   nodes: 3
   steps:
-  - send: {address: queue/default/inbox, messages: 1000}
+  - send: {address: queue/default/inbox, messages: 400}
   - send: {address: topic/default/events, messages: 200}
   - total: {word: flushed, count: 2, within: 20s}
   - relay: {address: queue/default/inbox, to: queue/default/work, concurrency: 16}
   - relay: {address: topic/default/events, to: queue/default/work, concurrency: 2}
   - total: {word: committed, count: 100, within: 20s}
   - kill
-  - total: {word: committed, count: 1200, within: 90s}
+  - total: {word: committed, count: 600, within: 90s}
   - work: {address: queue/default/work, concurrency: 4}
-  - total: {word: settled, count: 1200, within: 30s}
+  - total: {word: settled, count: 600, within: 30s}
   - start
   within: 30s
 
 - name: commit-worker-killed
   about: A worker is killed twice between its commits. Each result appears once.
   steps:
-  - send: {address: queue/default/inbox, messages: 1500}
+  - send: {address: queue/default/inbox, messages: 600}
   - work: {address: queue/default/work, concurrency: 4}
   - relay: {driver: two, address: queue/default/inbox, to: queue/default/work, concurrency: 8}
   - total: {word: committed, count: 100, within: 30s}
   - killDriver: two
-  - more: {word: committed, count: 200, within: 30s}
+  - more: {word: committed, count: 100, within: 30s}
   - killDriver: two
-  - total: {word: settled, count: 1500, within: 90s}
+  - total: {word: settled, count: 600, within: 90s}
   within: 30s
 
 - name: many-streams

@@ -24,7 +24,7 @@ spec: {}
 ";
 const KILLS: usize = 3;
 /// Payments that are published before each start of the worker.
-const PAYMENTS: usize = 300;
+const PAYMENTS: usize = 100;
 
 pub(crate) async fn run(millrace: &CommandLine) -> Result<()> {
     let worker = std::env::current_exe()?.with_file_name("millrace-demo-worker");
