@@ -42,7 +42,7 @@ def refusal(peer: Peer, link: Any) -> str:
 
 def drained(peer: Peer, link: Any, credit: int = 100) -> list[tuple[Any, Message]]:
     link.drain(credit)
-    taken = []
+    taken: list[tuple[Any, Message]] = []
     while True:
         peer.wait(lambda: has_message(link) or not link.credit, link)
         if not link.credit:

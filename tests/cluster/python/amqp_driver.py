@@ -89,7 +89,7 @@ class Client:
     def receive(self, _channel: Any, method: Any, properties: Any, body: bytes) -> None:
         assert self.inbox is not None
         receipt = f"{self.number} {method.delivery_tag}"
-        failures = properties.headers.get("x-delivery-count", 0)
+        failures = (properties.headers or {}).get("x-delivery-count", 0)
         self.inbox.append({"receipt": receipt, "body": body.decode(), "failures": failures})
 
     def settle(self, receipts: list[str], method: str) -> list[str]:
