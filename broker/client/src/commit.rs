@@ -32,6 +32,8 @@ pub struct Commit<'a> {
     mistake: Option<&'static str>,
     /// When the first attempt was sent that may have committed.
     doubtful_since: Option<Instant>,
+    /// Number of parts in that attempt.
+    sent_parts: usize,
 }
 
 /// The result of a commit.
@@ -84,6 +86,7 @@ impl Client {
             claims: Vec::new(),
             mistake: None,
             doubtful_since: None,
+            sent_parts: 0,
         }
     }
 }
@@ -152,8 +155,11 @@ impl<'a> Commit<'a> {
     ///
     /// # Errors
     /// With `Applied::No`, nothing was applied, and `metadata["part"]` names the cause. After
-    /// `Applied::Unknown`, it is safe to call this again without adding parts.
+    /// `Applied::Unknown`, it is safe to call this again. A commit that may have succeeded takes no
+    /// further parts: that is `INVALID_OPTION`, with `Applied::Unknown` for the earlier parts.
     pub async fn send(&mut self) -> Result<Committed, Error> {
+        let request = &self.request;
+        let parts = request.settlements.len() + request.publishes.len() + self.claims.len();
         if self.doubtful_since.is_none() {
             let mut id = [0; 16];
             let no_id = getrandom::fill(&mut id)
@@ -164,6 +170,12 @@ impl<'a> Commit<'a> {
                 return Err(Error::local(Error::INVALID_OPTION, code, Applied::No, text));
             }
             self.request.id = Bytes::copy_from_slice(&id);
+            self.sent_parts = parts;
+        } else if parts != self.sent_parts || self.mistake.is_some() {
+            // The broker would take it for a retry, and confirm it without the new parts.
+            let text = "the commit was sent, and cannot change any more".to_owned();
+            let (code, applied) = (Code::InvalidArgument, Applied::Unknown);
+            return Err(Error::local(Error::INVALID_OPTION, code, applied, text));
         }
         let result = self.repeat().await;
         if result.is_ok() {

@@ -197,3 +197,16 @@ async fn a_transaction_of_pika_is_atomic_within_the_limits_of_a_commit() -> Resu
     let _broker = node.start().await?;
     program::succeed(crate::amqp::pika("amqp_transactions.py", &[address]).await?).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_that_is_added_to_a_sent_commit_is_not_confirmed() -> Result<()> {
+    let (_node, broker) = given::broker().await?;
+    let client = broker.client()?;
+    let mut commit = client.commit();
+    commit.publish(ORDERS, given::message("a")).send().await?;
+    ensure!(commit.send().await?.duplicate);
+    let changed = commit.publish(ORDERS, given::message("b")).send().await;
+    ensure!(changed.is_err_and(|it| it.reason == Error::INVALID_OPTION));
+    assert_eq!(ready(&client, ORDERS).await?.len(), 1);
+    Ok(())
+}
