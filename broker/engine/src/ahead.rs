@@ -7,7 +7,7 @@ use crate::command::{BatchHeader, Command};
 /// is that a queue may count as full slightly too early.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ahead {
-    /// Batches that will be stored.
+    /// Batches that will be stored. One with several dedup ids counts once for each.
     pub(crate) batches: usize,
     /// Messages in these batches.
     pub(crate) messages: u64,
@@ -109,10 +109,25 @@ impl Ahead {
 
     fn storing(batch: &BatchHeader) -> Self {
         Self {
-            batches: 1,
+            batches: batch.dedup_ids.len().max(1),
             messages: batch.count.into(),
             bytes: batch.bytes,
             changes: 0,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_dedup_id_of_a_committed_batch_counts_towards_the_limit() {
+        let key = millrace_types::DedupKey::new([7; 16]);
+        let batch = BatchHeader {
+            dedup_ids: [(0, key), (1, key), (2, key)].into(),
+            ..BatchHeader::default()
+        };
+        assert_eq!(Ahead::storing(&batch).batches, 3);
     }
 }
