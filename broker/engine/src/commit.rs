@@ -140,6 +140,7 @@ impl CommitTable {
             );
             return Err(Refusal::new(ErrorCode::QueueFull, text)
                 .with("address", alloc::format!("{address}"))
+                .with("outbox", if is_full { "own" } else { "shared" })
                 .retry_after_millis(QUEUE_FULL_RETRY_MS));
         }
         Ok(())

@@ -266,10 +266,9 @@ fn a_full_lane_refuses_only_the_commits_that_need_it() {
     large.shares[0].1.positions = vec![0; usize::try_from(LANE_MESSAGES_MAX).unwrap()];
     is_duplicate(&mut bench, large);
 
-    assert_eq!(
-        refusal(&mut bench, commit(2, &[0])).code,
-        ErrorCode::QueueFull
-    );
+    let refused = refusal(&mut bench, commit(2, &[0]));
+    assert_eq!(refused.code, ErrorCode::QueueFull);
+    assert_eq!(refused.metadata["outbox"], "own");
     let mut other = commit(3, &[0]);
     other.shares[0].1.target.log = PARTITION;
     assert_eq!(

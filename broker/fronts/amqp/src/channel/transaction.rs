@@ -81,17 +81,13 @@ impl Transaction {
                 }
                 Err(refusal) => refusal,
             };
-            match refusal.code {
-                ErrorCode::LimitReached => break,
-                ErrorCode::StaleDelivery if refusal.metadata.contains_key("queue") => break,
-                ErrorCode::DiskFull
-                | ErrorCode::Overloaded
-                | ErrorCode::QuotaExceeded
-                | ErrorCode::Paused => {
+            match remedy(&refusal) {
+                Some(CommitRemedy::Split) => break,
+                Some(CommitRemedy::Wait) => {
                     block.get_or_insert_with(|| client.block(&refusal.message));
                     sleep(RETRY_AFTER).await;
                 }
-                _ => return Err(refused(client, &refusal)),
+                None => return Err(refused(client, &refusal)),
             }
         }
         Ok(None)
@@ -198,6 +194,27 @@ impl Channel {
     }
 }
 
+/// How a transaction can still succeed after its atomic commit was refused.
+#[derive(Debug, PartialEq, Eq)]
+enum CommitRemedy {
+    Split,
+    Wait,
+}
+
+fn remedy(refusal: &Refusal) -> Option<CommitRemedy> {
+    use ErrorCode::{DiskFull, Overloaded, Paused, QueueFull, QuotaExceeded};
+    let detail = |key: &str| refusal.metadata.get(key).map(String::as_str);
+    match (refusal.code, detail("outbox")) {
+        (ErrorCode::LimitReached, _) | (QueueFull, Some("shared")) => Some(CommitRemedy::Split),
+        (ErrorCode::StaleDelivery, _) => detail("queue").map(|_| CommitRemedy::Split),
+        // A publish would overtake the messages in the target's own lane.
+        (QueueFull, Some(_)) | (DiskFull | Overloaded | QuotaExceeded | Paused, _) => {
+            Some(CommitRemedy::Wait)
+        }
+        _ => None,
+    }
+}
+
 /// RabbitMQ refuses a message at its publish, and only a full queue at the commit.
 fn refused(client: &Client, refusal: &Refusal) -> Fault {
     if matches!(
@@ -220,4 +237,18 @@ fn refused(client: &Client, refusal: &Refusal) -> Fault {
 
 fn not_transactional() -> Fault {
     Fault::precondition("channel is not transactional")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_outbox_fails_no_transaction_whose_queues_have_room() {
+        let full = || Refusal::new(ErrorCode::QueueFull, "");
+        let of_outbox = |part: &str| remedy(&full().with("outbox", part));
+        assert_eq!(remedy(&full()), None);
+        assert_eq!(of_outbox("shared"), Some(CommitRemedy::Split));
+        assert_eq!(of_outbox("own"), Some(CommitRemedy::Wait));
+    }
 }
