@@ -70,6 +70,16 @@ const fn seeds(mutant: Mutant) -> fn(u64) -> bool {
     }
 }
 
+/// Selects the seeds for a bug of transactions. Only a network leaves time between two steps of a
+/// commit; for the other bugs, a single node is faster.
+const fn seeds_of_transactions(mutant: Mutant) -> fn(u64) -> bool {
+    match mutant {
+        Mutant::PinnedLeaseExpires => generate::has_several_nodes,
+        Mutant::RestoreReleasesPin => crate::plan::transactions::has_backups,
+        _ => |seed| !generate::has_several_nodes(seed),
+    }
+}
+
 const fn any_seed(_seed: u64) -> bool {
     true
 }
@@ -97,11 +107,9 @@ pub fn run(jobs: usize, only_several: bool, only: &[String]) -> bool {
     let alone = alone.chain(of_groups.filter(|_| !only_several));
     let several = Mutant::CLUSTER.iter();
     let several = several.map(|mutant| (*mutant, seeds(*mutant)));
-    let of_own_seeds = Mutant::CLIENTS
-        .iter()
-        .chain(&Mutant::BACKUPS)
-        .chain(&OF_TRANSACTIONS);
+    let of_own_seeds = Mutant::CLIENTS.iter().chain(&Mutant::BACKUPS);
     let several = several.chain(of_own_seeds.map(|mutant| (*mutant, any_seed as fn(u64) -> bool)));
+    let several = several.chain(OF_TRANSACTIONS.map(|it| (it, seeds_of_transactions(it))));
     let (mut found, mut missed, mut skipped) = (0, 0, 0);
     let is_wanted = |mutant: Mutant| only.is_empty() || only.contains(&format!("{mutant:?}"));
     for (mutant, seeds) in alone

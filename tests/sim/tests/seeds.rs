@@ -80,7 +80,8 @@ fn seeds_with_small_disks_and_missing_files_get_their_space_back() {
 
 #[test]
 fn seeds_with_transactions_keep_every_promise_and_repeat_the_same_run() {
-    for seed in (FIRST_TRANSACTION_SEED..).take(2) {
+    let alone = (FIRST_TRANSACTION_SEED..).filter(|seed| !generate::has_several_nodes(*seed));
+    for seed in alone.take(2) {
         let report = campaign::one(seed, true);
         assert_eq!(report.violation, None, "cargo xtask sim --seed {seed}");
     }

@@ -37,6 +37,11 @@ pub(crate) const fn are_in(seed: u64) -> bool {
     seed >= FIRST_SEED
 }
 
+/// True if backups are made while transactions end.
+pub(crate) const fn has_backups(seed: u64) -> bool {
+    seed.is_multiple_of(4)
+}
+
 /// Replaces the objects and the clients of a plan.
 pub(super) fn take_over(plan: &mut Plan) {
     let mut random = Random::new(mix(plan.seed));

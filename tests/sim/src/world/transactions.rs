@@ -7,19 +7,18 @@ use futures::FutureExt as _;
 use super::{EndOfRun, World};
 use crate::client::Client;
 use crate::plan::Role;
+use crate::plan::transactions::has_backups;
 use crate::transactions::Script;
 
 /// Time without faults in which every client must have ended.
 const END_MS_MAX: u64 = 300_000;
-/// One of this many seeds makes backups while transactions end.
-const BACKUPS_ONE_OF: u64 = 4;
 
 impl World<'_> {
     pub(super) fn start_script(&mut self, role: Role, seed: u64) {
         self.report.operations += 1;
         self.clients().for_each(Client::note_logs);
         let mut script = Script::new(&self.state, &self.time, seed);
-        script.backs_up = self.plan.seed.is_multiple_of(BACKUPS_ONE_OF);
+        script.backs_up = has_backups(self.plan.seed);
         self.scripts.push(script.run(role).boxed_local());
         self.poll_scripts();
     }
