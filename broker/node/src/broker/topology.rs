@@ -135,12 +135,14 @@ impl Broker {
         let logs = queue.chain(object.partitions().iter().map(|(_, log)| *log));
         problems.extend(self.node.figures.dedup_windows.problem(logs));
         let partitions = object.partitions().iter().map(|(shard, _)| *shard);
-        let mut shards = object
+        let shards = object
             .queue()
             .map(|(shard, _)| shard)
             .into_iter()
             .chain(partitions);
-        let down = shards.find_map(|shard| self.node.slots.serving(shard).err());
+        let mut refusals = shards.filter_map(|shard| self.node.slots.serving(shard).err());
+        // `NOT_LEADER` only says that the replicas are on other nodes.
+        let down = refusals.find(|it| it.code != ErrorCode::NotLeader);
         problems.extend(down.map(|refusal| Problem {
             reason: "ShardUnavailable".into(),
             message: refusal.message,
