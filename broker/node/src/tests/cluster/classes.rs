@@ -45,6 +45,11 @@ fn each_queue_has_as_many_replicas_as_it_asks_for_and_says_so() {
                 assert_eq!(hosts.len(), usize::try_from(replicas).unwrap());
             }
             assert!(cluster.shard(ONE).get() > SHARDS);
+            for node in cluster.alive() {
+                let metadata = cluster.broker(node).metadata().await.unwrap();
+                let mut problems = metadata.objects.iter().flat_map(|it| &it.problems);
+                assert!(!problems.any(|it| it.message.contains("has no replica")));
+            }
             assert_eq!(
                 cluster.broker(0).metadata().await.unwrap().shards,
                 SHARDS + 3
