@@ -52,7 +52,7 @@ use crate::codec::with::with_fields;
 use crate::pool::Pool;
 use crate::refusal;
 use crate::semantics::Semantics;
-use change::{Changed, Transaction};
+use change::{Changed, PendingChange};
 use index::TopologyIndex;
 
 pub use millrace_types::{BOUND_QUEUES_MAX, LOGS_MAX, OBJECTS_MAX};
@@ -359,7 +359,7 @@ impl Catalogue {
                 })
             }
             CatalogueCommand::ExpireOrphans => {
-                let mut change = Transaction::new(self, now);
+                let mut change = PendingChange::new(self, now);
                 change.expire();
                 let changed = change.finish();
                 let changed = self.by_resources(changed);
@@ -468,7 +468,7 @@ impl Catalogue {
                 .with("actual", revision.to_string()));
         }
         check::delta(self, upserts, removals)?;
-        let mut change = Transaction::new(self, now);
+        let mut change = PendingChange::new(self, now);
         for removed in removals {
             change.remove(removed);
         }

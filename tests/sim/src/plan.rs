@@ -428,7 +428,7 @@ pub enum Step {
     },
     /// Starts a client of transactions.
     Transact {
-        /// What it does.
+        /// The kind of client.
         role: Role,
         /// Seed for its choices.
         seed: u64,

@@ -28,7 +28,7 @@ use super::{Catalogue, DELTA_OBJECTS_MAX};
 use crate::semantics::Semantics;
 
 /// A delta that is being applied.
-pub(super) struct Transaction<'a> {
+pub(super) struct PendingChange<'a> {
     catalogue: &'a mut Catalogue,
     /// The objects that the delta has changed, as they were before it, by address.
     before: Before,
@@ -49,7 +49,7 @@ pub(super) struct Changed {
     pub(super) objects_looked_at: usize,
 }
 
-impl<'a> Transaction<'a> {
+impl<'a> PendingChange<'a> {
     pub(super) const fn new(catalogue: &'a mut Catalogue, now: Wall) -> Self {
         Self {
             now,

@@ -18,7 +18,7 @@ use millrace_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::change::Transaction;
+use super::change::PendingChange;
 use super::check;
 use super::exchanges;
 use super::placed::{Placed, PlacedState};
@@ -368,10 +368,10 @@ impl Catalogue {
     pub(super) fn change_for_client(
         &mut self,
         now: Wall,
-        apply: impl FnOnce(&mut Transaction<'_>),
+        apply: impl FnOnce(&mut PendingChange<'_>),
     ) -> bool {
         let resources = self.topology.resources_revision();
-        let mut change = Transaction::new(self, now);
+        let mut change = PendingChange::new(self, now);
         apply(&mut change);
         let changed = change.finish().anything;
         if changed {

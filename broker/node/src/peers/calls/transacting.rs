@@ -83,7 +83,7 @@ impl Node {
         }
     }
 
-    /// Those of the tickets for which their coordinator will send a participant no finish.
+    /// Returns the tickets for which their coordinator will send a participant no finish.
     pub(crate) async fn unknown_transactions(
         &self,
         coordinator: ShardId,
