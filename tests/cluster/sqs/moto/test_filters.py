@@ -1,4 +1,4 @@
-"""Random filter policies must select the same messages as in Moto."""
+"""Random filter policies must select the same messages as in Moto, and lists must have pages."""
 
 import json
 import random
@@ -42,6 +42,29 @@ def random_attributes(chance: random.Random) -> dict[str, tuple[str, Any]]:
     return {name: values[name] for name in chance.sample(list(values), chance.randint(2, 3))}
 
 
+def matches(policy: dict[str, Any], attributes: dict[str, Any]) -> bool:
+    """Asks Moto about each condition alone: it misses an `exists: false` behind another one."""
+
+    def holds(name: str, condition: Any) -> bool:
+        if name == "$or":
+            return matches(condition, attributes)
+        return FilterPolicyMatcher({name: [condition]}, None).matches(attributes, "")
+
+    return all(any(holds(name, it) for it in conditions) for name, conditions in policy.items())
+
+
+def test_lists_have_pages(millrace: Any, topics: Any) -> None:
+    arns = sorted(topics.create_topic(Name=f"t{n}")["TopicArn"] for n in range(101))
+    made = []
+    for name in "abc":
+        millrace.create_queue(QueueName=name)
+        queue = {"Protocol": "sqs", "Endpoint": f"arn:aws:sqs:us-east-1::{name}"}
+        made += [topics.subscribe(TopicArn=it, **queue)["SubscriptionArn"] for it in arns[:35]]
+    for kind, expected in ("Topic", arns), ("Subscription", made):
+        pages = topics.get_paginator(f"list_{kind.lower()}s").paginate()
+        assert sorted(pages.search(f"{kind}s[].{kind}Arn")) == sorted(expected)
+
+
 def test_random_policies_select_as_in_moto(millrace: Any) -> None:
     sns, chance = boto3.client("sns", region_name="us-east-1"), random.Random(1)
     topic = sns.create_topic(Name="random")["TopicArn"]
@@ -61,7 +84,7 @@ def test_random_policies_select_as_in_moto(millrace: Any) -> None:
             }
             entries.append({"Id": str(place), "Message": case, "MessageAttributes": sent})
             seen = {name: {"Type": kind, "Value": it} for name, (kind, it) in values.items()}
-            if FilterPolicyMatcher(policy, None).matches(seen, ""):
+            if matches(policy, seen):
                 expected.add(case)
         sns.publish_batch(TopicArn=topic, PublishBatchRequestEntries=entries)
     wanted = {"QueueUrl": url, "MaxNumberOfMessages": 10, "WaitTimeSeconds": 2}
