@@ -10,7 +10,7 @@ use millrace_cluster::{Commit, CommitMessage, WhenFull};
 use millrace_front::Purpose;
 use millrace_proto::v1;
 use millrace_proto::v1::header::Value as HeaderValue;
-use millrace_types::ErrorCode;
+use millrace_types::{ErrorCode, HEADER_ENTRIES_MAX};
 use prost::Message as _;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -160,8 +160,14 @@ fn prepare(
         envelope["MessageAttributes"][name] = json!({"Type": attribute.data_type, "Value": value});
     }
     let mut raw = message(body, attributes.clone())?;
+    let mut elements = 0;
     for header in &mut raw.headers {
         if let Some(list) = attributes.get(&header.name).and_then(list) {
+            elements += list.entries.len();
+            if elements > HEADER_ENTRIES_MAX {
+                let text = format!("The arrays have more than {HEADER_ENTRIES_MAX} elements.");
+                return Err(invalid_attribute(text));
+            }
             header.value = Some(HeaderValue::List(list));
         }
     }
@@ -243,7 +249,9 @@ fn list(attribute: &Attribute) -> Option<v1::HeaderList> {
         return None;
     };
     let elements: Vec<Value> = serde_json::from_str(text).ok()?;
-    let entries = elements.into_iter().map(|element| {
+    // One element above the limit is enough for the refusal.
+    let elements = elements.into_iter().take(HEADER_ENTRIES_MAX + 1);
+    let entries = elements.map(|element| {
         let value = match element {
             Value::Null => None,
             Value::Bool(truth) => Some(HeaderValue::Boolean(truth)),
