@@ -10,8 +10,17 @@ use millrace_cluster::{
 use millrace_proto::v1;
 use millrace_types::Expression;
 
-use crate::elsewhere::{QUEUE, lead, three};
+use crate::elsewhere::{self, QUEUE, lead};
 use crate::support::*;
+
+/// A drain is refused until a new cluster has its feature level.
+async fn three() -> Vec<Node> {
+    let nodes = elsewhere::three().await;
+    for node in &nodes {
+        node.has_every_feature().await;
+    }
+    nodes
+}
 
 async fn open(cluster: &Cluster, selector: &str) -> Consumer {
     let open = OpenConsumer {
