@@ -151,17 +151,14 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         // A command may take long: do not hold messages that another consumer could handle.
         in_flight_max: args.exec.as_ref().map_or(0, |_| args.parallel.into()),
         messages_max: args.count,
-        selector: args.selector.clone().unwrap_or_default(),
         give_up_after: Some(args.timeout),
         ..ConsumerOptions::default()
     };
+    let selector = args.selector.as_deref().unwrap_or_default();
     let mut session = Session {
         args: &args,
         is_dead,
-        consumer: match args.lease {
-            Some(lease) => client.consumer_with_lease(address.to_string(), options, lease),
-            None => client.consumer(address.to_string(), options),
-        },
+        consumer: client.consumer_with_selector(address.to_string(), options, selector, args.lease),
         interrupts: Interrupts::listen()?,
         settling: FuturesUnordered::new(),
         tally: ConsumeTally::default(),

@@ -186,7 +186,6 @@ fn as_json(address: &Address, found: FoundMessage) -> Value {
         partition: found.partition,
         offset: peeked.offset,
         stored_at: peeked.enqueued_at,
-        claim: None,
     })
 }
 

@@ -168,7 +168,7 @@ impl Client {
     /// Creates a consumer of a queue, with its own session.
     #[must_use]
     pub fn consumer(&self, address: impl Into<String>, options: ConsumerOptions) -> Consumer {
-        Consumer::new(self.clone(), address.into(), options, None)
+        self.consumer_with_selector(address, options, "", None)
     }
 
     /// As `consumer`, but with leases of this length, 1 s to 12 h, instead of the queue's. The
@@ -180,7 +180,26 @@ impl Client {
         options: ConsumerOptions,
         lease: Duration,
     ) -> Consumer {
-        Consumer::new(self.clone(), address.into(), options, Some(lease))
+        self.consumer_with_selector(address, options, "", Some(lease))
+    }
+
+    /// As `consumer`, but only for messages that fulfil a condition, such as `region = 'eu'`. Needs
+    /// feature level 5 unless `selector` is empty. A `lease` is as in `consumer_with_lease`.
+    #[must_use]
+    pub fn consumer_with_selector(
+        &self,
+        address: impl Into<String>,
+        options: ConsumerOptions,
+        selector: &str,
+        lease: Option<Duration>,
+    ) -> Consumer {
+        Consumer::new(
+            self.clone(),
+            address.into(),
+            options,
+            lease,
+            selector.to_owned(),
+        )
     }
 
     /// Creates a reader of a topic.

@@ -1,7 +1,8 @@
 //! Settles deliveries, publishes messages and moves a group's cursors in one call: all or nothing.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -47,32 +48,56 @@ pub struct Committed {
 
 /// The right of a group's member to commit one message.
 #[derive(Debug)]
-pub struct GroupClaim {
+struct GroupClaim {
     member: Arc<v1::SubscribeOpen>,
     epoch: u32,
     is_committed: AtomicBool,
 }
 
-impl GroupClaim {
-    pub(crate) const fn new(member: Arc<v1::SubscribeOpen>, epoch: u32) -> Self {
-        let is_committed = AtomicBool::new(false);
-        Self {
+/// A message whose handler is running. Commits find its claim until this is dropped.
+#[derive(Debug)]
+pub(crate) struct ClaimedMessage {
+    pub(crate) message: Arc<StoredMessage>,
+    claim: Arc<GroupClaim>,
+}
+
+impl ClaimedMessage {
+    pub(crate) fn new(
+        message: Arc<StoredMessage>,
+        member: Arc<v1::SubscribeOpen>,
+        epoch: u32,
+    ) -> Self {
+        let claim = Arc::new(GroupClaim {
             member,
             epoch,
-            is_committed,
-        }
+            is_committed: AtomicBool::new(false),
+        });
+        claims().insert(claim_key(&message), Arc::clone(&claim));
+        Self { message, claim }
     }
 
     /// True if the group's cursor is known to have passed the message.
     pub(crate) fn is_committed(&self) -> bool {
-        self.is_committed.load(Ordering::Relaxed)
+        self.claim.is_committed.load(Ordering::Relaxed)
     }
 }
 
-impl PartialEq for GroupClaim {
-    fn eq(&self, other: &Self) -> bool {
-        (&self.member, self.epoch) == (&other.member, other.epoch)
+impl Drop for ClaimedMessage {
+    fn drop(&mut self) {
+        claims().remove(&claim_key(&self.message));
     }
+}
+
+/// The claims of all running handlers. A field in `StoredMessage` would break its struct literals
+/// in programs, and a handler may commit through another client than its reader's.
+fn claims() -> MutexGuard<'static, BTreeMap<usize, Arc<GroupClaim>>> {
+    static CLAIMS: Mutex<BTreeMap<usize, Arc<GroupClaim>>> = Mutex::new(BTreeMap::new());
+    CLAIMS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The address of a message. It is unique while a `ClaimedMessage` keeps the message alive.
+fn claim_key(message: &Arc<StoredMessage>) -> usize {
+    Arc::as_ptr(message).addr()
 }
 
 impl Client {
@@ -121,10 +146,10 @@ impl<'a> Commit<'a> {
         self
     }
 
-    /// Moves the group's cursor past a message that a handler of [`Client::read_group`] has got.
-    pub fn advance(&mut self, message: &StoredMessage) -> &mut Self {
-        let Some(claim) = &message.claim else {
-            self.mistake = Some("the message was not read in a group");
+    /// Moves the group's cursor past the message of a running handler of [`Client::read_group`].
+    pub fn advance(&mut self, message: &Arc<StoredMessage>) -> &mut Self {
+        let Some(claim) = claims().get(&claim_key(message)).cloned() else {
+            self.mistake = Some("the message is not that of a running handler of a group");
             return self;
         };
         let member = &claim.member;
@@ -147,7 +172,7 @@ impl<'a> Commit<'a> {
             first: message.offset,
             next: message.offset + 1,
         });
-        self.claims.push(Arc::clone(claim));
+        self.claims.push(claim);
         self
     }
 

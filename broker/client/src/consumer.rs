@@ -42,9 +42,6 @@ use crate::task;
 pub struct ConsumerOptions {
     /// Name of the consumer, shown to people by `describe`.
     pub name: String,
-    /// The consumer gets only messages that fulfil this condition, such as `region = 'eu'`; empty
-    /// for all messages. Needs feature level 5.
-    pub selector: String,
     /// Upper bound for messages that are leased at the same time; 0 means the limit of the queue.
     pub in_flight_max: u32,
     /// Upper bound for the bytes of messages that are leased at the same time; 0 means the limit of
@@ -67,7 +64,6 @@ impl Default for ConsumerOptions {
     fn default() -> Self {
         Self {
             name: String::new(),
-            selector: String::new(),
             in_flight_max: 0,
             in_flight_bytes_max: 0,
             prefetch_messages: 4096,
@@ -96,6 +92,7 @@ impl Consumer {
         address: String,
         options: ConsumerOptions,
         lease: Option<Duration>,
+        selector: String,
     ) -> Self {
         // The channel stays bounded by the messages in flight: each delivery has at most one
         // settlement and one extension in it.
@@ -106,7 +103,7 @@ impl Consumer {
         };
         let (filling, deliveries) = buffer(prefetch, options.messages_max.unwrap_or(u64::MAX));
         let driver = SessionDriver::new(client.clone(), address, options, inbox, filling);
-        task::spawn(driver.with_lease(lease).run());
+        task::spawn(driver.with_lease(lease).with_selector(selector).run());
         Self {
             deliveries,
             commands,

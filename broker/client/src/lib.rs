@@ -56,7 +56,7 @@ mod transactions;
 
 pub use admin::Admin;
 pub use client::{Client, ClientOptions};
-pub use commit::{Commit, Committed, GroupClaim};
+pub use commit::{Commit, Committed};
 pub use consumer::{Consumer, ConsumerOptions, Delivery, Failure, Settling, WorkOptions};
 pub use control::Control;
 pub use error::{Applied, Error};

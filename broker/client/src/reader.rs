@@ -73,8 +73,6 @@ pub struct StoredMessage {
     pub offset: u64,
     /// When the message was stored.
     pub stored_at: SystemTime,
-    /// Set for a message that was read in a group; [`crate::Commit::advance`] needs it.
-    pub claim: Option<std::sync::Arc<crate::GroupClaim>>,
 }
 
 impl From<v1::StreamMessage> for StoredMessage {
@@ -84,7 +82,6 @@ impl From<v1::StreamMessage> for StoredMessage {
             partition: wire.partition,
             offset: wire.offset,
             stored_at: timestamp(wire.stored_at),
-            claim: None,
         }
     }
 }

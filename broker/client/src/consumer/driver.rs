@@ -75,6 +75,8 @@ pub(super) struct SessionDriver {
     is_draining: bool,
     /// Length of the leases; `None` takes the queue's.
     lease: Option<Duration>,
+    /// Empty for all messages.
+    selector: String,
 }
 
 /// Whether the session is being closed.
@@ -123,12 +125,17 @@ impl SessionDriver {
             has_opened: false,
             is_draining: false,
             lease: None,
+            selector: String::new(),
         }
     }
 
     /// The same with leases of this length; `None` takes the queue's.
     pub(super) fn with_lease(self, lease: Option<Duration>) -> Self {
         Self { lease, ..self }
+    }
+
+    pub(super) fn with_selector(self, selector: String) -> Self {
+        Self { selector, ..self }
     }
 
     /// Runs until `close` was called, all handles are dropped, or the server refuses the consumer
@@ -203,7 +210,7 @@ impl SessionDriver {
     }
 
     async fn open(&mut self, route: &Route) -> Result<ConsumeStream, Error> {
-        if !self.options.selector.is_empty() {
+        if !self.selector.is_empty() {
             (self.client)
                 .require_level(SELECTORS, "selector", Some(Duration::ZERO))
                 .await?;
@@ -214,7 +221,7 @@ impl SessionDriver {
         let open = ConsumeOpen {
             address: self.address.clone(),
             consumer: self.options.name.clone(),
-            selector: self.options.selector.clone(),
+            selector: self.selector.clone(),
             session: self.session.clone(),
             held: self.leases.tags().cloned().collect(),
             credit: Some(self.ask()),

@@ -22,7 +22,7 @@ use tonic::Code;
 
 use super::{Position, StoredMessage};
 use crate::client::Client;
-use crate::commit::GroupClaim;
+use crate::commit::ClaimedMessage;
 use crate::error::{Applied, Error};
 use crate::feature_level;
 use held::HeldPartitions;
@@ -172,7 +172,7 @@ struct GroupWorker<H> {
     held: HeldPartitions,
     tasks: JoinSet<Result<(), HandlerError>>,
     /// The message of each task.
-    running: HashMap<Id, Arc<StoredMessage>>,
+    running: HashMap<Id, ClaimedMessage>,
     phase: WorkPhase,
     is_pinged: bool,
     /// `Leave` was sent on the present stream.
@@ -226,8 +226,11 @@ where
             let Some(message) = self.held.begin() else {
                 break;
             };
-            let task = self.tasks.spawn((self.handler)(Arc::clone(&message)));
-            self.running.insert(task.id(), message);
+            let epoch = self.held.epoch(message.partition);
+            let claimed =
+                ClaimedMessage::new(Arc::clone(&message), Arc::clone(&self.member), epoch);
+            let task = self.tasks.spawn((self.handler)(message));
+            self.running.insert(task.id(), claimed);
         }
         retry
     }
@@ -235,13 +238,12 @@ where
     fn settle(&mut self, joined: Result<(Id, Result<(), HandlerError>), JoinError>) {
         let (id, result) =
             joined.unwrap_or_else(|panic| (panic.id(), Err(panic.to_string().into())));
-        let Some(message) = self.running.remove(&id) else {
+        let Some(claimed) = self.running.remove(&id) else {
             return;
         };
-        let (partition, offset) = (message.partition, message.offset);
+        let (partition, offset) = (claimed.message.partition, claimed.message.offset);
         // A message that a commit has passed cannot be handled again.
-        let is_committed = message.claim.as_ref().is_some_and(|it| it.is_committed());
-        let Some(error) = result.err().filter(|_| !is_committed) else {
+        let Some(error) = result.err().filter(|_| !claimed.is_committed()) else {
             return self.held.succeed(partition, Instant::now());
         };
         let failures = self.held.fail(partition, Instant::now());
@@ -275,12 +277,8 @@ where
             LinkEvent::Reply(Reply::Assigned(assigned)) => self.held.assign(assigned),
             LinkEvent::Reply(Reply::Revoke(revoke)) => self.held.revoke(revoke.partition),
             LinkEvent::Reply(Reply::Messages(messages)) => {
-                for mut message in messages.messages.into_iter().map(StoredMessage::from) {
-                    let epoch = self.held.epoch(message.partition);
-                    let claim = GroupClaim::new(Arc::clone(&self.member), epoch);
-                    message.claim = Some(Arc::new(claim));
-                    self.held.add(message);
-                }
+                let messages = messages.messages.into_iter();
+                messages.for_each(|message| self.held.add(message.into()));
             }
             LinkEvent::Reply(Reply::Ping(_)) => self.is_pinged = true,
             LinkEvent::Reply(_) => {}

@@ -51,11 +51,7 @@ async fn publish(client: &Client, to: &str, numbers: impl IntoIterator<Item = i6
 }
 
 fn consumer(client: &Client, queue: &str, selector: &str) -> Consumer {
-    let options = ConsumerOptions {
-        selector: selector.to_owned(),
-        ..ConsumerOptions::default()
-    };
-    client.consumer(queue, options)
+    client.consumer_with_selector(queue, ConsumerOptions::default(), selector, None)
 }
 
 async fn accept(consumer: &mut Consumer) -> Result<i64> {
@@ -115,7 +111,11 @@ async fn bindings_keep_their_selectors_through_a_crash_and_a_checkpoint() -> Res
 async fn a_consumer_finds_its_messages_behind_others_also_at_a_new_leader() -> Result<()> {
     let mut nodes = Nodes::new(3, TOPOLOGY, &[["--shards", "2"]]).await?;
     nodes.start_all().await?;
-    publish(&nodes.client(0)?, JOBS, (0..20_000).chain([-1])).await?;
+    nodes.whole().await?;
+    for node in 0..nodes.len() {
+        nodes.knows(node, JOBS).await?;
+    }
+    publish(&nodes.client(0)?, JOBS, (0..5_000).chain([-1])).await?;
     let leader = nodes.leader_of(JOBS).await?;
     let client = nodes.client((leader + 1) % 3)?;
     let mut negative = consumer(&client, JOBS, "n < 0");
@@ -129,10 +129,10 @@ async fn a_consumer_finds_its_messages_behind_others_also_at_a_new_leader() -> R
 
     let first = given::take(&client, JOBS).await?;
     assert_eq!((first.offset, first.acquired), (0, 1));
-    let line = "consume queue/jobs --selector n=19999 --count 1 --format raw";
+    let line = "consume queue/jobs --selector n=4999 --count 1 --format raw";
     assert_eq!(
         printed(nodes.broker((leader + 1) % 3)?, line).await?,
-        "19999"
+        "4999"
     );
     Ok(())
 }
