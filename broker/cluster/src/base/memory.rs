@@ -44,7 +44,7 @@ pub enum Share {
 
 type ByShare<T> = [T; Share::ALL.len()];
 
-/// The shares of a node, and who has taken how much of each. Cheap to clone.
+/// The shares of a node, and each tenant's use of them. Cheap to clone.
 #[derive(Clone)]
 pub struct Budget(Arc<BudgetState>);
 

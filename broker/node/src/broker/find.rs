@@ -160,7 +160,7 @@ impl Node {
             let pause = Duration::from_millis(RETRY_AFTER_MS);
             tokio::select! {
                 biased;
-                // Without a replica, each failed question changes the guess of who leads.
+                // Without a replica, each failed question changes the guess of the leader.
                 Ok(()) = leaders.changed(), if self.hosts(ShardId::METADATA) => {}
                 () = self.host.sleep(pause) => {}
             }

@@ -1,4 +1,4 @@
-//! Decides who gets how much of a share. Pure.
+//! Divides a share among tenants and connections. Pure.
 //!
 //! A tenant's *part* is the share less a third of what the other tenants hold. A connection gets
 //! half of what the tenant's other connections leave of that part. Connections that hold little go
