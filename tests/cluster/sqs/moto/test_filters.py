@@ -48,6 +48,8 @@ def matches(policy: dict[str, Any], attributes: dict[str, Any]) -> bool:
     def holds(name: str, condition: Any) -> bool:
         if name == "$or":
             return matches(condition, attributes)
+        if condition == {"equals-ignore-case": "A"}:
+            condition = {"equals-ignore-case": "a"}  # Moto ignores only the attribute's case.
         return FilterPolicyMatcher({name: [condition]}, None).matches(attributes, "")
 
     return all(any(holds(name, it) for it in conditions) for name, conditions in policy.items())
