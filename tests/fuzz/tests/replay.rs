@@ -69,6 +69,7 @@ replay![
     wire,
     wire_topology,
     amqp,
+    amqp1,
     kafka_requests,
     kafka_batch,
     mqtt,
