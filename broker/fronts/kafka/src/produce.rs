@@ -29,7 +29,7 @@ use crate::reader::{Malformed, Reader};
 use crate::transactions::transaction_error;
 pub(crate) use appender::Appender;
 use appender::{Appended, Destination, Producing};
-use enlistment::Enlistment;
+use enlistment::RequestTicket;
 
 /// The first version whose batches have format 2.
 const VERSION_MIN: i16 = 3;
@@ -146,8 +146,8 @@ pub(crate) async fn produce(
     let parsed = parsed(&call, acks, query.topics).await;
     // The connection reads no further request meanwhile, so later batches cannot overtake these.
     let enlistment = match query.transactional_id {
-        Some(id) => Box::pin(Enlistment::new(&call, &id, &parsed)).await,
-        None => Enlistment::default(),
+        Some(id) => Box::pin(RequestTicket::new(&call, &id, &parsed)).await,
+        None => RequestTicket::default(),
     };
     let mut producing = Producing {
         call: &call,

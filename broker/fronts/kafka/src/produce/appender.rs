@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::BatchFault;
 use super::convert::parts;
-use super::enlistment::Enlistment;
+use super::enlistment::RequestTicket;
 use super::order::{Admission, Pair, ProducerOrders};
 use crate::call::{Call, partition};
 
@@ -35,7 +35,7 @@ const TOPIC_BYTES_MAX: usize = NAMESPACE_BYTES_MAX + 1 + NAME_BYTES_MAX;
 /// The request whose batches are being sent.
 pub(super) struct Producing<'a> {
     pub(super) call: &'a Call,
-    pub(super) enlistment: Enlistment,
+    pub(super) enlistment: RequestTicket,
     pub(super) memory: Option<&'a Reservation>,
     /// End of the wait for a quota of messages; `None` if the wait has no end.
     pub(super) quota_until: Option<Instant>,

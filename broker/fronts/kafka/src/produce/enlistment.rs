@@ -14,9 +14,9 @@ const ADDS_SINCE: i16 = 12;
 
 /// The producer of a request with the coordinator's answer; `None` outside of a transaction.
 #[derive(Default)]
-pub(super) struct Enlistment(Option<(ProducerEpoch, Result<Ticket, Refusal>)>);
+pub(super) struct RequestTicket(Option<(ProducerEpoch, Result<Ticket, Refusal>)>);
 
-impl Enlistment {
+impl RequestTicket {
     pub(super) async fn new(call: &Call, id: &str, topics: &[TopicBatches]) -> Self {
         let (mut first, mut participants) = (None, Vec::new());
         for topic in topics {
