@@ -32,7 +32,7 @@ const SUBJECT_CHARS_MAX: usize = 100;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields, default)]
-pub(super) struct Entry {
+pub(super) struct PublishEntry {
     /// Only in a batch.
     id: String,
     /// Only outside of a batch.
@@ -51,10 +51,10 @@ pub(super) struct Entry {
 pub(super) struct Batch {
     topic_arn: String,
     #[serde(default, rename = "PublishBatchRequestEntries")]
-    entries: Vec<Entry>,
+    entries: Vec<PublishEntry>,
 }
 
-pub(super) async fn one(call: &Call, entry: Entry) -> Result<Value, Fault> {
+pub(super) async fn one(call: &Call, entry: PublishEntry) -> Result<Value, Fault> {
     let (topic, settings) = topics::find(call, &entry.topic_arn).await?;
     let prepared = prepare(&topic, &settings, entry, send::trace(call).await)?;
     let answer = json!({"MessageId": prepared.message.id});
@@ -113,7 +113,7 @@ async fn commit(call: &Call, topic: &TopicArn, publishes: Vec<CommitMessage>) ->
 fn prepare(
     topic: &TopicArn,
     settings: &Settings,
-    mut entry: Entry,
+    mut entry: PublishEntry,
     trace: Option<&str>,
 ) -> Result<CommitMessage, Fault> {
     let attributes = attribute::read_all(entry.message_attributes.take());
@@ -178,7 +178,7 @@ fn prepare(
     })
 }
 
-fn check(entry: &Entry, attributes: &Attributes, bytes_max: usize) -> Result<(), Fault> {
+fn check(entry: &PublishEntry, attributes: &Attributes, bytes_max: usize) -> Result<(), Fault> {
     if entry.message.is_empty() {
         return Err(invalid("Empty message"));
     }
@@ -203,7 +203,11 @@ fn check(entry: &Entry, attributes: &Attributes, bytes_max: usize) -> Result<(),
 }
 
 /// The deduplication id that consumers see; `None` at a standard topic.
-fn dedup_id(topic: &TopicArn, settings: &Settings, entry: &Entry) -> Result<Option<String>, Fault> {
+fn dedup_id(
+    topic: &TopicArn,
+    settings: &Settings,
+    entry: &PublishEntry,
+) -> Result<Option<String>, Fault> {
     let missing = |text: &str| Fault {
         shape: Shape::MissingParameter,
         ..invalid(text)

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::arn::TopicArn;
 use super::subscription::Subscription;
-use super::topics::{self, Page};
+use super::topics::{self, PageRequest};
 use super::{FaultSlot, PAGE_ENTRIES, invalid, not_found};
 use crate::call::Call;
 use crate::fault::{Fault, Shape};
@@ -30,7 +30,7 @@ pub(super) struct Subscribe {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-pub(super) struct Named {
+pub(super) struct NamedSubscription {
     subscription_arn: String,
 }
 
@@ -94,7 +94,7 @@ async fn endpoint(call: &Call, topic: &TopicArn, arn: &str) -> Result<QueueDecla
     }
 }
 
-pub(super) async fn unsubscribe(call: &Call, request: Named) -> Result<Value, Fault> {
+pub(super) async fn unsubscribe(call: &Call, request: NamedSubscription) -> Result<Value, Fault> {
     let (topic, queue) = TopicArn::of_subscription(call, &request.subscription_arn)?;
     change(call, &topic, &queue, &|_| Ok(None)).await?;
     Ok(Value::Null)
@@ -111,7 +111,7 @@ pub(super) async fn set(call: &Call, request: SetAttribute) -> Result<Value, Fau
     Ok(Value::Null)
 }
 
-pub(super) async fn attributes(call: &Call, request: Named) -> Result<Value, Fault> {
+pub(super) async fn attributes(call: &Call, request: NamedSubscription) -> Result<Value, Fault> {
     let (topic, queue) = TopicArn::of_subscription(call, &request.subscription_arn)?;
     let present = change(call, &topic, &queue, &Ok).await?;
     let subscription = present.ok_or_else(|| not_found("Subscription"))?;
@@ -126,7 +126,7 @@ pub(super) async fn attributes(call: &Call, request: Named) -> Result<Value, Fau
     Ok(json!({"Attributes": shown}))
 }
 
-pub(super) async fn list(call: &Call, request: Page) -> Result<Value, Fault> {
+pub(super) async fn list(call: &Call, request: PageRequest) -> Result<Value, Fault> {
     page(call, topics::all(call).await?, request.next_token).await
 }
 

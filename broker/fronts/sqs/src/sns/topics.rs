@@ -18,36 +18,36 @@ use crate::names::FIFO;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields, default)]
-pub(super) struct Create {
+pub(super) struct CreateTopic {
     name: String,
     attributes: BTreeMap<String, String>,
-    tags: Vec<Tag>,
+    tags: Vec<TopicTag>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct Tag {
+struct TopicTag {
     key: String,
     value: String,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-pub(super) struct Named {
+pub(super) struct NamedTopic {
     #[serde(alias = "ResourceArn")]
     topic_arn: String,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-pub(super) struct Page {
+pub(super) struct PageRequest {
     /// The ARN of the last entry of the page before.
     pub(super) next_token: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields, default)]
-pub(super) struct SetAttribute {
+pub(super) struct SetTopicAttribute {
     topic_arn: String,
     attribute_name: String,
     attribute_value: String,
@@ -57,7 +57,7 @@ pub(super) struct SetAttribute {
 #[serde(rename_all = "PascalCase", deny_unknown_fields, default)]
 pub(super) struct Retag {
     resource_arn: String,
-    tags: Vec<Tag>,
+    tags: Vec<TopicTag>,
     tag_keys: Vec<String>,
 }
 
@@ -83,7 +83,7 @@ fn settings(declared: &ExchangeDeclaration) -> Result<Settings, Fault> {
     }
 }
 
-pub(super) async fn create(call: &Call, request: Create) -> Result<Value, Fault> {
+pub(super) async fn create(call: &Call, request: CreateTopic) -> Result<Value, Fault> {
     let topic = TopicArn::named(call, &request.name);
     check_name(&request)?;
     let with_attributes = |mut settings: Settings| {
@@ -123,7 +123,7 @@ pub(super) async fn create(call: &Call, request: Create) -> Result<Value, Fault>
     Ok(json!({"TopicArn": topic.text}))
 }
 
-fn check_name(request: &Create) -> Result<(), Fault> {
+fn check_name(request: &CreateTopic) -> Result<(), Fault> {
     let (name, fifo) = (request.name.as_str(), request.attributes.get(FIFO_TOPIC));
     let stem = match fifo.is_some_and(|it| it.eq_ignore_ascii_case("true")) {
         true => name.strip_suffix(FIFO).unwrap_or_default(),
@@ -139,11 +139,11 @@ fn check_name(request: &Create) -> Result<(), Fault> {
     )))
 }
 
-fn pairs(tags: &[Tag]) -> impl Iterator<Item = (String, String)> {
+fn pairs(tags: &[TopicTag]) -> impl Iterator<Item = (String, String)> {
     tags.iter().map(|tag| (tag.key.clone(), tag.value.clone()))
 }
 
-pub(super) async fn delete(call: &Call, request: Named) -> Result<Value, Fault> {
+pub(super) async fn delete(call: &Call, request: NamedTopic) -> Result<Value, Fault> {
     let (topic, _) = match find(call, &request.topic_arn).await {
         Err(fault) if fault.reason == ErrorCode::NoSuchTopic => return Ok(Value::Null),
         found => found?,
@@ -175,7 +175,7 @@ pub(super) async fn all(call: &Call) -> Result<Vec<TopicArn>, Fault> {
     Ok(topics)
 }
 
-pub(super) async fn list(call: &Call, page: Page) -> Result<Value, Fault> {
+pub(super) async fn list(call: &Call, page: PageRequest) -> Result<Value, Fault> {
     let mut topics = all(call).await?;
     if let Some(token) = page.next_token.filter(|it| !it.is_empty()) {
         let last = TopicArn::parse(call, &token).map_err(|_| invalid("NextToken"))?;
@@ -197,7 +197,7 @@ pub(super) fn first_page(kind: &str, mut entries: Vec<Value>) -> Value {
     page
 }
 
-pub(super) async fn attributes(call: &Call, request: Named) -> Result<Value, Fault> {
+pub(super) async fn attributes(call: &Call, request: NamedTopic) -> Result<Value, Fault> {
     let (topic, settings) = find(call, &request.topic_arn).await?;
     let mut shown = json!(settings.shown(&topic));
     shown["TopicArn"] = topic.text.as_str().into();
@@ -218,7 +218,7 @@ pub(super) async fn attributes(call: &Call, request: Named) -> Result<Value, Fau
     Ok(json!({"Attributes": shown}))
 }
 
-pub(super) async fn set(call: &Call, request: SetAttribute) -> Result<Value, Fault> {
+pub(super) async fn set(call: &Call, request: SetTopicAttribute) -> Result<Value, Fault> {
     let (topic, _) = find(call, &request.topic_arn).await?;
     let (name, value) = (&request.attribute_name, &request.attribute_value);
     change(call, &topic, &|it| it.set(&topic, name, value)).await?;
@@ -240,7 +240,7 @@ pub(super) async fn retag(call: &Call, request: Retag) -> Result<Value, Fault> {
     Ok(json!({}))
 }
 
-pub(super) async fn tags(call: &Call, request: Named) -> Result<Value, Fault> {
+pub(super) async fn tags(call: &Call, request: NamedTopic) -> Result<Value, Fault> {
     let (_, settings) = find(call, &request.topic_arn).await.map_err(of_resource)?;
     let tags = settings.tags.iter();
     let tags = tags.map(|(key, value)| json!({"Key": key, "Value": value}));
@@ -259,9 +259,9 @@ fn of_resource(fault: Fault) -> Fault {
     .because(fault.reason)
 }
 
-type Edit<'a> = dyn Fn(&mut Settings) -> Result<(), Fault> + Sync + 'a;
+type SettingsEdit<'a> = dyn Fn(&mut Settings) -> Result<(), Fault> + Sync + 'a;
 
-async fn change(call: &Call, topic: &TopicArn, edit: &Edit<'_>) -> Result<(), Fault> {
+async fn change(call: &Call, topic: &TopicArn, edit: &SettingsEdit<'_>) -> Result<(), Fault> {
     let (address, slot) = (&topic.address, FaultSlot::default());
     let edited = |spec: &mut v1::TopicSpec| {
         let foreign = || Fault::unsupported(format!("Another protocol has declared {address}."));
