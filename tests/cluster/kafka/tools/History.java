@@ -29,6 +29,8 @@ public class History {
     SETTINGS.putAll(Map.of("group.id", name, "enable.auto.commit", false));
     SETTINGS.putAll(Map.of("isolation.level", "read_committed", "auto.offset.reset", "none"));
     SETTINGS.put("request.timeout.ms", 5000);
+    // The checker has the time limit.
+    SETTINGS.putAll(Map.of("max.block.ms", 600_000, "default.api.timeout.ms", 600_000));
     Thread.setDefaultUncaughtExceptionHandler(
         (thread, failure) -> {
           failure.printStackTrace();
