@@ -1,5 +1,5 @@
 //! Keeps a node from confirming messages for replicas that a person has declared lost while the
-//! node was down, frozen or cut off. Raft cannot: a sole voter asks no peer, and the replicas that a
+//! node was down, frozen or cut off. Raft cannot: a sole voter has no peer, and the replicas that a
 //! recovery has removed may be a majority of their old shard.
 //!
 //! - A sole voter needs a lease, which is the roster of the catalogue's confirmed leader.

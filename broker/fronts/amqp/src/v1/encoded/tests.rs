@@ -1,3 +1,5 @@
+//! Tests of the walk over encoded values.
+
 use serde_amqp::Value;
 
 use super::{Encoded, decode};

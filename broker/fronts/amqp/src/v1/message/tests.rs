@@ -1,3 +1,5 @@
+//! Tests of the conversion of messages.
+
 use millrace_proto::v1;
 
 use super::*;
