@@ -73,7 +73,7 @@ final class Shop {
       switch (commands.nextLine()) {
         case "\"work\"" -> {
           handled.drainPermits();
-          System.out.println(handled.tryAcquire(100, 2, TimeUnit.MINUTES));
+          System.out.println(handled.tryAcquire(40, 2, TimeUnit.MINUTES));
         }
         case "\"stop\"" -> {
           isStopping = true;
