@@ -63,7 +63,7 @@ pub(super) struct Inbound {
 
 /// The fields of the section `properties`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Properties<'a> {
+pub(super) struct PropertyList<'a> {
     pub(super) id: Encoded<'a>,
     user: Encoded<'a>,
     to: Encoded<'a>,
@@ -144,10 +144,10 @@ impl Inbound {
         Encoded::split(&mut bytes).map_or(Encoded::NULL, |it| it.fields::<2>()[1])
     }
 
-    pub(super) fn properties(&self) -> Properties<'_> {
+    pub(super) fn properties(&self) -> PropertyList<'_> {
         let mut fields = self.section(PROPERTIES).items();
         let mut next = || fields.next().unwrap_or(Encoded::NULL);
-        Properties {
+        PropertyList {
             id: next(),
             user: next(),
             to: next(),

@@ -9,7 +9,7 @@ use millrace_types::{HEADERS_MAX, NON_DURABLE_HEADER, PROPERTY_BYTES_MAX, TEXT_B
 
 use super::{
     ANNOTATIONS, APPLICATION_PROPERTIES, Body, FOOTER, HEADER, Inbound, OWN_ANNOTATIONS,
-    PROPERTIES, PROTOCOL, Properties, SENDER_HEADER, headers, reply_to,
+    PROPERTIES, PROTOCOL, PropertyList, SENDER_HEADER, headers, reply_to,
 };
 use crate::fault::Fault;
 use crate::message::{DEDUP_ID, KEY, TRACEPARENT, TTL_MS_MAX, duration};
@@ -139,7 +139,7 @@ impl Inbound {
         }
     }
 
-    fn native_headers(&self, properties: &Properties<'_>, route: &Route<'_>) -> Vec<v1::Header> {
+    fn native_headers(&self, properties: &PropertyList<'_>, route: &Route<'_>) -> Vec<v1::Header> {
         let [durable] = self.section(HEADER).fields();
         let transient = (durable.boolean() != Some(true)).then_some(Native::Boolean(true));
         let sender = route.sender.map(|it| Native::Text(it.to_owned()));
