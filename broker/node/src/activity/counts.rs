@@ -15,6 +15,8 @@ pub enum Counted {
     Arrived,
     /// Its publish was refused, because the queue was full.
     Refused,
+    /// It is confirmed, but stays in an outbox because the queue is full. Each attempt counts.
+    Deferred,
     /// Retention removed it before a binding or group had got it.
     Missed,
     /// A consumer or poller got it.

@@ -20,6 +20,8 @@ pub(super) struct Course {
     pub(super) settled: Option<Wall>,
     pub(super) polled: Option<Wall>,
     pub(super) refused: Option<Wall>,
+    /// When a confirmed copy has last found no room.
+    pub(super) deferred: Option<Wall>,
     pub(super) exit: Option<Box<ConsumerExit>>,
     /// True once clients or bindings have brought messages, as opposed to other queues.
     pub(super) is_fed: bool,
@@ -74,6 +76,7 @@ impl Course {
         self.settled = when(settled > 0).or(self.settled);
         self.polled = self.polled.max(seen.audience.last_poll);
         self.refused = when(counts[Counted::Refused] > 0).or(self.refused);
+        self.deferred = when(counts[Counted::Deferred] > 0).or(self.deferred);
         self.emptied = when(seen.waiting() == 0 && !seen.is_lag_unknown).or(self.emptied);
         self.is_fed |= counts.sum(&[Counted::Published, Counted::Copied]) > 0;
         if let Some(exit) = &seen.audience.exit {

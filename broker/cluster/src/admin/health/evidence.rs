@@ -198,6 +198,7 @@ fn full(it: &Situation<'_>) -> String {
         (None, _) => format!("It holds {held}, and can displace no more of them"),
     };
     match it.course.blockage {
+        _ if it.defers_copies() => format!("{limit}, so confirmed messages wait outside it."),
         Some((BindingBlockage::Waits, _)) => format!("{limit}, so its bindings wait."),
         _ => format!("{limit}, so publishes are refused."),
     }

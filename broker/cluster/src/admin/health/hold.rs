@@ -76,7 +76,10 @@ impl HeldCauses {
         let known = self.0.iter().copied().find(|it| it.kind == kind);
         if situation.fits(kind) {
             let since = known.map_or(now, |it| it.since);
+            // No figure of the queue shows these copies.
+            let hides_copies = situation.seen.lacks_room && situation.defers_copies();
             let is_raised = is_immediate
+                || (kind == Kind::Full && hides_copies)
                 || known.is_some_and(|it| it.is_raised)
                 || timing.has_passed(timing.hold, since, now);
             return Some(HeldCause {

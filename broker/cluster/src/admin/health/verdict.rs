@@ -111,8 +111,14 @@ impl Situation<'_> {
         since.is_some_and(|since| timing.has_passed(span, since, self.time.now))
     }
 
+    /// True if confirmed copies have just found no room. Their outbox keeps trying.
+    pub(super) fn defers_copies(&self) -> bool {
+        self.seen.held() > 0 && self.is_within(self.time.timing.quiet, self.course.deferred)
+    }
+
     pub(super) fn is_at_limit(&self) -> bool {
         self.seen.lacks_room
+            || self.defers_copies()
             || matches!(self.course.blockage, Some((BindingBlockage::Waits, _)))
             || (self.seen.held() > 0 && self.is_within(self.time.timing.quiet, self.course.refused))
     }

@@ -63,6 +63,11 @@ impl DataShard {
                 };
                 tallies.add(*queue, event, offsets.start.until(offsets.end));
             }
+            (Command::AcceptDead { queue, source, .. }, Outcome::Refused(refusal))
+                if refusal.code == ErrorCode::QueueFull && Way::of_source(*source) == Way::Copy =>
+            {
+                tallies.add(*queue, Counted::Deferred, 1);
+            }
             (Command::Acquire { queue, .. }, Outcome::Acquired(deliveries)) => {
                 tallies.delivered(*queue, deliveries);
             }

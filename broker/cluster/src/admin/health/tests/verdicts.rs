@@ -219,6 +219,19 @@ fn a_fault_that_is_as_short_as_a_restart_raises_nothing() {
 }
 
 #[test]
+fn a_full_queue_that_keeps_confirmed_copies_waiting_says_so_at_once() {
+    let defer: Fault = |seen, _| {
+        (seen.ready, seen.messages_max, seen.lacks_room) = (2, Some(2), true);
+        seen.counts[Counted::Deferred] = 1;
+    };
+    let found = verdicts(defer, 10);
+    let (_, verdict, said) = &found[0];
+    assert_eq!(*verdict, Kind::Full);
+    assert!(said.contains("confirmed messages wait outside"), "{said}");
+    assert_eq!(found.last().unwrap().1, Kind::KeepsUp);
+}
+
+#[test]
 fn these_are_no_faults() {
     let table: [(&str, Fault); 7] = [
         ("long work with nothing behind it", |seen, _| {
