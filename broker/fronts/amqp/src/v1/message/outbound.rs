@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_proto::v1::{self, header::Value as Native};
+use millrace_types::PROPERTY_BYTES_MAX;
 
 use super::headers::{self, write_id, write_text, write_time, write_value};
 use super::{
@@ -31,6 +32,7 @@ pub(crate) fn outbound(message: v1::Message, namespace: &str, attempt: Attempt) 
     let origin = message.origin.as_ref().filter(|it| it.protocol == PROTOCOL);
     let sent = origin.and_then(|it| Inbound::parse(it.header.clone()).ok());
     let sent = sent.filter(|it| !reply_to::is_forged(it, &message.reply_to, namespace));
+    let sent = sent.filter(|it| !has_other_user(it, &message));
     let mut out = Writer::with_capacity(origin.map_or(0, |it| it.header.len()) + 128);
     out.section(HEADER).compound(LIST, |out| {
         write_header(out, &message, sent.as_ref());
@@ -48,6 +50,14 @@ pub(crate) fn outbound(message: v1::Message, namespace: &str, attempt: Attempt) 
         write_translated(&mut out, &message, namespace);
     }
     [out.finish(), message.payload, footer]
+}
+
+/// True if `origin` names a user other than the one that selectors and other protocols see.
+fn has_other_user(sent: &Inbound, message: &v1::Message) -> bool {
+    let user = sent.properties().user.data;
+    // The name of a login can be too long for the native field.
+    let is_left_out = user.len() > PROPERTY_BYTES_MAX && message.user_id.is_empty();
+    !(user.is_empty() || is_left_out || user == message.user_id.as_bytes())
 }
 
 /// The fields `durable`, `priority` and `ttl`.

@@ -86,6 +86,16 @@ fn a_reply_subject_that_is_only_in_the_origin_is_not_delivered() {
 }
 
 #[test]
+fn a_user_that_is_only_in_the_origin_is_not_delivered() {
+    let sent = b"\0\x53\x73\xc0\x0b\x02\x40\xa0\x07billing";
+    let mut message = stored(sent);
+    assert!(delivered(message.clone()).bytes.ends_with(sent));
+
+    message.user_id.clear();
+    assert_eq!(delivered(message).properties().user.text(), None);
+}
+
+#[test]
 fn a_delay_is_taken_off_the_time_to_live() {
     let mut out = Writer::default();
     out.section(HEADER).compound(LIST, |out| {
