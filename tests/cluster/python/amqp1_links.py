@@ -6,6 +6,7 @@ first, and a new queue with the messages "0" to "4", which have come through the
 
 import socket
 import sys
+import time
 from collections.abc import Callable
 from typing import Any
 
@@ -244,6 +245,73 @@ def a_transaction_cannot_accept_on_a_closed_link(peer: Peer, queue: str) -> None
     peer.socket.sendall(bytes.fromhex(head + txn.hex() + "00532445"))
     done = peer.send(control, Message(Described(symbol("amqp:discharge:list"), [txn, False])))
     same(told(done.remote.condition)[0], "amqp:transaction:rollback")
+
+
+def declare(peer: Peer) -> tuple[bytes, Callable[[], str]]:
+    """A new transaction, and a function that commits it and returns the condition."""
+    control = peer.sender(None)
+    control.target.type = Terminus.COORDINATOR
+    peer.attach(control)
+    declared = peer.send(control, Message(Described(symbol("amqp:declare:list"), [None])))
+    txn = bytes(declared.remote.data[0])
+    discharge = Message(Described(symbol("amqp:discharge:list"), [txn, False]))
+    return txn, lambda: told(peer.send(control, discharge).remote.condition)[0]
+
+
+def begin_send(peer: Peer, txn: bytes, message: Message) -> Any:
+    """Sends all of a message but its last frame."""
+    link = peer.attach(peer.sender(None))
+    peer.wait(lambda: link.credit)
+    delivery = link.delivery("begun")
+    delivery.local.data = [txn]
+    delivery.update(TRANSACTIONAL)
+    link.stream(message.encode())
+    peer.wait(lambda: not delivery.pending)
+    return delivery
+
+
+def send_in(peer: Peer, txn: bytes, message: Message) -> None:
+    delivery = begin_send(peer, txn, message)
+    delivery.link.advance()
+    peer.wait(lambda: delivery.settled)
+
+
+@case
+def an_incomplete_send_rolls_back_unless_it_is_aborted(peer: Peer, queue: str) -> None:
+    txn, commit = declare(peer)
+    begin_send(peer, txn, Message("x", address=queue)).abort()
+    send_in(peer, txn, Message("5", address=queue))
+    same(commit(), "")
+    txn, commit = declare(peer)
+    begin_send(peer, txn, Message("x", address=queue))
+    same(commit(), "amqp:transaction:rollback")
+
+
+@case
+def a_full_target_slows_a_worker_and_returns_its_input(peer: Peer, queue: str) -> None:
+    peer.send(peer.attach(peer.sender("small")), Message("x"))
+    receiver = peer.attach(peer.receiver(queue))
+    txn, commit = declare(peer)
+    settle(drained(peer, receiver, 1)[0][0], TRANSACTIONAL, data=[txn, Described(ACCEPTED, [])])
+    send_in(peer, txn, Message("x", address="small"))
+    began = time.monotonic()
+    # A target that needs more than a second to answer counts as having room.
+    left = "01234" if commit() else "1234"
+    assert time.monotonic() - began >= 1, "a worker would spin"
+    peer.close(receiver)
+    same(browsed(peer, queue), left)
+
+
+@case
+def a_reply_to_a_deleted_temporary_queue_does_not_fail_a_commit(peer: Peer, _: str) -> None:
+    link = peer.receiver(None)
+    link.source.dynamic = True
+    reply = Message("x", address=peer.attach(link).remote_source.address, priority=5)
+    txn, commit = declare(peer)
+    send_in(peer, txn, reply)
+    peer.close(link)
+    send_in(peer, txn, reply)
+    same(commit(), "")
 
 
 @case

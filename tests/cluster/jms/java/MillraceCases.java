@@ -1,6 +1,7 @@
 import jakarta.jms.InvalidDestinationRuntimeException;
 import jakarta.jms.JMSContext;
 import jakarta.jms.JMSRuntimeException;
+import jakarta.jms.TransactionRolledBackRuntimeException;
 import java.util.List;
 import org.apache.qpid.jms.JmsQueue;
 import org.apache.qpid.jms.JmsTemporaryQueue;
@@ -72,6 +73,18 @@ final class MillraceCases extends Cases {
     session.createProducer().send(new JmsQueue("grouped"), new byte[(1 << 20) + 1]);
     equal(true, refused(JMSRuntimeException.class, session::commit).contains("is rolled back"));
     only(consumer, "input");
+  }
+
+  public void fullTargetsRollBackAndCountNoFailure() throws Exception {
+    var small = new JmsQueue("small");
+    send(connect(), small, "first");
+    send(connect(), queue, "input");
+    var session = connect(JMSContext.SESSION_TRANSACTED);
+    var consumer = session.createConsumer(queue);
+    next(consumer, "input");
+    send(session, small, "result");
+    refused(TransactionRolledBackRuntimeException.class, session::commit);
+    equal(1, next(consumer, "input").getIntProperty("JMSXDeliveryCount"));
   }
 
   public void repeatedSendsAreStoredOnce() throws Exception {

@@ -6,6 +6,7 @@ use millrace_cluster::{AnswerAddress, ReplySubject};
 use millrace_types::Address;
 use percent_encoding::percent_decode_str;
 
+use super::container::TEMPORARY_PREFIX;
 use super::frame::has;
 use crate::fault::Fault;
 use crate::names;
@@ -96,6 +97,11 @@ impl Node {
             | Self::JmsTopic(it, _) => Some(it),
             Self::Inbox(_) => None,
         }
+    }
+
+    /// True for a temporary queue. Its end must not fail the transaction of a worker that replies.
+    pub(super) fn is_temporary(&self) -> bool {
+        matches!(self, Self::Queue(it) if it.name().starts_with(TEMPORARY_PREFIX))
     }
 
     pub(super) fn key(&self) -> Option<&str> {

@@ -43,6 +43,7 @@ pub(super) struct Container {
     pub(super) id_hash: String,
     /// True if no other connection had the id when this one began.
     pub(super) is_sole: bool,
+    pub(super) is_qpid_jms: bool,
     pub(super) creates_queues: bool,
     pub(super) transactions: Transactions,
     pub(super) renewals: InboxSender<Renewal>,

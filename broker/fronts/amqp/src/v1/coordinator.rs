@@ -2,14 +2,15 @@
 //! the cluster. `rejected` means rolled back; an unknown outcome closes the connection.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use fe2o3_amqp_types::messaging::{Accepted, DeliveryState};
 use fe2o3_amqp_types::transaction::{
     Coordinator, Declare, Declared, Discharge, TransactionId, TxnCapability,
 };
-use millrace_cluster::{Commit, CommitMessage};
-use millrace_types::{Applied, Refusal};
-use tokio::time::Instant;
+use millrace_cluster::{Commit, CommitMessage, Settle};
+use millrace_types::{Applied, ErrorCode, Refusal};
+use tokio::time::{Instant, sleep};
 
 use super::address::Node;
 use super::container::Container;
@@ -27,6 +28,8 @@ const CAPABILITIES: [TxnCapability; 3] = [
 ];
 /// Estimate of the memory of an empty transaction.
 const TRANSACTION_BYTES: u64 = 1 << 10;
+/// Delays a temporary refusal, because a worker takes its released messages again at once.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 const XA: &str = "a distributed transaction (XA)";
 
 pub(super) async fn serve(link: &mut ReceivingEnd, asked: Coordinator) -> Result<Parting, Fault> {
@@ -69,10 +72,10 @@ async fn execute(
             .ok_or_else(unknown_transaction)?;
         if discharge.fail != Some(true) {
             let work = transaction.close().await;
-            let work = work.map_err(|fault| rolled_back(fault.text()).uncounted())?;
+            let work = work.map_err(|fault| rolled_back(container, fault.text()).uncounted())?;
             commit(container, work)
                 .await
-                .map_err(|refusal| failed(&refusal))?;
+                .map_err(|refusal| failed(container, &refusal))?;
         }
         return Ok(Accepted {}.into());
     }
@@ -106,12 +109,21 @@ async fn commit(container: &Container, mut work: Work) -> Result<(), Refusal> {
                 .extend(node.address().map(|address| CommitMessage {
                     // The client has been told `accepted`, and would not learn of the loss.
                     requires_route: matches!(node, Node::Exchange(..)),
+                    is_optional: node.is_temporary(),
                     ..CommitMessage::new(address.clone(), message)
                 })),
         }
     }
     if !commit.settlements.is_empty() || !commit.publishes.is_empty() {
-        client.cluster.commit(&client.caller(), commit).await?;
+        let result = client.cluster.commit(&client.caller(), commit).await;
+        if result.as_ref().is_err_and(may_pass_later) && !work.outcomes.is_empty() {
+            for (session, id, _) in work.outcomes.drain(..) {
+                session.roll_back(id, Some(&Settle::Release { delay_ms: 0 }));
+            }
+            work.sends.clear();
+            sleep(REFUSAL_PAUSE).await;
+        }
+        result?;
     }
     for (session, id, tag) in work.outcomes.drain(..) {
         session.commit(id, &tag.settle);
@@ -128,10 +140,18 @@ async fn commit(container: &Container, mut work: Work) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn failed(refusal: &Refusal) -> Fault {
+/// Such a refusal is no failure of the inputs. Others are, or an input whose results never fit
+/// would return for ever.
+fn may_pass_later(refusal: &Refusal) -> bool {
+    refusal.applied == Applied::No
+        && refusal.code.is_retryable()
+        && (refusal.code != ErrorCode::LimitReached || refusal.retry_after_ms.is_some())
+}
+
+fn failed(container: &Container, refusal: &Refusal) -> Fault {
     let why = &refusal.message;
     let fault = match refusal.applied {
-        Applied::No => rolled_back(why),
+        Applied::No => rolled_back(container, why),
         _ => Fault::new(
             Code::ConnectionForced,
             format!("the outcome of a commit is unknown: {why}"),
@@ -140,7 +160,11 @@ fn failed(refusal: &Refusal) -> Fault {
     fault.because(refusal.code)
 }
 
-fn rolled_back(why: &str) -> Fault {
-    Fault::precondition(format!("the transaction is rolled back: {why}"))
-        .named("amqp:transaction:rollback")
+fn rolled_back(container: &Container, why: &str) -> Fault {
+    // Qpid JMS reports the standard condition as "in doubt", and any other as rolled back.
+    let condition = match container.is_qpid_jms {
+        true => "amqp:precondition-failed",
+        false => "amqp:transaction:rollback",
+    };
+    Fault::precondition(format!("the transaction is rolled back: {why}")).named(condition)
 }

@@ -147,13 +147,16 @@ pub(super) async fn open(
     source: &mut FrameSource,
     (logged_in, name): Authenticated,
 ) -> Result<Opened, Ending> {
-    let (terms, id, is_sole) = {
+    let (terms, id, is_sole, is_qpid_jms) = {
         let open: Open = expect(source, Protocol::Amqp).await?;
         greeting.link.name_client(open.container_id.as_bytes());
         let terms = terms(&greeting, &logged_in, &name, &open)?;
         let is_sole =
             has(&open.desired_capabilities, SOLE_CONNECTION) && !is_random(&open.container_id);
-        (terms, open.container_id, is_sole)
+        let is_qpid_jms = open.properties.iter().flatten().any(|(key, value)| {
+            key.as_str() == "product" && matches!(value, Value::String(it) if it == "QpidJMS")
+        });
+        (terms, open.container_id, is_sole, is_qpid_jms)
     };
     let (cluster, id_hash) = (&greeting.front.cluster, digest(&id));
     cluster
@@ -183,6 +186,7 @@ pub(super) async fn open(
         id,
         id_hash,
         is_sole,
+        is_qpid_jms,
         creates_queues,
         transactions: Transactions::default(),
         renewals: renew,

@@ -322,7 +322,10 @@ impl Publication {
         if let Some(pause) = pause {
             sleep(pause).await;
         }
-        let converted = target.convert(self.arrived.content.clone()).await;
+        let is_staged = self.arrived.enlistment.is_some();
+        let converted = target
+            .convert(self.arrived.content.clone(), is_staged)
+            .await;
         let admission = match (self.arrived.enlistment.take(), converted) {
             (Some(enlistment), converted) => Admission::Staged(enlistment, Box::new(converted)),
             (None, Err(fault)) => Admission::Refused(fault),

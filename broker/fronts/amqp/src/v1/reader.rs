@@ -264,7 +264,10 @@ impl FrameReader {
             )));
         };
         let (inbox, share, earlier) = (inbox.clone(), *share, link.incomplete.take());
+        let transactions = &self.container.transactions;
+        let counted_in = earlier.as_ref().and_then(|it| it.transaction.clone());
         if transfer.aborted {
+            transactions.count_incomplete(counted_in.as_ref(), -1);
             inbox.send(ToReceiver::Aborted {
                 _place: place(&self.places).await,
             });
@@ -274,14 +277,17 @@ impl FrameReader {
         let has_more = transfer.more;
         self.assembler.add(&mut message, transfer, payload).await?;
         if has_more {
+            // In this order, a discharge never finds the message uncounted.
+            transactions.count_incomplete(message.transaction.as_ref(), 1);
+            transactions.count_incomplete(counted_in.as_ref(), -1);
             link.incomplete = Some(message);
             return Ok(());
         }
-        let transactions = &self.container.transactions;
         let enlisted = message
             .transaction
             .map(|id| transactions.expect_send(id))
             .transpose();
+        transactions.count_incomplete(counted_in.as_ref(), -1);
         let (content, enlistment) = match enlisted {
             Ok(enlistment) => (message.content.map(BytesMut::freeze), enlistment),
             Err(fault) => (Err(fault), None),

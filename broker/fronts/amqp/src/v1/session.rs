@@ -294,17 +294,17 @@ impl Session {
         }
     }
 
-    /// A delivery that the client has not settled stays with it.
-    pub(super) fn roll_back(&self, id: u32) {
+    /// A delivery that the client has not settled stays with it. Others get this outcome, or else
+    /// the default of their link.
+    pub(super) fn roll_back(&self, id: u32, outcome: Option<&Settle>) {
         let mut state = lock(&self.state);
         let Some(one) = state.unsettled.get_mut(&id) else {
             return;
         };
         one.is_enlisted = false;
         if one.is_settled {
-            one.link
-                .inbox
-                .send(ToSender::Settle(one.tag(&one.link.default_outcome), None));
+            let tag = one.tag(outcome.unwrap_or(&one.link.default_outcome));
+            one.link.inbox.send(ToSender::Settle(tag, None));
             state.unsettled.remove(&id);
         }
     }

@@ -45,6 +45,8 @@ pub(super) struct Work {
     /// Each with its session and delivery id.
     pub(super) outcomes: Vec<(Arc<Session>, u32, SettleTag)>,
     expected_sends: usize,
+    /// Sends whose last frame has not arrived.
+    incomplete_sends: usize,
     /// The first send or outcome that has failed, and with it the commit.
     fault: Option<Fault>,
 }
@@ -96,6 +98,18 @@ impl Transactions {
         })
     }
 
+    /// Changes the number of incomplete sends in a transaction, if it is open.
+    pub(super) fn count_incomplete(&self, id: Option<&TransactionId>, change: isize) {
+        let Some(id) = id else {
+            return;
+        };
+        let table = lock(&self.0);
+        if let Some((work, _)) = table.open.get(id) {
+            let mut work = lock(work);
+            work.incomplete_sends = work.incomplete_sends.saturating_add_signed(change);
+        }
+    }
+
     /// Notes the outcome of deliveries. In a transaction that is not open it is rolled back.
     pub(super) fn settle(
         &self,
@@ -129,6 +143,9 @@ impl OpenTransaction {
         let mut work = std::mem::take(&mut *lock(&self.work));
         match work.fault.take() {
             Some(fault) => Err(fault.uncounted()),
+            None if work.incomplete_sends > 0 => {
+                Err(Fault::precondition("one of its messages is incomplete"))
+            }
             None if work.sends.len() == work.expected_sends => Ok(work),
             None => Err(Fault::precondition(
                 "the link of one of its messages has ended",
@@ -161,7 +178,7 @@ impl Drop for OpenTransaction {
 impl Drop for Work {
     fn drop(&mut self) {
         for (session, id, _) in &self.outcomes {
-            session.roll_back(*id);
+            session.roll_back(*id, None);
         }
     }
 }

@@ -20,8 +20,8 @@ millrace_test_kit::bad_days!(super::Amqp1);
 const TOPOLOGY: &str = "
 apiVersion: millrace.dev/v1alpha1
 kind: Queue
-metadata: {name: unused}
-spec: {}
+metadata: {name: small}
+spec: {limits: {maxMessages: 1}}
 ";
 
 pub(crate) struct Amqp1;

@@ -12,7 +12,7 @@ use millrace_types::Address;
 use tokio::time::Instant;
 
 use crate::channel::to_inbox;
-use crate::fault::Fault;
+use crate::fault::{Code, Fault};
 use crate::lock::lock;
 use crate::v1::address::{Node, NodeKind};
 use crate::v1::container::Container;
@@ -61,6 +61,7 @@ impl LinkTarget {
     pub(super) async fn convert(
         &self,
         content: Result<Bytes, Fault>,
+        is_staged: bool,
     ) -> Result<(Node, v1::Message), Fault> {
         let (inbound, terms) = (Inbound::parse(content?)?, &self.container.client.terms);
         let node = self
@@ -79,10 +80,13 @@ impl LinkTarget {
             _ => None,
         };
         // Each message of JMS has a priority, which a queue with order by key would refuse.
-        if let Some(queue) = queue
-            && self.is_ordered(&node, queue).await?
-        {
-            message.priority = None;
+        if let Some(queue) = queue {
+            match self.is_ordered(&node, queue).await {
+                Ok(true) => message.priority = None,
+                Ok(false) => {}
+                Err(fault) if is_staged && node.is_temporary() && fault.code == Code::NotFound => {}
+                Err(fault) => return Err(fault),
+            }
         }
         Ok((node, message))
     }
