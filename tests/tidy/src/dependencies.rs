@@ -23,7 +23,7 @@ const LICENCES: [&str; 9] = [
 const REGISTRY: &str = "registry+https://github.com/rust-lang/crates.io-index";
 
 /// Crates of which other crates need different versions.
-const SEVERAL_VERSIONS: [&str; 20] = [
+const SEVERAL_VERSIONS: [&str; 21] = [
     "base64",
     "bit-vec",
     "bitflags",
