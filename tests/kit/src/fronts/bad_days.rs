@@ -57,6 +57,8 @@ struct Day {
     access: Value,
     /// The bystander needs the disks too, and may be told that they are full.
     fills_disks: bool,
+    /// Use of the share for subscriptions, which lies in the pod's memory beside `--memory-limit`.
+    subscription_mebibytes: u64,
     /// Options of the first node, unless the front under test sets them.
     options: Vec<(&'static str, String)>,
 }
@@ -212,6 +214,7 @@ pub async fn a_neighbour_holds_all_that_it_may<F: Front>() -> Result<()> {
     let (amqp, mqtt) = (ports::free()?, ports::free()?);
     let day = Day {
         access: json!({"quotas": {"namespaces": [{"name": "default", "bytes": "4Mi"}]}}),
+        subscription_mebibytes: MEMORY_MEBIBYTES / 2,
         options: vec![
             ("--amqp-listen", amqp.to_string()),
             ("--mqtt-listen", mqtt.to_string()),
@@ -360,7 +363,8 @@ impl Day {
             }
             for node in 0..nodes.len() {
                 let peak = nodes.broker(node)?.memory_peak_bytes()? >> 20;
-                ensure!(peak <= MEMORY_MEBIBYTES, "node {node} has used {peak} MiB");
+                let allowed = MEMORY_MEBIBYTES + self.subscription_mebibytes;
+                ensure!(peak <= allowed, "node {node} has used {peak} MiB");
             }
             fixture.judge().await.map(drop)
         })
