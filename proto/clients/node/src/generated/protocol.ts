@@ -403,6 +403,25 @@ export function writeCancelResponse(to: Writer, message: Draft<CancelResponse>):
   }
 }
 
+export interface CaughtUp {
+}
+
+export function readCaughtUp(from: Reader, end: number): CaughtUp {
+  const made: CaughtUp = {};
+  while (from.at < end) {
+    const tag = from.number();
+    switch (tag) {
+      default:
+        from.skip(tag);
+    }
+  }
+  from.check(end);
+  return made;
+}
+
+export function writeCaughtUp(_to: Writer, _message: Draft<CaughtUp>): void {
+}
+
 export interface Commit {
   cursors: PartitionCursor[];
 }
@@ -768,6 +787,25 @@ export function writeConsumeCredit(to: Writer, message: Draft<ConsumeCredit>): v
   }
 }
 
+export interface ConsumeDrain {
+}
+
+export function readConsumeDrain(from: Reader, end: number): ConsumeDrain {
+  const made: ConsumeDrain = {};
+  while (from.at < end) {
+    const tag = from.number();
+    switch (tag) {
+      default:
+        from.skip(tag);
+    }
+  }
+  from.check(end);
+  return made;
+}
+
+export function writeConsumeDrain(_to: Writer, _message: Draft<ConsumeDrain>): void {
+}
+
 export interface ConsumeFrame {
   open: ConsumeOpen | undefined;
   credit: ConsumeCredit | undefined;
@@ -778,6 +816,7 @@ export interface ConsumeFrame {
   clientGone: boolean;
   inFlightMax: number | undefined;
   cancel: boolean;
+  drain: ConsumeDrain | undefined;
 }
 
 export function readConsumeFrame(from: Reader, end: number): ConsumeFrame {
@@ -791,6 +830,7 @@ export function readConsumeFrame(from: Reader, end: number): ConsumeFrame {
     clientGone: false,
     inFlightMax: undefined,
     cancel: false,
+    drain: undefined,
   };
   while (from.at < end) {
     const tag = from.number();
@@ -822,6 +862,9 @@ export function readConsumeFrame(from: Reader, end: number): ConsumeFrame {
       case 72:
         made.cancel = from.boolean();
         break;
+      case 82:
+        made.drain = readConsumeDrain(from, from.end());
+        break;
       default:
         from.skip(tag);
     }
@@ -831,6 +874,11 @@ export function readConsumeFrame(from: Reader, end: number): ConsumeFrame {
 }
 
 export function writeConsumeFrame(to: Writer, message: Draft<ConsumeFrame>): void {
+  if (message.drain !== undefined) {
+    const before = to.length;
+    writeConsumeDrain(to, message.drain);
+    to.nest(82, before);
+  }
   if (message.cancel) {
     to.boolean(72, message.cancel);
   }
@@ -884,6 +932,7 @@ export interface ConsumeOpen {
   sessionTtl: Duration | undefined;
   exclusive: boolean;
   priority: bigint;
+  selector: string;
 }
 
 export function readConsumeOpen(from: Reader, end: number): ConsumeOpen {
@@ -901,6 +950,7 @@ export function readConsumeOpen(from: Reader, end: number): ConsumeOpen {
     sessionTtl: undefined,
     exclusive: false,
     priority: 0n,
+    selector: "",
   };
   while (from.at < end) {
     const tag = from.number();
@@ -944,6 +994,9 @@ export function readConsumeOpen(from: Reader, end: number): ConsumeOpen {
       case 264:
         made.priority = from.zigzag();
         break;
+      case 274:
+        made.selector = from.string();
+        break;
       default:
         from.skip(tag);
     }
@@ -953,6 +1006,9 @@ export function readConsumeOpen(from: Reader, end: number): ConsumeOpen {
 }
 
 export function writeConsumeOpen(to: Writer, message: Draft<ConsumeOpen>): void {
+  if (message.selector) {
+    to.string(274, message.selector);
+  }
   if (message.priority) {
     to.zigzag(264, message.priority);
   }
@@ -1061,6 +1117,7 @@ export interface ConsumeReply {
   ping: Ping | undefined;
   lost: LeasesLost | undefined;
   drain: Drain | undefined;
+  caughtUp: CaughtUp | undefined;
 }
 
 export function readConsumeReply(from: Reader, end: number): ConsumeReply {
@@ -1071,6 +1128,7 @@ export function readConsumeReply(from: Reader, end: number): ConsumeReply {
     ping: undefined,
     lost: undefined,
     drain: undefined,
+    caughtUp: undefined,
   };
   while (from.at < end) {
     const tag = from.number();
@@ -1093,6 +1151,9 @@ export function readConsumeReply(from: Reader, end: number): ConsumeReply {
       case 50:
         made.drain = readDrain(from, from.end());
         break;
+      case 58:
+        made.caughtUp = readCaughtUp(from, from.end());
+        break;
       default:
         from.skip(tag);
     }
@@ -1102,6 +1163,11 @@ export function readConsumeReply(from: Reader, end: number): ConsumeReply {
 }
 
 export function writeConsumeReply(to: Writer, message: Draft<ConsumeReply>): void {
+  if (message.caughtUp !== undefined) {
+    const before = to.length;
+    writeCaughtUp(to, message.caughtUp);
+    to.nest(58, before);
+  }
   if (message.drain !== undefined) {
     const before = to.length;
     writeDrain(to, message.drain);
@@ -2704,12 +2770,14 @@ export function writeProducer(to: Writer, message: Draft<Producer>): void {
 export interface ProducerOrder {
   epoch: number;
   continues: boolean;
+  transaction: Uint8Array;
 }
 
 export function readProducerOrder(from: Reader, end: number): ProducerOrder {
   const made: ProducerOrder = {
     epoch: 0,
     continues: false,
+    transaction: NO_BYTES,
   };
   while (from.at < end) {
     const tag = from.number();
@@ -2720,6 +2788,9 @@ export function readProducerOrder(from: Reader, end: number): ProducerOrder {
       case 16:
         made.continues = from.boolean();
         break;
+      case 26:
+        made.transaction = from.blob();
+        break;
       default:
         from.skip(tag);
     }
@@ -2729,6 +2800,9 @@ export function readProducerOrder(from: Reader, end: number): ProducerOrder {
 }
 
 export function writeProducerOrder(to: Writer, message: Draft<ProducerOrder>): void {
+  if (message.transaction) {
+    to.blob(26, message.transaction);
+  }
   if (message.continues) {
     to.boolean(16, message.continues);
   }

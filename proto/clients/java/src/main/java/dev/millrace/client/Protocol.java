@@ -266,6 +266,24 @@ final class Protocol {
     }
   }
 
+  static final class CaughtUp implements WireWriter.Part {
+
+    static CaughtUp read(WireReader from, int end) {
+      CaughtUp made = new CaughtUp();
+      while (from.at() < end) {
+        int tag = from.integer();
+        switch (tag) {
+          default -> from.skip(tag);
+        }
+      }
+      from.check(end);
+      return made;
+    }
+
+    @Override
+    public void write(WireWriter to) {}
+  }
+
   static final class Commit implements WireWriter.Part {
     final List<PartitionCursor> cursors = new ArrayList<>();
 
@@ -537,6 +555,24 @@ final class Protocol {
     }
   }
 
+  static final class ConsumeDrain implements WireWriter.Part {
+
+    static ConsumeDrain read(WireReader from, int end) {
+      ConsumeDrain made = new ConsumeDrain();
+      while (from.at() < end) {
+        int tag = from.integer();
+        switch (tag) {
+          default -> from.skip(tag);
+        }
+      }
+      from.check(end);
+      return made;
+    }
+
+    @Override
+    public void write(WireWriter to) {}
+  }
+
   static final class ConsumeFrame implements WireWriter.Part {
     ConsumeOpen open;
     ConsumeCredit credit;
@@ -547,6 +583,7 @@ final class Protocol {
     boolean clientGone;
     Integer inFlightMax;
     boolean cancel;
+    ConsumeDrain drain;
 
     static ConsumeFrame read(WireReader from, int end) {
       ConsumeFrame made = new ConsumeFrame();
@@ -562,6 +599,7 @@ final class Protocol {
           case 56 -> made.clientGone = from.bool();
           case 64 -> made.inFlightMax = from.integer();
           case 72 -> made.cancel = from.bool();
+          case 82 -> made.drain = ConsumeDrain.read(from, from.end());
           default -> from.skip(tag);
         }
       }
@@ -571,6 +609,9 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      if (drain != null) {
+        to.message(82, drain);
+      }
       if (cancel) {
         to.bool(72, cancel);
       }
@@ -615,6 +656,7 @@ final class Protocol {
     Duration sessionTtl;
     boolean exclusive;
     long priority;
+    String selector = "";
 
     static ConsumeOpen read(WireReader from, int end) {
       ConsumeOpen made = new ConsumeOpen();
@@ -634,6 +676,7 @@ final class Protocol {
           case 250 -> made.sessionTtl = from.duration();
           case 256 -> made.exclusive = from.bool();
           case 264 -> made.priority = from.zigzag();
+          case 274 -> made.selector = from.string();
           default -> from.skip(tag);
         }
       }
@@ -643,6 +686,9 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      if (!selector.isEmpty()) {
+        to.string(274, selector);
+      }
       if (priority != 0) {
         to.zigzag(264, priority);
       }
@@ -731,6 +777,7 @@ final class Protocol {
     Ping ping;
     LeasesLost lost;
     Drain drain;
+    CaughtUp caughtUp;
 
     static ConsumeReply read(WireReader from, int end) {
       ConsumeReply made = new ConsumeReply();
@@ -743,6 +790,7 @@ final class Protocol {
           case 34 -> made.ping = Ping.read(from, from.end());
           case 42 -> made.lost = LeasesLost.read(from, from.end());
           case 50 -> made.drain = Drain.read(from, from.end());
+          case 58 -> made.caughtUp = CaughtUp.read(from, from.end());
           default -> from.skip(tag);
         }
       }
@@ -752,6 +800,9 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      if (caughtUp != null) {
+        to.message(58, caughtUp);
+      }
       if (drain != null) {
         to.message(50, drain);
       }
@@ -1927,6 +1978,7 @@ final class Protocol {
   static final class ProducerOrder implements WireWriter.Part {
     int epoch;
     boolean continues;
+    byte[] transaction = WireReader.NO_BYTES;
 
     static ProducerOrder read(WireReader from, int end) {
       ProducerOrder made = new ProducerOrder();
@@ -1935,6 +1987,7 @@ final class Protocol {
         switch (tag) {
           case 8 -> made.epoch = from.integer();
           case 16 -> made.continues = from.bool();
+          case 26 -> made.transaction = from.blob();
           default -> from.skip(tag);
         }
       }
@@ -1944,6 +1997,9 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      if (transaction.length > 0) {
+        to.blob(26, transaction);
+      }
       if (continues) {
         to.bool(16, continues);
       }
