@@ -35,7 +35,7 @@ def subscribe(topic: str, queue: str, **attributes: str) -> str:
     made = sns.subscribe(
         TopicArn=topic, Protocol="sqs", Endpoint=QUEUES + queue, Attributes=attributes
     )
-    return made["SubscriptionArn"]
+    return str(made["SubscriptionArn"])
 
 
 def change(subscription: str, name: str, value: str) -> None:
@@ -52,7 +52,7 @@ def take(queue: str) -> Any:
 
 
 def typed(**values: Any) -> Any:
-    types = {str: "String", list: "String.Array"}
+    types: dict[type, str] = {str: "String", list: "String.Array"}
     return {
         name: {
             "DataType": types.get(type(it), "Number"),
@@ -98,7 +98,7 @@ def filters_select() -> None:
     topic = sns.create_topic(Name="filters")["TopicArn"]
     subscription = subscribe(topic, "filtered", **RAW)
     # A policy, values of `a` that do not match, and one that does. None is a missing attribute.
-    table = [
+    table: list[tuple[object, list[object], object]] = [
         ({"a": ["it's", 5]}, ["5", "its", None], ["x", "it's"]),
         ({"a": [{"prefix": "%_!"}]}, ["ab!", 1], "%_!x"),
         ({"a": [{"suffix": ".png"}]}, [".pngs"], "a.png"),
