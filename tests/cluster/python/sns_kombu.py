@@ -12,7 +12,7 @@ OPTIONS = {
 }
 exchange = Exchange("news", type="fanout")
 queues = [Queue(name, exchange) for name in ("one", "two")]
-found = []
+found: list[object] = []
 
 
 def take(body: object, message: Message) -> None:

@@ -19,7 +19,7 @@ def random_policy(chance: random.Random, depth: int) -> dict[str, Any]:
         for it in ("prefix", "suffix", "equals-ignore-case", "anything-but")
     ]
     bounds = [[chance.choice(["=", "<", "<=", ">", ">="]), number], [">", number, "<=", number + 2]]
-    conditions = {
+    conditions: dict[str, list[Any]] = {
         "text": [text, exists, *of_text, {"anything-but": {"prefix": text}}],
         "number": [number, exists, {"anything-but": [number]}, *({"numeric": it} for it in bounds)],
         "list": [text, exists, chance.choice(TEXTS)],
@@ -50,7 +50,7 @@ def matches(policy: dict[str, Any], attributes: dict[str, Any]) -> bool:
             return matches(condition, attributes)
         if condition == {"equals-ignore-case": "A"}:
             condition = {"equals-ignore-case": "a"}  # Moto ignores only the attribute's case.
-        return FilterPolicyMatcher({name: [condition]}, None).matches(attributes, "")
+        return bool(FilterPolicyMatcher({name: [condition]}, None).matches(attributes, ""))
 
     return all(any(holds(name, it) for it in conditions) for name, conditions in policy.items())
 
@@ -73,7 +73,7 @@ def test_random_policies_select_as_in_moto(millrace: Any) -> None:
     url = millrace.create_queue(QueueName="random")["QueueUrl"]
     made = sns.subscribe(TopicArn=topic, Protocol="sqs", Endpoint=topic.replace("sns", "sqs"))
     subscription = {"SubscriptionArn": made["SubscriptionArn"], "AttributeName": "FilterPolicy"}
-    expected, found = set(), set()
+    expected, found = set[str](), set[str]()
     for _ in range(200):
         policy, entries = random_policy(chance, 1), []
         sns.set_subscription_attributes(**subscription, AttributeValue=json.dumps(policy))
