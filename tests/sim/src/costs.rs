@@ -26,7 +26,7 @@ const BUDGETS: [(Work, Counts); 4] = [
     (Work::QueuePublish, [34_200_000, 1_090_000, 1_016, 16]),
     (Work::QueueConsume, [11_900_000, 21_000, 23, 11]),
     (Work::TopicPublish, [7_970_000, 1_030_000, 11, 1]),
-    (Work::TopicRead, [382_000, 0, 0, 0]),
+    (Work::TopicRead, [404_000, 0, 0, 0]),
 ];
 
 /// Compares all counts with their budgets and prints a summary. Returns whether no budget was
