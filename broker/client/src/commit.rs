@@ -219,6 +219,15 @@ impl<'a> Commit<'a> {
         result
     }
 
+    /// The queue or partition whose leader gets the commit.
+    fn first_input(&self) -> Option<(&str, u32)> {
+        if let Some(delivery) = self.deliveries.first() {
+            return Some((&delivery.queue, 0));
+        }
+        let cursor = self.request.cursors.as_ref()?.cursors.first()?;
+        Some((&cursor.topic, cursor.partition))
+    }
+
     async fn repeat(&mut self) -> Result<Committed, Error> {
         let (until, mut backoff) = (Instant::now() + REPEAT_FOR, Backoff::new());
         loop {
@@ -229,7 +238,11 @@ impl<'a> Commit<'a> {
                 let request = self.request.clone();
                 async move { route.committer().commit(request).await }
             };
-            let error = match self.client.call(None, Duration::ZERO, ask).await {
+            let error = match self
+                .client
+                .call(self.first_input(), Duration::ZERO, ask)
+                .await
+            {
                 Ok(v1::CommitResponse { duplicate, arrived }) => {
                     return Ok(Committed { duplicate, arrived });
                 }

@@ -77,6 +77,7 @@ impl Default for ConsumerOptions {
 /// A consumer of a queue. It receives messages under leases.
 #[derive(Debug)]
 pub struct Consumer {
+    address: Arc<str>,
     deliveries: ConsumerEnd,
     commands: mpsc::UnboundedSender<Command>,
     /// Publishes the answers to requests.
@@ -102,9 +103,11 @@ impl Consumer {
             bytes: options.prefetch_bytes,
         };
         let (filling, deliveries) = buffer(prefetch, options.messages_max.unwrap_or(u64::MAX));
+        let queue = Arc::from(address.as_str());
         let driver = SessionDriver::new(client.clone(), address, options, inbox, filling);
         task::spawn(driver.with_lease(lease).with_selector(selector).run());
         Self {
+            address: queue,
             deliveries,
             commands,
             client: Arc::new(client),
@@ -130,6 +133,7 @@ impl Consumer {
                 cohort: self.client.cohorts().join(&mut self.cohort),
             },
             received,
+            queue: Arc::clone(&self.address),
             client: Arc::clone(&self.client),
         })
     }
@@ -174,6 +178,7 @@ impl futures::Stream for Consumer {
 #[derive(Debug)]
 pub struct Delivery {
     received: Received,
+    pub(crate) queue: Arc<str>,
     handle: Handle,
     client: Arc<Client>,
 }

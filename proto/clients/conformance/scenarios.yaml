@@ -372,6 +372,22 @@
   - start
   within: 30s
 
+- name: commit-direct
+  about: Commits go to the leader of their input. The broker whose address clients were given may stand still.
+  nodes: 3
+  servers: follower
+  steps:
+  - relay: {address: queue/default/work, to: queue/default/inbox, concurrency: 4}
+  - send: {address: queue/default/work, messages: 20}
+  - total: {word: committed, count: 20, within: 40s}
+  - pauseFollower
+  - send: {address: queue/default/work, messages: 20}
+  - total: {word: committed, count: 40, within: 30s}
+  - resume
+  - work: {address: queue/default/inbox, concurrency: 4}
+  - total: {word: settled, count: 40, within: 30s}
+  within: 20s
+
 - name: commit-worker-killed
   about: A worker is killed twice between its commits. Each result appears once.
   steps:

@@ -255,26 +255,27 @@ func (client *Client) nextServer(failed int) {
 
 // call calls a method and returns its reply. After a transient error, it tries the next server.
 func (client *Client) call(ctx context.Context, method string, request, reply proto.Message) error {
-	return client.callObserved(ctx, method, request, reply, func(error) {})
+	return client.callObserved(ctx, client.given, method, request, reply, func(error) {})
 }
 
-// callObserved is call, and passes the error of each failed attempt to `failed`.
+// callObserved is call on the routes that `choose` gives, and passes the error of each failed attempt to
+// `failed`.
 func (client *Client) callObserved(
-	ctx context.Context, method string, request, reply proto.Message, failed func(error),
+	ctx context.Context, choose func() (*route, error), method string, request, reply proto.Message, failed func(error),
 ) error {
 	ctx, cancel := context.WithTimeout(ctx, client.timeout)
 	defer cancel()
 	var delays delays
 	for {
-		given, err := client.given()
+		route, err := choose()
 		if err == nil {
-			err = fromStatus(given.conn.Invoke(ctx, "/millrace.v1."+method, request, reply))
+			err = fromStatus(route.conn.Invoke(route.addressed(ctx), "/millrace.v1."+method, request, reply))
 		}
 		if err == nil {
-			client.succeeded(given)
+			client.succeeded(route)
 			return nil
 		}
-		client.failed(given, err)
+		client.failed(route, err)
 		failed(err)
 		if !isTransient(err) {
 			return err

@@ -99,7 +99,8 @@ func (commit *Commit) Send(ctx context.Context) (_ Committed, err error) {
 	start, response := time.Now(), &pb.CommitResponse{}
 	note := func(err error) { commit.note(err, start) }
 	commit.setAge()
-	if err := commit.client.callObserved(ctx, "Committer/Commit", commit.request, response, note); err != nil {
+	choose := func() (*route, error) { return commit.route(ctx) }
+	if err := commit.client.callObserved(ctx, choose, "Committer/Commit", commit.request, response, note); err != nil {
 		failure := commit.explain(err)
 		if failure.Reason == staleDelivery && failure.Metadata["part"] == "cursors" && len(commit.events) == 1 {
 			// An earlier commit has moved the cursor past the message.
@@ -185,4 +186,15 @@ func (delivery *Delivery) lose() {
 	if !delivery.isCommitting {
 		close(delivery.lost)
 	}
+}
+
+// route returns the route to the leader of the first input.
+func (commit *Commit) route(ctx context.Context) (*route, error) {
+	if len(commit.deliveries) > 0 {
+		return commit.client.routeTo(ctx, commit.deliveries[0].session.address, 0)
+	}
+	if cursors := commit.request.GetCursors().GetCursors(); len(cursors) > 0 {
+		return commit.client.routeTo(ctx, cursors[0].GetTopic(), cursors[0].GetPartition())
+	}
+	return commit.client.given()
 }

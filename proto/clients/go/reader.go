@@ -270,7 +270,7 @@ func newEvent(stored *pb.StreamMessage) *Event {
 
 func (client *Client) logGap(address string, gap *pb.Gap) {
 	missing := gap.GetMissing()
-	client.log.Warn("retention removed messages before they were read", "topic", address,
+	client.log.Warn("retention or a restore removed messages before they were read", "topic", address,
 		"partition", gap.GetPartition(), "offsets", fmt.Sprintf("%d..%d", missing.GetFirst(), missing.GetEnd()))
 }
 

@@ -62,11 +62,17 @@ type streamTarget struct {
 	moved  func() // called when another node leads the shard
 }
 
+// addressed names the route's node in the calls of a context.
+func (route *route) addressed(ctx context.Context) context.Context {
+	if route.to == "" {
+		return ctx
+	}
+	return metadata.AppendToOutgoingContext(ctx, "millrace-to", route.to)
+}
+
 // open begins a call in which both sides send messages. The caller ends the context after the call.
 func (route *route) open(ctx context.Context, method string) (grpc.ClientStream, error) {
-	if route.to != "" {
-		ctx = metadata.AppendToOutgoingContext(ctx, "millrace-to", route.to)
-	}
+	ctx = route.addressed(ctx)
 	both := &grpc.StreamDesc{StreamName: method, ClientStreams: true, ServerStreams: true}
 	conn, err := route.conn.take(ctx)
 	if err != nil {

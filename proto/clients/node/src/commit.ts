@@ -157,12 +157,16 @@ export class Commit {
       this.#setAge();
     };
     this.#setAge();
+    // The leader of the first input gets the commit.
+    const [lease, turn] = [this.#leases[0], this.#turns[0]];
+    const address = lease?.address ?? turn?.open.address;
+    const partition = lease ? 0 : request.cursors?.cursors?.[0]?.partition;
     try {
       const reply = await this.#connection.call(
         COMMIT,
         request,
         this.#settings.timeout,
-        undefined,
+        address === undefined ? undefined : { address, partition },
         note,
       );
       this.#doubtSince ??= start;

@@ -19,6 +19,7 @@ const RELEASED: Verdict = { outcome: SettlementOutcome.RELEASE, delay: undefined
  * confirmed that.
  */
 export class Lease implements PromiseLike<void> {
+  readonly address: string;
   readonly tag: string;
   /** Size of the message, as it counts for the credit. */
   readonly size: number;
@@ -41,7 +42,8 @@ export class Lease implements PromiseLike<void> {
   #result: { error: MillraceError | undefined } | undefined;
   #waiting: ((error: MillraceError | undefined) => void)[] | undefined;
 
-  constructor(tag: string, size: number, settle: (lease: Lease) => void) {
+  constructor(address: string, tag: string, size: number, settle: (lease: Lease) => void) {
+    this.address = address;
     this.tag = tag;
     this.size = size;
     this.#settle = settle;

@@ -258,7 +258,7 @@ export class Reader {
 
 export function logGap(log: Logger, topic: string, { partition, missing }: protocol.Gap): void {
   const { first = 0n, end = 0n } = missing ?? {};
-  const text = "millrace: retention removed messages before they were read";
+  const text = "millrace: retention or a restore removed messages before they were read";
   log.warn(text, { topic, partition, first, end });
 }
 

@@ -366,7 +366,7 @@ export class Session {
         this.#left += 1;
         continue;
       }
-      const lease = new Lease(wire.tag, bytes / deliveries.length, (settled) => {
+      const lease = new Lease(this.address, wire.tag, bytes / deliveries.length, (settled) => {
         this.#settle(settled);
       });
       if (wire.timeLeft !== undefined) {

@@ -421,7 +421,7 @@ test("reading goes on where it was after a lost connection", async (context) => 
   );
   assert.deepEqual(texts, [
     "millrace: connecting again",
-    "millrace: retention removed messages before they were read",
+    "millrace: retention or a restore removed messages before they were read",
   ]);
 });
 

@@ -100,6 +100,7 @@ class BaseCommit:
                 "Committer/Commit",
                 self._request,
                 _wire.CommitResponse,
+                self._first_input(),
                 on_repeat=lambda error: self._note(error, start),
             )
             failure = None
@@ -119,6 +120,12 @@ class BaseCommit:
         for event in self._events:
             event._is_committed = True
         return Committed(reply.duplicate, reply.arrived)
+
+    def _first_input(self) -> tuple[str, int] | None:
+        """The queue or partition whose leader gets the commit."""
+        if self._deliveries:
+            return self._deliveries[0]._session.address, 0
+        return next(((one.topic, one.partition) for one in self._request.cursors.cursors), None)
 
     def _is_passed(self, error: MillraceError) -> bool:
         """True if an earlier commit has moved the cursor past the only message of this one."""

@@ -217,7 +217,7 @@ class Reading:
 def log_gap(address: str, gap: Any) -> None:
     """Reports offsets without messages."""
     log.warning(
-        "%s: retention removed offsets %d to %d of partition %d before they were read",
+        "%s: retention or a restore removed the unread offsets %d to %d of partition %d",
         address,
         gap.missing.first,
         gap.missing.end - 1,

@@ -2,6 +2,7 @@ package dev.millrace.client;
 
 import io.grpc.MethodDescriptor;
 import java.util.function.Consumer;
+import java.util.function.Supplier;
 
 /** Calls methods of brokers and waits for the replies. */
 final class Calls {
@@ -26,17 +27,29 @@ final class Calls {
       F question,
       long deadline,
       Consumer<MillraceException> repeating) {
+    return call(connection, () -> Route.GIVEN, method, question, deadline, repeating);
+  }
+
+  /** Calls a method, and chooses a route for each attempt. */
+  static <F extends WireWriter.Part, R extends WireWriter.Part> R call(
+      Connection connection,
+      Supplier<Route> routes,
+      MethodDescriptor<Wire.Sized<F>, Wire.Sized<R>> method,
+      F question,
+      long deadline,
+      Consumer<MillraceException> repeating) {
     Backoff backoff = new Backoff();
     while (true) {
+      Route route = routes.get();
       try {
-        return Waits.get(connection.ask(method, question));
+        return Waits.get(connection.ask(route, method, question));
       } catch (MillraceException failure) {
         long delay = backoff.next(failure.retryAfter());
         if (!failure.isTransient() || System.nanoTime() + delay - deadline > 0) {
           throw failure;
         }
         repeating.accept(failure);
-        connection.loop().execute(() -> connection.failed(null, failure));
+        connection.loop().execute(() -> connection.failed(route, null, failure));
         Waits.sleep(delay);
       }
     }

@@ -7,6 +7,8 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
 import java.util.function.UnaryOperator;
 
 /**
@@ -106,7 +108,7 @@ public final class Commit {
     setAge();
     try {
       Protocol.CommitResponse reply =
-          Calls.call(connection, COMMIT, request, deadline, failure -> note(failure, start));
+          Calls.call(connection, this::route, COMMIT, request, deadline, it -> note(it, start));
       doubt(start);
       leases.forEach(Lease::committed);
       events.forEach(event -> event.isCommitted = true);
@@ -124,6 +126,22 @@ public final class Commit {
     } finally {
       leases.forEach(Lease::endCommit);
     }
+  }
+
+  /** The route to the leader of the first input. */
+  private Route route() {
+    if (leases.isEmpty() && events.isEmpty()) {
+      return Route.GIVEN;
+    }
+    boolean isTopic = leases.isEmpty();
+    String address = isTopic ? events.get(0).member.address : leases.get(0).session.address;
+    int partition = isTopic ? events.get(0).partition() : 0;
+    CompletableFuture<Route> found = new CompletableFuture<>();
+    Routing routing = connection.routing();
+    connection.loop().execute(() -> routing.route(address, partition, found::complete));
+    // A client that is closed meanwhile chooses none.
+    long nanos = Mailbox.nanos(options.timeout);
+    return Waits.get(found.completeOnTimeout(Route.GIVEN, nanos, TimeUnit.NANOSECONDS));
   }
 
   private void checkUnsent() {

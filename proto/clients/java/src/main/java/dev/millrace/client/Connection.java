@@ -178,12 +178,6 @@ final class Connection {
     return escaped.toString();
   }
 
-  /** Calls a method of the given server once. */
-  <F extends WireWriter.Part, R extends WireWriter.Part> CompletableFuture<R> ask(
-      MethodDescriptor<Wire.Sized<F>, Wire.Sized<R>> method, F question) {
-    return ask(Route.GIVEN, method, question);
-  }
-
   /** Calls a method once. */
   <F extends WireWriter.Part, R extends WireWriter.Part> CompletableFuture<R> ask(
       Route route, MethodDescriptor<Wire.Sized<F>, Wire.Sized<R>> method, F question) {
@@ -210,6 +204,11 @@ final class Connection {
    * @param error null if the server stops
    */
   void failed(Stream<?, ?> stream, MillraceException error) {
+    failed(stream == null ? Route.GIVEN : stream.route(), stream, error);
+  }
+
+  /** The same for a call on this route, whose stream may be unknown. */
+  void failed(Route route, Stream<?, ?> stream, MillraceException error) {
     if (error != null && error.reason().equals("CREDENTIAL_EXPIRED") && tls.certificate() != null) {
       // Only a new connection can show the renewed certificate.
       disconnect();
@@ -224,8 +223,8 @@ final class Connection {
       isLost = true;
       LOG.log(Logger.Level.INFO, "connecting again: {0}", error.getMessage());
     }
-    if (stream != null && stream.route().isDirect()) {
-      stream.route().node().failed(isUnreachable, System.nanoTime());
+    if (route.isDirect()) {
+      route.node().failed(isUnreachable, System.nanoTime());
     } else if (channel != null && (stream == null || stream.channel() == channel)) {
       server = (server + 1) % servers.size();
       disconnect();

@@ -20,7 +20,7 @@ final class Lease {
   /** Whether a settlement was sent whose answer was lost. Only for the loop. */
   boolean isAttempted;
 
-  private final Session session;
+  final Session session;
 
   /** Time from {@link #since} until the message expires; null if it never does. */
   private final Duration timeLeft;
