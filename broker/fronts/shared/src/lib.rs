@@ -8,6 +8,7 @@ mod acceptor;
 mod close_log;
 mod connection;
 mod counters;
+mod http_client;
 mod link;
 mod listener;
 mod memory;
@@ -17,6 +18,7 @@ mod waits;
 pub use acceptor::{Acceptor, CONNECTIONS_DEFAULT, Encryption, Recognition, listen};
 pub use connection::Connection;
 pub use counters::{Counters, ProtocolCounts, Refusals};
+pub use http_client::{HttpClient, HttpError};
 pub use link::{Link, Purpose};
 pub use listener::{
     Front, Listener, ListenerSettings, Mount, MqttSettings, PageSettings, Services,
