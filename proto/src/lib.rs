@@ -20,6 +20,7 @@ pub mod encoded {
 }
 
 mod backups;
+mod links;
 pub mod membership;
 mod message;
 pub mod peer;

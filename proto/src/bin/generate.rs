@@ -9,7 +9,7 @@ use prost_types::FileDescriptorSet;
 use prost_types::field_descriptor_proto::Type;
 
 /// Protocol files for clients and the operator.
-const PUBLIC: [&str; 20] = [
+const PUBLIC: &[&str] = &[
     "millrace/v1/access.proto",
     "millrace/v1/activity.proto",
     "millrace/v1/admin.proto",
@@ -20,6 +20,7 @@ const PUBLIC: [&str; 20] = [
     "millrace/v1/consumer.proto",
     "millrace/v1/error.proto",
     "millrace/v1/groups.proto",
+    "millrace/v1/links.proto",
     "millrace/v1/live.proto",
     "millrace/v1/message.proto",
     "millrace/v1/monitor.proto",
@@ -45,9 +46,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .nth(1)
         .map_or_else(|| root.join("src/generated"), PathBuf::from);
     fs::create_dir_all(&out)?;
-    // `backups.rs` has a `Debug` without the credentials.
-    let public = tonic_prost_build::configure().skip_debug([".millrace.v1.BackupBucket"]);
-    generate(public, &PUBLIC, root, &out, "descriptor.bin")?;
+    // `backups.rs` and `links.rs` have a `Debug` without the credentials.
+    let secret = [".millrace.v1.BackupBucket", ".millrace.v1.LinkCredentials"];
+    let public = tonic_prost_build::configure().skip_debug(secret);
+    generate(public, PUBLIC, root, &out, "descriptor.bin")?;
     generate_encoded(root, &out)?;
     let peer = tonic_prost_build::configure().codec_path("crate::peer::FrameCodec");
     generate(peer, &PEER, root, &out, "peer-descriptor.bin")?;

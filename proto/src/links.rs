@@ -1,0 +1,99 @@
+//! Reads the status of a link in the same way for the page, the command line, the metrics and the
+//! operator, and keeps its credentials out of `Debug` output.
+
+use std::fmt::{self, Debug, Formatter};
+
+use crate::v1::link_role::Kind;
+use crate::v1::link_status::Stage;
+use crate::v1::linked_object::State;
+use crate::v1::{LinkCredentials, LinkRole, LinkStatus, LinkedObject};
+
+impl LinkStatus {
+    /// The link's name.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        self.spec.as_ref().map_or("", |spec| &spec.name)
+    }
+
+    /// The source's URL.
+    #[must_use]
+    pub fn source(&self) -> &str {
+        self.spec.as_ref().map_or("", |spec| &spec.source)
+    }
+
+    /// The objects that should be copied, and are not.
+    pub fn stopped(&self) -> impl Iterator<Item = &LinkedObject> {
+        let is_over = self.stage() == Stage::Promoted;
+        let objects = self.objects.iter().filter(move |_| !is_over);
+        objects.filter(|it| !matches!(it.state(), State::Copying | State::Promoted))
+    }
+
+    /// The link's problem, or else that of its first stopped object.
+    #[must_use]
+    pub fn trouble(&self) -> Option<String> {
+        if !self.problem.is_empty() {
+            return Some(self.problem.clone());
+        }
+        if self.stage() == Stage::Paused {
+            return Some("the link is paused, because this cluster was restored".to_owned());
+        }
+        let object = self.stopped().next()?;
+        let (address, state) = (&object.address, object.state().name());
+        Some(format!("{address} is {state}: {}", object.problem))
+    }
+}
+
+impl Stage {
+    /// The name in tables, JSON and status.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Unspecified => "Unknown",
+            Self::Copying => "Copying",
+            Self::Paused => "Paused",
+            Self::Promoting => "Promoting",
+            Self::Promoted => "Promoted",
+        }
+    }
+}
+
+impl State {
+    /// The name in tables, JSON and status.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Unspecified => "Unknown",
+            Self::Copying => "Copying",
+            Self::Promoted => "Promoted",
+            Self::Diverged => "Diverged",
+            Self::SourceReplaced => "SourceReplaced",
+            Self::SourceMissing => "SourceMissing",
+            Self::Stopped => "Stopped",
+        }
+    }
+}
+
+impl fmt::Display for LinkRole {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self.kind() {
+            Kind::Demoted => write!(f, "handed over to {}", self.other_cluster)?,
+            Kind::Mirror | Kind::Unspecified => write!(f, "copy of {}", self.other_cluster)?,
+        }
+        if !self.link.is_empty() {
+            write!(f, " by link {}", self.link)?;
+        }
+        f.write_str("; read-only here")
+    }
+}
+
+impl LinkCredentials {
+    /// Names of the files: token, CA, and the client's certificate and key.
+    pub const FILES: [&str; 4] = ["token", "ca.crt", "tls.crt", "tls.key"];
+}
+
+impl Debug for LinkCredentials {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let mut fields = f.debug_struct("LinkCredentials");
+        fields.field("name", &self.name).finish_non_exhaustive()
+    }
+}
