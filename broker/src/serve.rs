@@ -115,6 +115,10 @@ pub(crate) struct Args {
     /// File with the token that the control port asks for. Read again when it changes
     #[arg(long, value_name = "FILE", env = "MILLRACE_CONTROL_TOKEN_FILE")]
     control_token_file: Option<PathBuf>,
+    /// Directory with the files by which links log in at their sources: LINK/token, or LINK/tls.crt
+    /// and LINK/tls.key, and LINK/ca.crt [default: link-credentials in the data directory]
+    #[arg(long, value_name = "DIR", env = "MILLRACE_LINK_CREDENTIALS")]
+    link_credentials: Option<PathBuf>,
     /// YAML file that says who may do what. Without it, every client may do everything. Read again
     /// when it changes
     #[arg(long, value_name = "FILE", env = "MILLRACE_AUTH")]
@@ -417,6 +421,7 @@ fn config(args: Args) -> Config {
         control_listen: args.control_listen,
         metrics_listen: args.metrics_listen,
         control_token_file: args.control_token_file,
+        link_credentials: args.link_credentials,
         access: access(args.auth, args.settings_dir.as_deref()),
         topology: args.topology,
         empty_topology: match args.allow_empty_topology {

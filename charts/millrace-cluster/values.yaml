@@ -24,6 +24,10 @@ queues: {}
 backups: {}
   # hourly: {schedule: "0 * * * *", keep: {last: 24}, to: {url: "s3://backups/main", secretName: s3}}
 
+# Links that copy from other clusters: name, then spec, as `kubectl explain clusterlink.spec` has it.
+links: {}
+  # east: {source: {url: "https://east.example.com:7070", secretName: east}, topics: ["shop/*"], queues: ["shop/*"]}
+
 # On everything this chart makes.
 commonLabels: {}
 commonAnnotations: {}

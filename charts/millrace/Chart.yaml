@@ -34,6 +34,11 @@ annotations:
       name: brokerbackups.millrace.dev
       displayName: Broker backup
       description: Backups of a cluster to a bucket, once or on a schedule
+    - kind: ClusterLink
+      version: v1alpha1
+      name: clusterlinks.millrace.dev
+      displayName: Cluster link
+      description: A standby copy of another cluster's queues and topics
     - kind: Queue
       version: v1alpha1
       name: queues.millrace.dev

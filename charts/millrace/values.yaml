@@ -25,7 +25,7 @@ crds:
   enabled: true
   # A ValidatingAdmissionPolicy refuses definitions of an older version, which `helm rollback` would apply.
   refuseOlder: true
-  # Another one refuses a BrokerBackup whose author may not read the Secrets of its bucket and its cluster.
+  # Others refuse a BrokerBackup or ClusterLink whose author may not read its Secret and that of its cluster.
   checkBackupAuthors: true
 
 rbac:

@@ -155,7 +155,9 @@ impl Checker {
         }
         let kind = object["kind"].as_str().unwrap_or_default();
         self.schemas.get(kind).ok_or_else(|| {
-            let message = format!("{kind:?} is none of BrokerCluster, Queue, Topic, BrokerBackup");
+            let message = format!(
+                "{kind:?} is none of BrokerCluster, Queue, Topic, BrokerBackup, ClusterLink"
+            );
             Violation::shape(root.field("kind"), message)
         })
     }

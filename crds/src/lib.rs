@@ -13,6 +13,7 @@ mod cluster;
 mod common;
 mod documents;
 mod encoding;
+mod link;
 pub mod listeners;
 mod log_filter;
 mod path;
@@ -56,6 +57,7 @@ pub use cluster::{
 pub use common::{ClusterRef, Dedup, DeletionPolicy, Durability, QueueRef, SourceRef, TopicRef};
 pub use documents::BYTES_MAX as FILE_BYTES_MAX;
 pub use encoding::{EncodingError, decode};
+pub use link::{ClusterLink, ClusterLinkSpec, ClusterLinkStatus, LinkSource, Promotion};
 pub use log_filter::{LogFilterError, log_filter};
 pub use millrace_types::{GROWTH_LEVEL, SHARDS_DEFAULT, SHARDS_MAX};
 pub use quantity::Quantity;

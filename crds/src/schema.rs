@@ -8,14 +8,14 @@ use serde_json::{Value, json};
 use thiserror::Error;
 
 use crate::common::{CLUSTER_PATTERN, LABEL_PATTERN};
-use crate::{BrokerBackup, BrokerCluster, Queue, Topic};
+use crate::{BrokerBackup, BrokerCluster, ClusterLink, Queue, Topic};
 
 /// Upper bound for the name of a BrokerCluster: pods, claims and Secrets append up to 11 characters
 /// to it, and some of these names are values of labels, which have at most 63 characters.
 const CLUSTER_NAME_MAX: u32 = 52;
 /// Upper bound for the name of a Queue or Topic: the length of a DNS label.
 const NAME_MAX: u32 = 63;
-/// Upper bound for the name of a BrokerBackup: with a prefix, it names a series of the brokers.
+/// Upper bound for the name of a BrokerBackup or ClusterLink, which brokers know with a prefix.
 const BACKUP_NAME_MAX: u32 = 50;
 /// Formats that the API server knows. The derive macro also writes formats for Rust's number types.
 const FORMATS: [&str; 3] = ["int32", "int64", "date-time"];
@@ -25,7 +25,7 @@ const FORMATS: [&str; 3] = ["int32", "int64", "date-time"];
 #[error("cannot write YAML")]
 pub struct WriteError(#[from] serde_saphyr::ser::Error);
 
-/// The definitions of BrokerCluster, Queue, Topic and BrokerBackup, in this order.
+/// The definitions of BrokerCluster, Queue, Topic, BrokerBackup and ClusterLink, in this order.
 #[must_use]
 pub fn crds() -> Vec<CustomResourceDefinition> {
     vec![
@@ -33,6 +33,7 @@ pub fn crds() -> Vec<CustomResourceDefinition> {
         published(Queue::crd(), NAME_MAX, LABEL_PATTERN),
         published(Topic::crd(), NAME_MAX, LABEL_PATTERN),
         published(BrokerBackup::crd(), BACKUP_NAME_MAX, LABEL_PATTERN),
+        published(ClusterLink::crd(), BACKUP_NAME_MAX, LABEL_PATTERN),
     ]
 }
 

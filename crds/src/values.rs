@@ -12,6 +12,8 @@ pub fn values_schema() -> Value {
     let [cluster, queue, topic, mut backup] = kinds.map(spec);
     // The chart names the cluster.
     backup["required"] = json!(["to"]);
+    let mut link = spec("ClusterLink");
+    link["required"] = json!(["source"]);
     let strings = json!({ "type": "object", "additionalProperties": { "type": "string" } });
     let named = |reference: &str| {
         json!({
@@ -25,7 +27,7 @@ pub fn values_schema() -> Value {
         "title": "Values of the millrace-cluster chart",
         "type": "object",
         "additionalProperties": false,
-        "definitions": { "queue": queue, "topic": topic, "backup": backup },
+        "definitions": { "queue": queue, "topic": topic, "backup": backup, "link": link },
         "properties": {
             "global": { "type": "object" },
             // Helm hands a subchart the value of its `condition`.
@@ -36,6 +38,7 @@ pub fn values_schema() -> Value {
             "topics": named("#/definitions/topic"),
             "queues": named("#/definitions/queue"),
             "backups": named("#/definitions/backup"),
+            "links": named("#/definitions/link"),
             "commonLabels": strings,
             "commonAnnotations": strings,
         },

@@ -18,16 +18,16 @@ use std::time::Duration;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Patch, PatchParams};
 use kube::runtime::controller::Action;
-use kube::{Api, Resource as _, ResourceExt as _};
-use millrace_crds::{BrokerBackup, BrokerBackupStatus, BrokerCluster};
+use kube::{Api, Resource, ResourceExt as _};
+use millrace_crds::{BrokerBackup, BrokerCluster};
 use millrace_proto::v1::BackupStatus;
 use serde_json::json;
 
 pub(crate) use series::sweep;
+pub(crate) use status::Hindrance;
 
 use self::policy::BackupPolicy;
 use self::record::BackupRecord;
-use self::status::Hindrance;
 use crate::brokers::{BackupRefusal, first_reply};
 use crate::bucket::{BucketSecret, check_place};
 use crate::cluster::build::Token;
@@ -181,14 +181,14 @@ fn usable<'a>(
 }
 
 /// The brokers of a cluster that serve.
-struct ReadyBrokers {
+pub(crate) struct ReadyBrokers {
     /// Brokers that lead few shards come first, since an upload delays their clients least.
-    addresses: Vec<IpAddr>,
-    token: Token,
+    pub(crate) addresses: Vec<IpAddr>,
+    pub(crate) token: Token,
 }
 
 impl ReadyBrokers {
-    async fn of(ctx: &Context, cluster: &BrokerCluster) -> Result<Self, Hindrance> {
+    pub(crate) async fn of(ctx: &Context, cluster: &BrokerCluster) -> Result<Self, Hindrance> {
         let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
         let Some(token) = token(&ctx.client, &key).await? else {
             let message = "the cluster has no control token yet";
@@ -221,16 +221,19 @@ impl ReadyBrokers {
 }
 
 /// Writes the complete status. Succeeds if the resource is gone.
-async fn write_status(
-    api: &Api<Guarded<BrokerBackup>>,
-    backup: &Guarded<BrokerBackup>,
-    status: &BrokerBackupStatus,
-) -> kube::Result<()> {
-    let name = backup.name_any();
+pub(crate) async fn write_status<K>(
+    api: &Api<K>,
+    object: &K,
+    status: &(impl serde::Serialize + Sync),
+) -> kube::Result<()>
+where
+    K: Resource<DynamicType = ()> + serde::de::DeserializeOwned,
+{
+    let name = object.name_any();
     let body = json!({
-        "apiVersion": BrokerBackup::api_version(&()),
-        "kind": BrokerBackup::kind(&()),
-        "metadata": { "name": name, "uid": backup.meta().uid },
+        "apiVersion": K::api_version(&()),
+        "kind": K::kind(&()),
+        "metadata": { "name": name, "uid": object.meta().uid },
         "status": status,
     });
     let parameters = PatchParams::apply(STATUS_MANAGER).force();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use kube::Resource;
 use kube::runtime::reflector::{Lookup, ObjectRef, Store};
-use millrace_crds::{AllowedFrom, BrokerBackup, BrokerCluster, Queue, Topic};
+use millrace_crds::{AllowedFrom, BrokerBackup, BrokerCluster, ClusterLink, Queue, Topic};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -36,6 +36,8 @@ pub(crate) struct Bells {
     topics: Ring<Topic>,
     backups: Ring<BrokerBackup>,
     backup_series: Ring<BrokerCluster>,
+    links: Ring<ClusterLink>,
+    link_sweeps: Ring<BrokerCluster>,
     /// Notified when a BrokerCluster was deleted.
     pub(crate) cluster_gone: Arc<Notify>,
 }
@@ -51,6 +53,8 @@ pub(crate) struct Listeners {
     pub(crate) topics: Rung<Topic>,
     pub(crate) backups: Rung<BrokerBackup>,
     pub(crate) backup_series: Rung<BrokerCluster>,
+    pub(crate) links: Rung<ClusterLink>,
+    pub(crate) link_sweeps: Rung<BrokerCluster>,
 }
 
 /// Creates the channels between [`Bells`] and [`Listeners`].
@@ -64,6 +68,8 @@ pub(crate) fn bells() -> (Bells, Listeners) {
     let (topics, topics_rung) = unbounded_channel();
     let (backups, backups_rung) = unbounded_channel();
     let (backup_series, backup_series_rung) = unbounded_channel();
+    let (links, links_rung) = unbounded_channel();
+    let (link_sweeps, link_sweeps_rung) = unbounded_channel();
     let bells = Bells {
         clusters,
         topologies,
@@ -74,6 +80,8 @@ pub(crate) fn bells() -> (Bells, Listeners) {
         topics,
         backups,
         backup_series,
+        links,
+        link_sweeps,
         cluster_gone: Arc::default(),
     };
     let listeners = Listeners {
@@ -86,6 +94,8 @@ pub(crate) fn bells() -> (Bells, Listeners) {
         topics: topics_rung,
         backups: backups_rung,
         backup_series: backup_series_rung,
+        links: links_rung,
+        link_sweeps: link_sweeps_rung,
     };
     (bells, listeners)
 }
@@ -101,6 +111,7 @@ impl Bells {
         self.topologies_of(&key.namespace, stores);
         self.resources_of(&key.namespace, stores);
         ring(&self.backup_series, key.object_ref());
+        ring(&self.link_sweeps, key.object_ref());
         ring_all(&self.backups, &stores.backups, |it| {
             it.meta().namespace.as_ref() == Some(&key.namespace)
         });
@@ -111,6 +122,14 @@ impl Bells {
     pub(crate) fn backup_changed(&self, namespace: &str, name: &str, stores: &Stores) {
         ring(&self.backups, ObjectRef::new(name).within(namespace));
         ring_all(&self.backup_series, &stores.clusters, |it| {
+            it.meta().namespace.as_deref() == Some(namespace)
+        });
+    }
+
+    /// Wakes the controllers for a ClusterLink that was created, changed or deleted.
+    pub(crate) fn link_changed(&self, namespace: &str, name: &str, stores: &Stores) {
+        ring(&self.links, ObjectRef::new(name).within(namespace));
+        ring_all(&self.link_sweeps, &stores.clusters, |it| {
             it.meta().namespace.as_deref() == Some(namespace)
         });
     }

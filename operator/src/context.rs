@@ -7,13 +7,13 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::core::DeserializeGuard;
 use kube::runtime::reflector::Store;
 use kube::{Client, Resource as _};
-use millrace_crds::{BrokerBackup, BrokerCluster, Queue, Topic};
+use millrace_crds::{BrokerBackup, BrokerCluster, ClusterLink, Queue, Topic};
 
 use crate::access::Access;
 use crate::access_keys::{Notices, Verifiers};
 use crate::backoff::Backoffs;
 use crate::bells::Bells;
-use crate::brokers::{BackupCalls, Brokers};
+use crate::brokers::{BackupCalls, Brokers, Wire};
 use crate::cluster::Refusals;
 use crate::events::EventPublisher;
 use crate::figures::{Allowance, Samples};
@@ -39,6 +39,8 @@ pub(crate) struct Stores {
     pub(crate) topics: Store<Guarded<Topic>>,
     /// Never complete while the definition is missing, so nothing else waits for it.
     pub(crate) backups: Store<Guarded<BrokerBackup>>,
+    /// As `backups`.
+    pub(crate) links: Store<Guarded<ClusterLink>>,
     /// The Secrets that are labelled as access keys.
     pub(crate) access_keys: Store<Secret>,
     pub(crate) namespaces: Arc<Namespaces>,
@@ -152,6 +154,8 @@ pub(crate) struct Context {
     pub(crate) brokers: Arc<dyn Brokers>,
     /// Client for their calls about backups.
     pub(crate) backups: Arc<dyn BackupCalls>,
+    /// Client for their calls about links.
+    pub(crate) wire: Arc<Wire>,
     /// Control port of the brokers; tests use another one.
     pub(crate) control_port: u16,
     pub(crate) stores: Stores,

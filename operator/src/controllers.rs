@@ -13,7 +13,7 @@ use kube::runtime::controller::{self, Action};
 use kube::runtime::reflector::{ObjectRef, Store};
 use kube::runtime::{Config, applier};
 use kube::{Client, Resource, ResourceExt};
-use millrace_crds::{BrokerBackup, BrokerCluster, Queue, Topic};
+use millrace_crds::{BrokerBackup, BrokerCluster, ClusterLink, Queue, Topic};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_util::sync::CancellationToken;
 
@@ -28,7 +28,7 @@ use crate::metrics::Metrics;
 use crate::names::ClusterKey;
 use crate::scope::Scope;
 use crate::watches::{Watches, stores};
-use crate::{access_keys, backup, ca_copies, cluster, figures, resource, topology};
+use crate::{access_keys, backup, ca_copies, cluster, figures, link, resource, topology};
 
 /// Upper bound of parallel reconciliations in one controller, because other clients share the API
 /// server.
@@ -83,6 +83,7 @@ pub(crate) async fn run(
         default_image: shared.default_image,
         cluster_domain: shared.cluster_domain,
         brokers,
+        wire: Arc::clone(&backups),
         backups,
         access,
         control_port: crate::names::CONTROL_PORT,
@@ -126,6 +127,7 @@ fn start(
     let stores = &ctx.stores;
     vec![
         backups(ctx, listeners.backups, listeners.backup_series, stop),
+        links(ctx, listeners.links, listeners.link_sweeps, stop),
         Controller {
             name: CLUSTER,
             store: stores.clusters.clone(),
@@ -195,6 +197,34 @@ fn backups(
         if stop.run_until_cancelled(cached).await.is_some() {
             let backups = backups.run(&ctx, &stop, backup::reconcile);
             futures::future::join(backups, series.run(&ctx, &stop, backup::sweep)).await;
+        }
+    }
+    .boxed()
+}
+
+/// Runs the controllers for links, in the same way.
+fn links(
+    ctx: &Arc<Context>,
+    links: Rung<ClusterLink>,
+    sweeps: Rung<BrokerCluster>,
+    stop: &CancellationToken,
+) -> BoxFuture<'static, ()> {
+    let links = Controller {
+        name: "link",
+        store: ctx.stores.links.clone(),
+        rung: links,
+    };
+    let sweeps = Controller {
+        name: "link_sweeps",
+        store: ctx.stores.clusters.clone(),
+        rung: sweeps,
+    };
+    let (ctx, stop) = (Arc::clone(ctx), stop.clone());
+    async move {
+        let cached = ctx.stores.links.wait_until_ready();
+        if stop.run_until_cancelled(cached).await.is_some() {
+            let links = links.run(&ctx, &stop, link::reconcile);
+            futures::future::join(links, sweeps.run(&ctx, &stop, link::sweep)).await;
         }
     }
     .boxed()

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResource;
 use kube::{Client, CustomResourceExt, Resource};
-use millrace_crds::{BrokerBackup, BrokerCluster, GROUP, Queue, Topic, VERSION};
+use millrace_crds::{BrokerCluster, GROUP, Queue, Topic, VERSION};
 
 use crate::metrics::Metrics;
 
 /// Interval between checks: short, because users wait for the operator after `helm install`. A
 /// check is one request.
 const PERIOD: Duration = Duration::from_secs(2);
-/// Interval between checks for the definition of BrokerBackup, which may stay missing for good.
-const BACKUPS_PERIOD: Duration = Duration::from_secs(15);
+/// Interval between checks for a definition that may stay missing for good.
+const OPTIONAL_PERIOD: Duration = Duration::from_secs(15);
 
 /// Returns when the API server serves clusters, queues and topics. Needs no RBAC rule, because
 /// every authenticated client may use discovery.
@@ -35,25 +35,27 @@ pub(crate) async fn wait(client: &Client, metrics: &Metrics) {
     }
 }
 
-/// Returns when the API server serves BrokerBackups. All else works without them, because an
+/// Returns when the API server serves one kind. All else works without it, because an
 /// upgrade of the operator need not include the definitions.
-pub(crate) async fn wait_for_backups(client: &Client) {
+pub(crate) async fn wait_for_kind<K: CustomResourceExt + Resource<DynamicType = ()>>(
+    client: &Client,
+) {
     let mut is_logged = false;
     loop {
-        let plural = BrokerBackup::plural(&());
+        let plural = K::plural(&());
         match served(client).await {
             Ok(served) if served.iter().any(|resource| resource.name == plural) => return,
             Ok(_) if !is_logged => {
-                let missing = BrokerBackup::crd_name();
+                let missing = K::crd_name();
                 tracing::warn!(
                     missing,
-                    "no backups are taken until the definition is installed"
+                    "a kind is ignored until its definition is installed"
                 );
                 is_logged = true;
             }
             Ok(_) | Err(_) => {}
         }
-        tokio::time::sleep(BACKUPS_PERIOD).await;
+        tokio::time::sleep(OPTIONAL_PERIOD).await;
     }
 }
 

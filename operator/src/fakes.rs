@@ -180,6 +180,7 @@ pub(crate) fn context(api: &Api, control_port: u16, queues: &[Value]) -> (Contex
     let context = Context {
         brokers: Arc::new(Nobody),
         backups: Arc::new(FakeBackups::default()),
+        wire: Arc::new(crate::brokers::Wire::new(control_port)),
         access: Access::new(client.clone(), Arc::new(Nobody), Scope::All),
         events: EventPublisher::new(client.clone(), "test"),
         client,

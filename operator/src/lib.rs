@@ -23,6 +23,7 @@ mod hash;
 mod http;
 pub mod labels;
 mod leader;
+mod link;
 mod logs;
 mod metrics;
 pub mod names;

@@ -360,6 +360,25 @@ reasons! {
          confirm it.",
         "Run the command in the message, or create the resources again.";
 
+    COPYING = "Copying", [READY],
+        "A ClusterLink copies all its queues and topics.",
+        "";
+    LINK_REFUSED = "LinkRefused", [READY],
+        "The brokers cannot create or change a link. The operator keeps trying.",
+        "The message has the cause. Check the source's URL, the Secret and the patterns.";
+    LINK_INTERRUPTED = "LinkInterrupted", [READY],
+        "A link copies nothing at the moment, and its lag grows.",
+        "The message has the cause. If the source is lost, set `spec.promote` to `Forced`.";
+    LINK_STOPPED = "LinkStopped", [READY, STALLED],
+        "A link is paused, or some of its queues and topics cannot follow their source.",
+        "See `kubectl millrace link show NAME`, and [the runbook](../runbooks.md#linkstopped).";
+    PROMOTING = "Promoting", [READY],
+        "A planned promotion waits for what the message names.",
+        "";
+    PROMOTED = "Promoted", [READY],
+        "The queues and topics of a ClusterLink are writable here, and no longer copied.",
+        "";
+
     BACKED_UP = "BackedUp", [READY],
         "A BrokerBackup has a backup, and nothing is in the way of the next one. Also the event of \
          each backup.",
@@ -383,7 +402,7 @@ reasons! {
         "A BrokerBackup has `spec.suspend`, so no backups are taken.",
         "";
     SECRET_UNUSABLE = "SecretUnusable", [READY, PROGRESSING, STABLE],
-        "The Secret with the credentials of a bucket is missing, or lacks a key.",
+        "The Secret with the credentials of a bucket or link is missing, or lacks a key.",
         "Correct what the message names. The operator notices it within seconds.";
     BUCKET_UNUSABLE = "BucketUnusable", [READY, STALLED],
         "The brokers cannot write, read and delete an object in the bucket.",

@@ -22,7 +22,7 @@ const NONE: &[&str] = &[];
 pub const OPERATOR: &[Rule] = &[
     Rule {
         group: "millrace.dev",
-        resources: &["brokerclusters", "brokerbackups"],
+        resources: &["brokerclusters", "brokerbackups", "clusterlinks"],
         names: NONE,
         verbs: &["get", "list", "watch"],
         reason: "reads what is declared; never writes a spec",
@@ -39,6 +39,7 @@ pub const OPERATOR: &[Rule] = &[
         resources: &[
             "brokerclusters/status",
             "brokerbackups/status",
+            "clusterlinks/status",
             "queues/status",
             "topics/status",
         ],

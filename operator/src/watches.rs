@@ -22,7 +22,7 @@ use kube::api::PartialObjectMeta;
 use kube::runtime::reflector::store::Writer;
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, Resource, ResourceExt};
-use millrace_crds::{BACKUP_REQUEST, BrokerBackup, BrokerCluster, Queue, Topic};
+use millrace_crds::{BACKUP_REQUEST, BrokerBackup, BrokerCluster, ClusterLink, Queue, Topic};
 use serde::de::DeserializeOwned;
 
 use crate::bells::Bells;
@@ -45,6 +45,7 @@ pub(crate) struct Writers {
     pub(crate) queues: Writer<Guarded<Queue>>,
     pub(crate) topics: Writer<Guarded<Topic>>,
     pub(crate) backups: Writer<Guarded<BrokerBackup>>,
+    pub(crate) links: Writer<Guarded<ClusterLink>>,
     pub(crate) access_keys: Writer<Secret>,
 }
 
@@ -52,6 +53,7 @@ pub(crate) struct Writers {
 pub(crate) fn stores(scope: Scope) -> (Stores, Writers) {
     let (clusters, queues, topics) = (Writer::default(), Writer::default(), Writer::default());
     let (backups, access_keys) = (Writer::default(), Writer::default());
+    let links = Writer::default();
     let stores = Stores {
         scope,
         namespaces: Arc::default(),
@@ -59,6 +61,7 @@ pub(crate) fn stores(scope: Scope) -> (Stores, Writers) {
         queues: queues.as_reader(),
         topics: topics.as_reader(),
         backups: backups.as_reader(),
+        links: links.as_reader(),
         access_keys: access_keys.as_reader(),
     };
     let writers = Writers {
@@ -66,6 +69,7 @@ pub(crate) fn stores(scope: Scope) -> (Stores, Writers) {
         queues,
         topics,
         backups,
+        links,
         access_keys,
     };
     (stores, writers)
@@ -89,6 +93,7 @@ impl Watches {
             namespaces::labels(Arc::clone(&watches)).boxed(),
             access_keys::secrets(&watches, writers.access_keys).boxed(),
             watches.backups(writers.backups).boxed(),
+            watches.links(writers.links).boxed(),
             watches.resources(writers.clusters, |w, namespace, name, news| {
                 let key = ClusterKey::new(namespace, name);
                 if news == What::Status {
@@ -129,10 +134,20 @@ impl Watches {
     /// Watches the BrokerBackups once they are defined, which may be after an upgrade of the
     /// operator.
     async fn backups(self: &Arc<Self>, writer: Writer<Guarded<BrokerBackup>>) {
-        definitions::wait_for_backups(&self.client).await;
+        definitions::wait_for_kind::<BrokerBackup>(&self.client).await;
         let watch = self.resources(writer, |w, namespace, name, news| {
             if news == What::Object {
                 w.bells.backup_changed(namespace, name, &w.stores);
+            }
+        });
+        watch.await;
+    }
+
+    async fn links(self: &Arc<Self>, writer: Writer<Guarded<ClusterLink>>) {
+        definitions::wait_for_kind::<ClusterLink>(&self.client).await;
+        let watch = self.resources(writer, |w, namespace, name, news| {
+            if news == What::Object {
+                w.bells.link_changed(namespace, name, &w.stores);
             }
         });
         watch.await;

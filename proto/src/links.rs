@@ -6,7 +6,12 @@ use std::fmt::{self, Debug, Formatter};
 use crate::v1::link_role::Kind;
 use crate::v1::link_status::Stage;
 use crate::v1::linked_object::State;
-use crate::v1::{LinkCredentials, LinkRole, LinkStatus, LinkedObject};
+use crate::v1::{LinkCredentials, LinkRole, LinkSpec, LinkStatus, LinkedObject};
+
+impl LinkSpec {
+    /// Begins the name of a link that stands for a ClusterLink.
+    pub const RESOURCE_PREFIX: &str = "clusterlink-";
+}
 
 impl LinkStatus {
     /// The link's name.

@@ -9,7 +9,7 @@ use crate::connection::{Connection, ControlPort};
 use crate::exit::{EXIT_CODES, Failure};
 use crate::{
     backup, bind, change, connections, consume, dead_letters, declare, delete, describe, export,
-    groups, last_values, list, manage, nodes, overview, peek, publish, quotas, read, redrive,
+    groups, last_values, link, list, manage, nodes, overview, peek, publish, quotas, read, redrive,
     request, restore, resume, route, search, sessions, transactions, trim, ui, watch,
 };
 
@@ -151,6 +151,9 @@ enum ClusterVerb {
     /// Back up the cluster to S3 or a directory; list, verify and prune backups
     #[command(after_help = backup::HELP)]
     Backup(backup::Args),
+    /// Keep a standby copy of another cluster's queues and topics, and take them over
+    #[command(after_help = EXIT_CODES)]
+    Link(link::Args),
     /// After the loss of a majority for good: go on from what one node has
     #[command(after_help = EXIT_CODES)]
     Recover(nodes::RecoverArgs),
@@ -319,6 +322,7 @@ impl ClusterCommand {
             ClusterVerb::Transfer(args) => nodes::transfer(args).await,
             ClusterVerb::Move(args) => nodes::move_replica(args).await,
             ClusterVerb::Backup(args) => Box::pin(backup::run(args)).await,
+            ClusterVerb::Link(args) => Box::pin(link::run(args)).await,
             ClusterVerb::Recover(args) => nodes::recover(args).await,
             ClusterVerb::Restore(args) => restore::restore(args).await,
         }
@@ -388,6 +392,7 @@ impl ClusterCommand {
             ClusterVerb::Transfer(args) => control(&mut args.port),
             ClusterVerb::Move(args) => control(&mut args.port),
             ClusterVerb::Backup(args) => args.port().map_or((PortOptions::None, None), control),
+            ClusterVerb::Link(args) => control(args.port()),
             ClusterVerb::Recover(args) => control(&mut args.port),
             ClusterVerb::Restore(args) => control(&mut args.port),
         }

@@ -100,6 +100,9 @@ fn text(described: &DescribeResponse, placement: &Placement) -> String {
     if let Some(summary) = &described.summary {
         fields.add("Address", &summary.address);
         fields.add("State", state(summary));
+        if let Some(role) = &described.link_role {
+            fields.add("Role", role);
+        }
         let has_no_uid = (described.declared.as_ref()).is_some_and(|it| it.uid.is_empty());
         match declared_by(summary) {
             "resource" if has_no_uid => fields.add("Declared by", "built in"),
@@ -473,6 +476,10 @@ fn value(described: &DescribeResponse) -> Value {
         .summary
         .as_ref()
         .map_or_else(|| json!({}), summary);
+    if let Some(role) = &described.link_role {
+        let (kind, other) = (role.kind().as_str_name(), &role.other_cluster);
+        value["role"] = json!({"kind": kind, "link": role.link, "other_cluster": other});
+    }
     if let Some(declared) = &described.declared {
         value["uid"] = declared.uid.as_str().into();
         value["generation"] = declared.generation.into();

@@ -23,6 +23,7 @@ mod input;
 mod interrupt;
 mod json;
 mod last_values;
+mod link;
 mod list;
 mod manage;
 mod nodes;

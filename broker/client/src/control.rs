@@ -1,6 +1,7 @@
 //! Calls of the control port, which steers a cluster. They need the control token.
 
 mod backups;
+mod links;
 
 use std::time::Duration;
 

@@ -18,7 +18,7 @@ use kube::api::{ListParams, LogParams};
 use kube::{Api, Resource, ResourceExt as _};
 use millrace_cli::{Failure, tell};
 use millrace_client::{ClientOptions, Control};
-use millrace_crds::{BrokerBackup, BrokerCluster, Queue, Topic};
+use millrace_crds::{BrokerBackup, BrokerCluster, ClusterLink, Queue, Topic};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::net::TcpStream;
@@ -98,6 +98,8 @@ impl Report<'_> {
         self.resources("brokerclusters", clusters, &here).await?;
         let backups: Api<BrokerBackup> = Api::namespaced(client.clone(), namespace);
         self.resources("brokerbackups", backups, &here).await?;
+        let links: Api<ClusterLink> = Api::namespaced(client.clone(), namespace);
+        self.resources("clusterlinks", links, &here).await?;
         let queues: Api<Queue> = Api::all(client.clone());
         self.resources("queues", queues, &here).await?;
         let topics: Api<Topic> = Api::all(client.clone());

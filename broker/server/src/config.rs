@@ -45,6 +45,8 @@ pub struct Config {
     /// File with the token that the operator and other nodes must send. It is read again when it
     /// changes.
     pub control_token_file: Option<PathBuf>,
+    /// Has a directory of credential files for each link; `None` for one in the data directory.
+    pub link_credentials: Option<PathBuf>,
     /// File that says who may do what; `None` allows everything to every client. Read again when it
     /// changes.
     pub access: Option<AccessSource>,
@@ -231,6 +233,7 @@ impl Config {
             control_listen: anywhere,
             metrics_listen: anywhere,
             control_token_file: None,
+            link_credentials: None,
             access: None,
             topology: None,
             empty_topology: EmptyTopology::Ignore,

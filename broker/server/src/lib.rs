@@ -22,6 +22,7 @@ mod fronts;
 pub mod fuzz;
 mod http;
 mod lifecycle;
+mod link_dialer;
 mod listeners;
 mod memory;
 mod mesh;

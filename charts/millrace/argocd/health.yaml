@@ -28,5 +28,6 @@ data:
     end
     return health("Healthy", found.Ready)
   resource.customizations.health.millrace.dev_BrokerBackup: *script
+  resource.customizations.health.millrace.dev_ClusterLink: *script
   resource.customizations.health.millrace.dev_Queue: *script
   resource.customizations.health.millrace.dev_Topic: *script

@@ -4,13 +4,13 @@ the reason of each in operator/src/rules.rs.
 */}}
 {{- define "millrace.rules" -}}
 - apiGroups: [millrace.dev]
-  resources: [brokerclusters, brokerbackups]
+  resources: [brokerclusters, brokerbackups, clusterlinks]
   verbs: [get, list, watch]
 - apiGroups: [millrace.dev]
   resources: [queues, topics]
   verbs: [list, watch]
 - apiGroups: [millrace.dev]
-  resources: [brokerclusters/status, brokerbackups/status, queues/status, topics/status]
+  resources: [brokerclusters/status, brokerbackups/status, clusterlinks/status, queues/status, topics/status]
   verbs: [patch]
 - apiGroups: [millrace.dev]
   resources: [brokerclusters/finalizers]

@@ -10,10 +10,10 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [millrace.dev]
-  resources: [brokerclusters, brokerbackups, queues, topics]
+  resources: [brokerclusters, brokerbackups, clusterlinks, queues, topics]
   verbs: [get, list, watch]
 - apiGroups: [millrace.dev]
-  resources: [brokerclusters/status, brokerclusters/scale, brokerbackups/status, queues/status, topics/status]
+  resources: [brokerclusters/status, brokerclusters/scale, brokerbackups/status, clusterlinks/status, queues/status, topics/status]
   verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -26,7 +26,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [millrace.dev]
-  resources: [brokerclusters, brokerbackups, queues, topics]
+  resources: [brokerclusters, brokerbackups, clusterlinks, queues, topics]
   verbs: [create, update, patch, delete, deletecollection]
 - apiGroups: [millrace.dev]
   resources: [brokerclusters/scale]

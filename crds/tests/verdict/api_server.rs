@@ -93,7 +93,13 @@ pub(crate) async fn disagreement(client: &Client, case: &Case) -> Option<String>
 /// Creates the resource in a dry run. The YAML is sent unchanged, so that the server's parser is
 /// compared, too.
 async fn dry_run(client: &Client, yaml: &str) -> Result<Value, Box<Status>> {
-    let kinds = ["BrokerBackup", "BrokerCluster", "Queue", "Topic"];
+    let kinds = [
+        "BrokerBackup",
+        "BrokerCluster",
+        "ClusterLink",
+        "Queue",
+        "Topic",
+    ];
     let as_yaml = |kind: &str| yaml.contains(&format!("kind: {kind}\n"));
     let as_json = |kind: &str| yaml.contains(&format!("\"kind\":\"{kind}\""));
     let is = |kind: &&str| as_yaml(kind) || as_json(kind);

@@ -18,6 +18,9 @@ async fn no_column_is_empty_before_the_operator_has_come_by() {
         let name = format!("columns-{}", std::process::id());
         let spec = match kind.as_str() {
             "BrokerBackup" => json!({ "cluster": { "name": "a" }, "to": { "url": "file:///b" } }),
+            "ClusterLink" => json!({
+                "cluster": { "name": "a" }, "source": { "url": "http://b:1" }, "topics": ["*/*"],
+            }),
             _ => json!({}),
         };
         let object = json!({

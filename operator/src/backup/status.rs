@@ -22,16 +22,16 @@ const HINDERED: Duration = Duration::from_secs(10);
 /// Longest interval while a backup is planned: a Secret may be changed at any time.
 const IDLE: Duration = Duration::from_secs(60);
 
-/// What is in the way of the next backup.
+/// What is in the way of the next backup, or of a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Hindrance {
+pub(crate) struct Hindrance {
     /// One of the constants in `reasons`.
-    pub(super) reason: &'static str,
-    pub(super) message: String,
+    pub(crate) reason: &'static str,
+    pub(crate) message: String,
 }
 
 impl Hindrance {
-    pub(super) fn new(reason: &'static str, message: impl Into<String>) -> Self {
+    pub(crate) fn new(reason: &'static str, message: impl Into<String>) -> Self {
         let message = message.into();
         Self { reason, message }
     }

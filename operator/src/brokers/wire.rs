@@ -40,6 +40,7 @@ use crate::cluster::facts::{
 use crate::names;
 
 mod backups;
+mod links;
 
 /// Upper bound of an answer. 256 shards on nine nodes take a few tens of kilobytes.
 const ANSWER_BYTES_MAX: usize = 4 << 20;

@@ -92,6 +92,12 @@ impl ConditionGauges {
             let tenant = it.meta().namespace.as_deref();
             count(&mut resources, tenant, "BrokerBackup", found);
         }
+        for it in stores.links.state() {
+            let status = it.0.as_ref().ok().map(|it| it.status.as_ref());
+            let found = status.map(|it| it.map_or(&[][..], |it| &it.conditions[..]));
+            let tenant = it.meta().namespace.as_deref();
+            count(&mut resources, tenant, "ClusterLink", found);
+        }
         set(&self.resources, "kind", resources);
         set(&self.clusters, "broker_cluster", clusters);
     }

@@ -18,7 +18,15 @@ fn derived(ready: (Truth, &str), unstable: Option<&str>) -> String {
 
 #[test]
 fn every_reason_has_a_health() {
-    let good = ["Ready", "BackedUp", "PruneFailed", "Suspended", "Held"];
+    let good = [
+        "Ready",
+        "BackedUp",
+        "PruneFailed",
+        "Suspended",
+        "Held",
+        "Copying",
+        "Promoted",
+    ];
     let chosen = ["Paused", "RestartPending", "AwaitingWindow"];
     let mut lines = Vec::new();
     for reason in reasons::ALL.iter().filter(|it| it.name != reasons::SETTLED) {

@@ -9,7 +9,8 @@ use serde_json::Error;
 use super::raw::Raw;
 
 /// Fields that describe the message's position and history. They are ignored.
-const ABOUT: [&str; 14] = [
+const ABOUT: [&str; 15] = [
+    "address",
     "offset",
     "partition",
     "state",

@@ -1,7 +1,7 @@
 //! Decides what in an overview needs a look, and the headline that follows from it. Pure.
 
 use millrace_proto::v1::verdict::Kind;
-use millrace_proto::v1::{Activity, BackupStatus, OverviewResponse};
+use millrace_proto::v1::{Activity, BackupStatus, LinkStatus, OverviewResponse};
 
 use crate::activity::{evidence, kind, needs_a_look, runbook};
 use crate::backup::shown;
@@ -12,7 +12,7 @@ use crate::terminal;
 pub(super) struct Finding {
     /// The name of a verdict, or of an alert such as `DeadLetters`.
     pub(super) name: &'static str,
-    /// An address, `group/NAMESPACE/NAME`, `series/NAME` of backups, or `cluster`.
+    /// An address, `group/NAMESPACE/NAME`, `series/NAME` of backups, `link/NAME`, or `cluster`.
     pub(super) about: String,
     pub(super) evidence: String,
     pub(super) runbook: String,
@@ -50,6 +50,7 @@ impl Diagnosis {
         let mut listed = of_cluster(overview);
         listed.extend(objects.into_iter().map(|(about, it)| of_verdict(about, it)));
         listed.extend(overview.backups.iter().flat_map(of_backups));
+        listed.extend(overview.links.iter().filter_map(of_link));
         listed.extend(of_dead_letters(overview));
         let has_unknown = (overview.verdicts.iter()).any(|it| it.kind() == Kind::Unspecified);
         Self {
@@ -138,6 +139,15 @@ fn of_cluster(overview: &OverviewResponse) -> Vec<Finding> {
         add("ClusterHeld", runbook, shown::HELD.into());
     }
     findings
+}
+
+fn of_link(link: &LinkStatus) -> Option<Finding> {
+    Some(Finding {
+        name: "LinkStopped",
+        about: format!("link/{}", link.name()),
+        evidence: link.trouble()?,
+        runbook: "docs/runbooks.md#linkstopped".to_owned(),
+    })
 }
 
 fn of_backups(status: &BackupStatus) -> impl Iterator<Item = Finding> {

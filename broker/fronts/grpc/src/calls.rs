@@ -111,6 +111,7 @@ fn where_is(service: &str, ports: Ports) -> String {
         v1::access_server::SERVICE_NAME,
         v1::backups_server::SERVICE_NAME,
         v1::cluster_server::SERVICE_NAME,
+        v1::links_server::SERVICE_NAME,
         membership::v1::membership_server::SERVICE_NAME,
     ];
     let (purpose, port) = if clients.contains(&service) {

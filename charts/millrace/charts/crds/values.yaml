@@ -2,5 +2,5 @@
 enabled: true
 # Whether an admission policy refuses definitions of an older version.
 refuseOlder: true
-# Whether an admission policy refuses a BrokerBackup whose author may not read the Secrets that it uses.
+# Whether admission policies refuse a BrokerBackup or ClusterLink whose author may not read the Secrets that it uses.
 checkBackupAuthors: true

@@ -48,6 +48,7 @@ rules:
 {{- /*
 A BrokerBackup makes the operator use a Secret, and sends all messages of a cluster to a place that its author
 chooses. The control token allows the same, so the author has to be able to read both Secrets.
+A ClusterLink sends its Secret to such a place.
 */}}
 {{- if ne (toString .Values.checkBackupAuthors) "false" }}
 ---
@@ -98,5 +99,52 @@ metadata:
     {{- include "crds.labels" $ | nindent 4 }}
 spec:
   policyName: backup-authors.millrace.dev
+  validationActions: [Deny]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: link-authors.millrace.dev
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+  labels:
+    {{- include "crds.labels" $ | nindent 4 }}
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+    - apiGroups: [millrace.dev]
+      apiVersions: ["*"]
+      operations: [CREATE, UPDATE]
+      resources: [clusterlinks]
+  matchConditions:
+  - name: spec-changes
+    expression: oldObject == null || object.spec != oldObject.spec
+  validations:
+  - expression: >-
+      authorizer.group('').resource('secrets').namespace(request.namespace)
+      .name(object.spec.cluster.name + '-control').check('get').allowed()
+    reason: Forbidden
+    messageExpression: >-
+      'a link writes to all namespaces of the cluster, so its author needs the right to get the Secret ' +
+      object.spec.cluster.name + '-control'
+  - expression: >-
+      !has(object.spec.source.secretName) || authorizer.group('').resource('secrets').namespace(request.namespace)
+      .name(object.spec.source.secretName).check('get').allowed()
+    reason: Forbidden
+    message: the author of a ClusterLink needs the right to get the Secret in spec.source.secretName
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: link-authors.millrace.dev
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+  labels:
+    {{- include "crds.labels" $ | nindent 4 }}
+spec:
+  policyName: link-authors.millrace.dev
   validationActions: [Deny]
 {{- end }}

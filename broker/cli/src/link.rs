@@ -1,0 +1,275 @@
+//! `millrace link`: copies queues and topics from another cluster, and takes them over. All its
+//! commands but `reclaim` call the control port of the receiving cluster.
+
+mod discard;
+mod shown;
+
+use std::time::Duration;
+
+use millrace_client::{Control, Error};
+use millrace_proto::v1::link_status::Stage;
+use millrace_proto::v1::promote_link_request::Mode;
+use millrace_proto::v1::{self, LinkStatus};
+use tokio::time::{Instant, sleep};
+
+use crate::argument::duration;
+use crate::connection::ControlPort;
+use crate::exit::Failure;
+use crate::output::{self, TableOrJson};
+use crate::tell;
+
+/// Pause between two looks at a promotion.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Options of `millrace link`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    verb: LinkVerb,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum LinkVerb {
+    /// Begin to copy from another cluster, or change the address and patterns of a link
+    Create(CreateLinkArgs),
+    /// List the links with what would be lost now, or show one with its queues and topics
+    Show(ShowLinkArgs),
+    /// Make the copies writable here. The source stops first, unless --force is given
+    Promote(PromoteArgs),
+    /// Save and give up the local messages of objects that cannot follow their source, and copy
+    /// these objects anew
+    Discard(discard::Args),
+    /// Let a link go on that is paused, because this cluster was restored
+    Resume(NamedLink),
+    /// End the copying. Copies stay, and stay read-only unless the link was promoted
+    Delete(NamedLink),
+    /// At the source: serve again what a planned promotion has stopped. Only if the receiving
+    /// cluster is lost; otherwise both would take messages
+    Reclaim(ReclaimArgs),
+}
+
+#[derive(Debug, clap::Args)]
+struct NamedLink {
+    /// Name of the link
+    name: String,
+    #[command(flatten)]
+    port: ControlPort,
+}
+
+#[derive(Debug, clap::Args)]
+#[group(required = true)]
+struct LinkPatterns {
+    /// Topics and exchanges, such as 'shop/*'; * stands for any characters. May be repeated
+    #[arg(long, value_name = "NAMESPACE/NAME")]
+    topics: Vec<String>,
+    /// Queues, in the same form. May be repeated
+    #[arg(long, value_name = "NAMESPACE/NAME")]
+    queues: Vec<String>,
+}
+
+#[derive(Debug, clap::Args)]
+struct CreateLinkArgs {
+    /// The source's client port: https://HOST:PORT or http://HOST:PORT. Brokers log in with the
+    /// files in their --link-credentials
+    #[arg(long, value_name = "URL")]
+    source: String,
+    #[command(flatten)]
+    patterns: LinkPatterns,
+    /// Check the source and list what would be copied; change nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    link: NamedLink,
+    #[command(flatten)]
+    format: TableOrJson,
+}
+
+#[derive(Debug, clap::Args)]
+struct ShowLinkArgs {
+    /// Name of a link [default: list all]
+    name: Option<String>,
+    #[command(flatten)]
+    port: ControlPort,
+    #[command(flatten)]
+    format: TableOrJson,
+}
+
+#[derive(Debug, clap::Args)]
+struct PromoteArgs {
+    /// Do not wait for the source, and lose what was not copied yet. The source is not stopped
+    #[arg(long)]
+    force: bool,
+    /// End a planned promotion that has not finished; the source serves again
+    #[arg(long, conflicts_with_all = ["force", "dry_run"])]
+    cancel: bool,
+    /// Say what would be lost; change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// How long to wait for the end; 0s does not wait. The promotion goes on afterwards
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = duration)]
+    wait: Duration,
+    #[command(flatten)]
+    link: NamedLink,
+}
+
+#[derive(Debug, clap::Args)]
+struct ReclaimArgs {
+    #[command(flatten)]
+    patterns: LinkPatterns,
+    #[command(flatten)]
+    port: ControlPort,
+}
+
+impl Args {
+    pub(crate) const fn port(&mut self) -> &mut ControlPort {
+        match &mut self.verb {
+            LinkVerb::Create(CreateLinkArgs { link, .. })
+            | LinkVerb::Promote(PromoteArgs { link, .. })
+            | LinkVerb::Discard(discard::Args { link, .. })
+            | LinkVerb::Resume(link)
+            | LinkVerb::Delete(link) => &mut link.port,
+            LinkVerb::Show(args) => &mut args.port,
+            LinkVerb::Reclaim(args) => &mut args.port,
+        }
+    }
+}
+
+impl NamedLink {
+    fn failed(&self, error: &Error) -> Failure {
+        self.port.failed(&format!("link {}", self.name), error)
+    }
+
+    /// Finds the link by its own name, or by that of its ClusterLink.
+    async fn status(&self, control: &Control) -> Result<LinkStatus, Failure> {
+        let links = all(&self.port, control).await?;
+        let name = self.name.as_str();
+        let found = links.iter().find(|it| it.name() == name);
+        let of_resource = format!("{}{name}", v1::LinkSpec::RESOURCE_PREFIX);
+        let found = found.or_else(|| links.iter().find(|it| it.name() == of_resource));
+        let unknown = || Failure::not_found(format!("this cluster has no link {name:?}"));
+        found.cloned().ok_or_else(unknown)
+    }
+}
+
+/// Runs `millrace link`.
+pub(crate) async fn run(mut args: Args) -> Result<(), Failure> {
+    let control = &args.port().open()?;
+    match args.verb {
+        LinkVerb::Create(args) => create(args, control).await,
+        LinkVerb::Show(ShowLinkArgs { name, port, format }) => match name {
+            Some(name) => shown::one(&NamedLink { name, port }.status(control).await?, &format),
+            None => shown::list(&all(&port, control).await?, &format),
+        },
+        LinkVerb::Promote(args) => promote(args, control).await,
+        LinkVerb::Discard(args) => discard::run(args, control).await,
+        LinkVerb::Resume(link) => {
+            let spec = link.status(control).await?.spec;
+            let (dry_run, resume) = (false, true);
+            let resumed = control.create_link(v1::CreateLinkRequest {
+                spec,
+                dry_run,
+                resume,
+            });
+            output::text(&shown::stage(
+                &resumed.await.map_err(|it| link.failed(&it))?,
+            ))
+        }
+        LinkVerb::Delete(link) => {
+            let status = link.status(control).await?;
+            let name = status.name().to_owned();
+            let deleted = control.delete_link(v1::DeleteLinkRequest { name }).await;
+            deleted.map_err(|it| link.failed(&it))?;
+            output::text(match status.stage() {
+                Stage::Promoted => "the link is deleted; its queues and topics stay",
+                _ => "the link is deleted; its copies stay, read-only",
+            })
+        }
+        LinkVerb::Reclaim(ReclaimArgs { patterns, port }) => {
+            let LinkPatterns { topics, queues } = patterns;
+            let reply = control.reclaim(v1::ReclaimRequest { topics, queues }).await;
+            let reply = reply.map_err(|error| port.failed("cannot reclaim", &error))?;
+            output::text(&format!(
+                "queues and topics that serve again: {}",
+                reply.objects
+            ))
+        }
+    }
+}
+
+async fn all(port: &ControlPort, control: &Control) -> Result<Vec<LinkStatus>, Failure> {
+    let reply = control.link_status(v1::LinkStatusRequest::default()).await;
+    Ok(reply
+        .map_err(|error| port.failed("no status of links", &error))?
+        .links)
+}
+
+async fn create(args: CreateLinkArgs, control: &Control) -> Result<(), Failure> {
+    let request = v1::CreateLinkRequest {
+        spec: Some(v1::LinkSpec {
+            name: args.link.name.clone(),
+            source: args.source,
+            topics: args.patterns.topics,
+            queues: args.patterns.queues,
+        }),
+        dry_run: args.dry_run,
+        resume: false,
+    };
+    let status = control.create_link(request).await;
+    let status = status.map_err(|it| args.link.failed(&it))?;
+    if status.stage() == Stage::Promoted {
+        let text = "copies nothing; delete it before you create it again";
+        return Err(Failure::failed(format!(
+            "{} and {text}",
+            shown::stage(&status)
+        )));
+    }
+    if args.dry_run {
+        tell::line("dry run: nothing was changed");
+    }
+    shown::one(&status, &args.format)
+}
+
+async fn promote(args: PromoteArgs, control: &Control) -> Result<(), Failure> {
+    let mode = match (args.cancel, args.force) {
+        (true, _) => Mode::Cancel,
+        (_, true) => Mode::Forced,
+        _ => Mode::Planned,
+    };
+    let before = args.link.status(control).await?;
+    let request = v1::PromoteLinkRequest {
+        name: before.name().to_owned(),
+        mode: mode.into(),
+        dry_run: args.dry_run,
+    };
+    let status = control.promote_link(request).await;
+    let mut status = status.map_err(|it| args.link.failed(&it))?;
+    if args.dry_run {
+        tell::line("dry run: nothing was changed");
+        return output::text(&shown::forecast(&status, mode));
+    }
+    if args.force && before.stage() != Stage::Promoted {
+        output::text(&shown::forecast(&before, mode))?;
+    }
+    let (started, mut told) = (Instant::now(), String::new());
+    while status.stage() == Stage::Promoting && !args.wait.is_zero() {
+        if started.elapsed() > args.wait {
+            let text = "it goes on, and `link show` says what it waits for";
+            return Err(Failure::idle(format!("{}; {text}", shown::stage(&status))));
+        }
+        if !status.problem.is_empty() && status.problem != told {
+            told.clone_from(&status.problem);
+            tell::line(crate::terminal::inline(&told));
+        }
+        sleep(CHECK_INTERVAL).await;
+        // The promotion outlasts a change of leader, and so does the wait.
+        match args.link.status(control).await {
+            Ok(now) => status = now,
+            Err(failure) => status.problem = failure.to_string(),
+        }
+    }
+    let is_as_asked = (status.stage() == Stage::Promoted) != args.cancel;
+    match is_as_asked || status.stage() == Stage::Promoting {
+        true => output::text(&shown::stage(&status)),
+        false => Err(Failure::failed(shown::stage(&status))),
+    }
+}

@@ -1,0 +1,147 @@
+//! `millrace link discard`. Nothing is deleted before the file with the messages is synced, and no
+//! file is overwritten.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, BufWriter, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::PathBuf;
+
+use millrace_client::{Control, Error, Position};
+use millrace_proto::v1::linked_object::State;
+use millrace_proto::v1::{self, LinkOffsets, LinkStatus, LinkedObject};
+use serde_json::Value;
+
+use super::{NamedLink, shown};
+use crate::exit::Failure;
+use crate::{json, output, tell};
+
+/// Messages that are requested in one call.
+const PAGE_MESSAGES: u32 = 1000;
+
+/// Options of `millrace link discard`.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// New file for the messages that only this cluster has, as lines of JSON
+    #[arg(long, value_name = "FILE", required_unless_present = "dry_run")]
+    save: Option<PathBuf>,
+    /// An address as `link show` prints it. May be repeated [default: all that are Diverged]
+    #[arg(long, value_name = "ADDRESS")]
+    only: Vec<String>,
+    /// List the objects and offsets; change nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    pub(super) link: NamedLink,
+}
+
+pub(super) async fn run(args: Args, control: &Control) -> Result<(), Failure> {
+    let status = args.link.status(control).await?;
+    let mut addresses = args.only;
+    if addresses.is_empty() {
+        let diverged = status.stopped().filter(|it| it.state() == State::Diverged);
+        addresses.extend(diverged.map(|it| it.address.clone()));
+    }
+    addresses.sort();
+    addresses.dedup();
+    if addresses.is_empty() {
+        return output::text("no queue or topic of the link has diverged");
+    }
+    output::text(&shown::objects(chosen(&status, &addresses)?))?;
+    let Some(path) = args.save.filter(|_| !args.dry_run) else {
+        tell::line("dry run: nothing was changed");
+        return Ok(());
+    };
+    let doing = format!("nothing was deleted: cannot write {}", path.display());
+    let unwritten = |error: io::Error| Failure::local(&doing, &error);
+    let failed = |error: Error| args.link.failed(&error);
+    let file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&path);
+    let mut file = BufWriter::new(file.map_err(unwritten)?);
+    let order = |copy_anew| v1::DiscardLinkRequest {
+        name: status.name().to_owned(),
+        addresses: addresses.clone(),
+        copy_anew,
+    };
+    let stopped = control.discard_link(order(false)).await.map_err(failed)?;
+    let mut saved = 0_u64;
+    for object in chosen(&stopped, &addresses)? {
+        for mut left in object.only_here.iter().copied() {
+            while left.start < left.end {
+                let lines = page(control, &object.address, &mut left).await;
+                for mut line in lines.map_err(failed)? {
+                    line["address"] = object.address.as_str().into();
+                    writeln!(file, "{line}").map_err(unwritten)?;
+                    saved += 1;
+                }
+            }
+        }
+    }
+    file.flush().map_err(unwritten)?;
+    file.get_ref().sync_all().map_err(unwritten)?;
+    let directory = File::open(path.with_file_name("."));
+    directory.and_then(|it| it.sync_all()).map_err(unwritten)?;
+    output::text(&format!("messages saved to {}: {saved}", path.display()))?;
+    control.discard_link(order(true)).await.map_err(failed)?;
+    output::text(&format!(
+        "queues and topics that are copied anew: {}",
+        addresses.len()
+    ))
+}
+
+fn chosen<'a>(
+    link: &'a LinkStatus,
+    addresses: &[String],
+) -> Result<Vec<&'a LinkedObject>, Failure> {
+    let find = |address: &String| {
+        let found = link.stopped().find(|it| it.address == *address);
+        let text = "is not among the link's stopped objects; nothing was deleted";
+        found.ok_or_else(|| Failure::not_found(format!("{address:?} {text}")))
+    };
+    addresses.iter().map(find).collect()
+}
+
+/// Reads the first messages of a range, and removes them from it.
+async fn page(
+    control: &Control,
+    address: &str,
+    left: &mut LinkOffsets,
+) -> Result<Vec<Value>, Error> {
+    let (address, from) = (address.to_owned(), left.start);
+    if address.starts_with("queue/") {
+        let messages_max = PAGE_MESSAGES;
+        let page = control
+            .peek(v1::PeekRequest {
+                address,
+                from,
+                messages_max,
+            })
+            .await?;
+        left.start = page.next.unwrap_or(left.end);
+        return Ok(page
+            .messages
+            .into_iter()
+            .map(|it| json::peeked(&it.into()))
+            .collect());
+    }
+    let request = v1::ReadRequest {
+        address,
+        partition: left.partition,
+        from: Some(Position::Offset(from).into()),
+        messages_max: PAGE_MESSAGES,
+        bytes_max: 0,
+    };
+    let page = control.read(request).await?;
+    left.start = if page.next > from {
+        page.next
+    } else {
+        left.end
+    };
+    Ok(page
+        .messages
+        .into_iter()
+        .map(|it| json::stored(&it.into()))
+        .collect())
+}

@@ -1,0 +1,9 @@
+apiVersion: millrace.dev/v1alpha1
+kind: ClusterLink
+metadata: {name: east}
+spec:
+  cluster: {name: main}
+  source: {url: "https://east:7070", secretName: east}
+  topics: ["shop/*"]
+  queues: ["*/*"]
+  promote: Planned

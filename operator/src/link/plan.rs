@@ -1,0 +1,154 @@
+//! Decides which order a ClusterLink stands for, and what its status says. Pure.
+
+use k8s_openapi::jiff::Timestamp;
+use kube::ResourceExt as _;
+use millrace_crds::{ClusterLink, ClusterLinkStatus, Promotion};
+use millrace_proto::v1::link_status::Stage;
+use millrace_proto::v1::promote_link_request::Mode;
+use millrace_proto::v1::{LinkSpec, LinkStatus};
+
+use crate::backup::Hindrance;
+use crate::condition::{Truth, Verdict, conditions};
+use crate::reasons::{self, condition};
+
+pub(super) fn spec(link: &ClusterLink) -> LinkSpec {
+    LinkSpec {
+        name: format!("{}{}", LinkSpec::RESOURCE_PREFIX, link.name_any()),
+        source: link.spec.source.url.clone(),
+        topics: link.spec.topics.clone(),
+        queues: link.spec.queues.clone(),
+    }
+}
+
+/// The promotion to begin or cancel.
+pub(super) fn order(
+    link: &ClusterLink,
+    reported: Option<&LinkStatus>,
+) -> Result<Option<Mode>, Hindrance> {
+    let was_ordered = link.status.as_ref().is_some_and(|it| it.ordered.is_some());
+    Ok(match (link.spec.promote, reported.map(LinkStatus::stage)) {
+        // A manifest that is applied to a new cluster must not stop a source.
+        (Some(_), None) => {
+            let message = "the brokers have no such link to promote; begin without spec.promote";
+            return Err(Hindrance::new(reasons::INVALID, message));
+        }
+        (Some(Promotion::Forced), _) => Some(Mode::Forced),
+        (Some(Promotion::Planned), Some(Stage::Copying)) => Some(Mode::Planned),
+        (None, Some(Stage::Promoting)) if was_ordered => Some(Mode::Cancel),
+        _ => None,
+    })
+}
+
+/// Without a report the figures are unknown: old ones would understate the loss.
+pub(super) fn status(
+    before: &ClusterLinkStatus,
+    reported: Option<&LinkStatus>,
+    hindrance: Option<Hindrance>,
+    generation: i64,
+    now: Timestamp,
+) -> ClusterLinkStatus {
+    let hindered = hindrance.map(|it| (Truth::False, it.reason, it.message));
+    let verdict = hindered.or(reported.map(ready));
+    let verdict =
+        verdict.map(|(truth, why, text)| Verdict::new(condition::READY, truth, why, text));
+    let may_promote = reported.is_none_or(|it| it.stage() == Stage::Promoting);
+    let mut status = ClusterLinkStatus {
+        observed_generation: Some(generation),
+        conditions: conditions(&before.conditions, Vec::from_iter(verdict), generation, now),
+        ordered: before.ordered.filter(|_| may_promote),
+        ..ClusterLinkStatus::default()
+    };
+    if let Some(link) = reported {
+        status.stage = link.stage().name().to_owned();
+        status.behind = link.lag_messages.to_string();
+        let seconds = link.lag.map(|it| it.seconds + i64::from(it.nanos > 0));
+        status.lag = seconds.map_or("none".to_owned(), |it| format!("{it}s"));
+    }
+    status
+}
+
+fn ready(link: &LinkStatus) -> (Truth, &'static str, String) {
+    let objects = format!("{} queues and topics", link.object_count);
+    match (link.stage(), link.trouble()) {
+        (Stage::Promoted, _) => {
+            let message = "this cluster has taken over; the resource can be deleted";
+            (Truth::True, reasons::PROMOTED, message.to_owned())
+        }
+        (Stage::Promoting, why) => {
+            let message = why.unwrap_or_else(|| format!("taking over {objects}"));
+            (Truth::False, reasons::PROMOTING, message)
+        }
+        (stage, Some(why)) if stage == Stage::Paused || link.stopped().next().is_some() => {
+            (Truth::False, reasons::LINK_STOPPED, why)
+        }
+        (_, Some(why)) => (Truth::False, reasons::LINK_INTERRUPTED, why),
+        (_, None) => (Truth::True, reasons::COPYING, format!("copying {objects}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn at(stage: Stage) -> LinkStatus {
+        LinkStatus {
+            stage: stage.into(),
+            ..LinkStatus::default()
+        }
+    }
+
+    #[test]
+    fn only_an_existing_link_is_promoted_and_only_the_operators_promotion_is_cancelled() {
+        let (planned, forced) = (Some("Planned"), Some("Forced"));
+        for (promote, ordered, stage, expected) in [
+            (None, None, None, Some(None)),
+            (planned, None, None, None),
+            (
+                planned,
+                None,
+                Some(Stage::Copying),
+                Some(Some(Mode::Planned)),
+            ),
+            (planned, None, Some(Stage::Paused), Some(None)),
+            (
+                forced,
+                planned,
+                Some(Stage::Promoting),
+                Some(Some(Mode::Forced)),
+            ),
+            (
+                None,
+                planned,
+                Some(Stage::Promoting),
+                Some(Some(Mode::Cancel)),
+            ),
+            (None, None, Some(Stage::Promoting), Some(None)),
+        ] {
+            let spec = json!({"cluster": {"name": "a"}, "source": {"url": ""}, "promote": promote});
+            let link = json!({"metadata": {}, "spec": spec, "status": {"ordered": ordered}});
+            let found = order(
+                &serde_json::from_value(link).unwrap(),
+                stage.map(at).as_ref(),
+            );
+            assert_eq!(found.ok(), expected, "{promote:?} at {stage:?}");
+        }
+    }
+
+    #[test]
+    fn the_lag_is_rounded_up_and_unknown_while_the_brokers_are_silent() {
+        let (new, now) = (ClusterLinkStatus::default(), Timestamp::UNIX_EPOCH);
+        let link = LinkStatus {
+            lag: std::time::Duration::from_millis(61_200).try_into().ok(),
+            problem: "the source is silent".to_owned(),
+            ..at(Stage::Copying)
+        };
+        let cut = status(&new, Some(&link), None, 1, now);
+        assert_eq!(cut.lag, "62s");
+        assert_eq!(cut.conditions[0].reason, reasons::LINK_INTERRUPTED);
+
+        let silent = Hindrance::new(reasons::BROKER_UNAVAILABLE, "no broker is ready");
+        assert_eq!(status(&cut, None, Some(silent), 1, now).lag, new.lag);
+    }
+}
