@@ -4,6 +4,7 @@
 //! writes the same document as the key `access` of the settings that brokers have mounted, so that
 //! a broker that starts without operator and API server knows all rights.
 
+mod oidc;
 mod reading;
 
 use std::fmt;
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Quotas, Span};
 
+pub use oidc::{Oidc, OidcEntry, WebLogin};
 pub use reading::Author;
 
 /// Users of a cluster and their rights.
@@ -38,6 +40,9 @@ pub struct AccessFile {
     /// Authorities whose certificates prove who a client is.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub certificates: Vec<ClientAuthority>,
+    /// The OpenID Connect provider whose users can log in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub oidc: Option<OidcEntry>,
     /// Principals that may do everything, such as `system:serviceaccount:ops:admin`.
     pub managers: Vec<String>,
     /// Principals, ids of tokens as `jti:ID`, or numbers of certificates as `serial:HEX`, that may
@@ -62,6 +67,7 @@ impl Default for AccessFile {
             decisions: Decisions::default(),
             service_accounts: ServiceAccounts::default(),
             certificates: Vec::new(),
+            oidc: None,
             managers: Vec::new(),
             deny: Vec::new(),
             users: Vec::new(),

@@ -31,7 +31,7 @@ mod tenancy;
 mod tls;
 mod update;
 
-pub use auth::{AccountTokens, Auth, CertificateAuthority};
+pub use auth::{AccountTokens, Auth, CertificateAuthority, ClusterOidc};
 pub use listeners::{BrokerOverride, Listener, ListenerStatus, Listeners};
 pub use network::{Mesh, NetworkMode, NetworkRules, OperatorNamespace};
 pub use observability::{Backlog, Observability};

@@ -41,13 +41,13 @@ pub use check::{Checker, DEFAULT_NAMESPACE, Problem, Report, check, is_qualified
 pub use cluster::{
     AccountTokens, AllowedFrom, AllowedNamespaces, Amounts, Auth, AuthorityStatus, AutoExpand,
     Backlog, BrokerCluster, BrokerClusterSpec, BrokerClusterStatus, BrokerConfig,
-    CertificateAuthority, ClaimRetention, ClientObjects, ClientService, DefaultImageStatus,
-    FounderStatus, FoundingStatus, ImagePullPolicy, Keeping, LabelExpression, LabelOperator,
-    Listeners, NamespaceQuota, NamespaceSelector, NetworkMode, NetworkRules, NodeCertificates,
-    NodeStatus, ORPHANS_NAMED_MAX, Observability, OperationStatus, OrphanStatus, OrphansStatus,
-    Pod, QuotaLimits, Quotas, Reconcile, Recover, RecoveryStatus, Resources, Scheduling, SecretRef,
-    ServiceType, Shutdown, Spread, Storage, Tenancy, Tls, Toleration, TolerationEffect,
-    TolerationOperator, TopologyStatus, Update, UpdateStrategy, Window,
+    CertificateAuthority, ClaimRetention, ClientObjects, ClientService, ClusterOidc,
+    DefaultImageStatus, FounderStatus, FoundingStatus, ImagePullPolicy, Keeping, LabelExpression,
+    LabelOperator, Listeners, NamespaceQuota, NamespaceSelector, NetworkMode, NetworkRules,
+    NodeCertificates, NodeStatus, ORPHANS_NAMED_MAX, Observability, OperationStatus, OrphanStatus,
+    OrphansStatus, Pod, QuotaLimits, Quotas, Reconcile, Recover, RecoveryStatus, Resources,
+    Scheduling, SecretRef, ServiceType, Shutdown, Spread, Storage, Tenancy, Tls, Toleration,
+    TolerationEffect, TolerationOperator, TopologyStatus, Update, UpdateStrategy, Window,
 };
 pub use cluster::{
     BrokerOverride, IfMissing, Listener, ListenerStatus, Mesh, OperatorNamespace, Restore,

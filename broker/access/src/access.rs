@@ -6,6 +6,7 @@ mod kept;
 mod named_rights;
 mod namespaces;
 mod passwords;
+mod provider;
 mod records;
 mod scram_logins;
 mod signers;
@@ -41,6 +42,7 @@ use crate::waiters::Waiters;
 pub use account_checks::CheckedAccounts;
 pub use kept::KeptDecisions;
 pub use named_rights::NamedRights;
+pub use provider::Discovery;
 pub use scram_logins::ScramLogin;
 pub use signers::{AccountKey, DayKey, Signer, SigningSecret};
 
@@ -152,6 +154,7 @@ struct Shared {
     decisions: Mutex<DecisionMemory>,
     waiting: Mutex<Waiters<Question>>,
     keys: KeySearch,
+    provider: provider::ProviderState,
     accounts: Mutex<Accounts>,
     /// Notified at the first use of a ServiceAccount.
     account_used: Notify,
@@ -211,6 +214,7 @@ impl Access {
             decisions: Mutex::new(DecisionMemory::new(now)),
             waiting: Mutex::default(),
             keys: KeySearch::default(),
+            provider: provider::ProviderState::default(),
             accounts: Mutex::default(),
             account_used: Notify::new(),
             accounts_checked: Notify::new(),
@@ -359,6 +363,9 @@ impl Access {
     }
 
     fn verify(&self, policy: &Policy, token: &[u8], now: Moment) -> Result<Principal, Unproven> {
+        if let Some(verified) = self.verify_oidc(policy, token, now) {
+            return verified;
+        }
         let verified = policy.verifier().verify(token, now.wall)?;
         let verified = policy.limit(verified, now.wall)?;
         if let Some(issued) = verified.issued {
@@ -395,8 +402,9 @@ impl Access {
         if now.wall < until {
             return Ok(());
         }
-        // Certificates get no grace: without revocation lists, their end has to hold.
-        if principal.proof == Proof::Certificate {
+        // Certificates get no grace: without revocation lists, their end has to hold. A provider
+        // issues tokens without the API server.
+        if matches!(principal.proof, Proof::Certificate | Proof::Oidc) {
             return Err(Unproven::Expired);
         }
         // Clients get no new tokens while the API server is away.

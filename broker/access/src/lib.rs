@@ -19,6 +19,7 @@ mod fingerprint;
 #[doc(hidden)]
 pub mod issuer;
 mod key_search;
+mod oidc;
 mod policy;
 mod principal;
 mod protected;
@@ -31,7 +32,7 @@ mod verifier;
 mod waiters;
 
 pub use access::{
-    Access, AccountKey, Answered, CheckedAccounts, DayKey, KeptDecisions, Look, Moment,
+    Access, AccountKey, Answered, CheckedAccounts, DayKey, Discovery, KeptDecisions, Look, Moment,
     NamedRights, Names, ScramLogin, Signer, SigningSecret,
 };
 pub use accounts::AccountId;
@@ -49,5 +50,5 @@ pub use scram::{ScramError, ScramExchange};
 pub use verifier::{TOLERANCE, Unproven};
 
 /// Modes, verbs and secrets, as the access file has them.
-pub use millrace_crds::access::{AccessFile, Author, Issuer, Mode, Sensitive, Verb};
+pub use millrace_crds::access::{AccessFile, Author, Issuer, Mode, OidcEntry, Sensitive, Verb};
 pub use millrace_crds::scram::{ScramHash, ScramVerifier};

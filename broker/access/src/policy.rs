@@ -7,7 +7,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use millrace_crds::access::{
-    AccessFile, Decisions, Issuer, Mode, SameNamespace, Sensitive, User, Verb,
+    AccessFile, Decisions, Issuer, Mode, OidcEntry, SameNamespace, Sensitive, User, Verb,
 };
 use millrace_crds::scram::ScramVerifier;
 
@@ -71,6 +71,7 @@ pub struct Policy {
     pub(crate) outage_grace: Duration,
     token_lifetime_max: Option<Duration>,
     pub(crate) authorities: Authorities,
+    pub(crate) oidc: Option<Arc<OidcEntry>>,
     /// The users that have an access key.
     pub(crate) signers: HashSet<Arc<Subject>>,
     /// Replaced when the issuers have newer keys than the file.
@@ -115,6 +116,14 @@ impl Policy {
             field: format!("certificates[{at}]{field}"),
             message: message.to_owned(),
         }));
+        let mut oidc = file.oidc.clone().map(Arc::new);
+        if let Some(entry) = &file.oidc
+            && let Err((field, message)) = crate::oidc::check(file, &entry.provider)
+        {
+            let (field, message) = (format!("oidc.{field}"), message.to_owned());
+            complaints.push(Complaint { field, message });
+            oidc = None;
+        }
         let mut rights = Vec::new();
         for (at, right) in file.rights.iter().enumerate() {
             match Grant::new(right) {
@@ -135,6 +144,7 @@ impl Policy {
             token_lifetime_max: file.service_accounts.max_lifetime.as_ref().map(duration),
             verifier: RwLock::new(Arc::new(verifier)),
             authorities,
+            oidc,
             same_namespace: file.same_namespace == SameNamespace::Allow,
             clients_declare: false,
             scram: HashMap::new(),

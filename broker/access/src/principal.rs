@@ -28,6 +28,8 @@ pub(crate) const PRINCIPALS_MAX: usize = 150_000;
 pub enum Proof {
     /// By the token of a ServiceAccount.
     ServiceAccount,
+    /// By a token of the OpenID Connect provider.
+    Oidc,
     /// By a certificate.
     Certificate,
     /// By the token of a user of the access file.
@@ -67,6 +69,7 @@ impl Proof {
     pub const fn name(self) -> &'static str {
         match self {
             Self::ServiceAccount => "service_account",
+            Self::Oidc => "oidc",
             Self::Certificate => "certificate",
             Self::UserToken => "user_token",
             Self::AccessKey => "access_key",

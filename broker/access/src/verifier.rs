@@ -82,6 +82,24 @@ pub enum Unproven {
     /// The token was issued for longer than the cluster allows.
     #[error("the token was issued for longer than serviceAccounts.maxLifetime")]
     Lifetime,
+    /// Like `Key`, for the OpenID Connect provider.
+    #[error("the identity provider has no key with which the token was signed")]
+    ProviderKey,
+    /// A token of the provider lacks a claim, or names no usable user.
+    #[error("the token needs the claims sub and exp, and a name of 1 to 255 printable bytes")]
+    Claims,
+    /// The user may have entered the address of somebody else.
+    #[error("the identity provider has not verified the email address")]
+    Unverified,
+    /// The groups fit into no forwarded call, or into no cookie.
+    #[error(
+        "the user has more than 100 groups or 8 KiB of them, or 2800 bytes in the web UI: set \
+         oidc.groupFilter"
+    )]
+    Groups,
+    /// The ID token was not issued for this login.
+    #[error("the token has the nonce of another login")]
+    Nonce,
 }
 
 impl Unproven {
@@ -96,7 +114,9 @@ impl Unproven {
             Self::OfBroker => "broker",
             Self::Unknown | Self::TooLong | Self::Withdrawn => "unknown",
             Self::Issuer => "issuer",
-            Self::Key => "key",
+            Self::Key | Self::ProviderKey => "key",
+            Self::Claims | Self::Unverified | Self::Groups => "claims",
+            Self::Nonce => "nonce",
             Self::Signature => "signature",
             Self::Audience => "audience",
             Self::Early => "early",
@@ -141,7 +161,6 @@ enum VerifyingKey {
 /// The claims of a token that are used. Others are ignored.
 #[derive(Debug, Deserialize)]
 struct Claims {
-    iss: String,
     aud: Audiences,
     sub: String,
     exp: u64,
@@ -154,9 +173,18 @@ struct Claims {
 
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
-enum Audiences {
+pub(crate) enum Audiences {
     One(String),
     Several(Vec<String>),
+}
+
+impl Audiences {
+    pub(crate) fn has_any(&self, accepted: &[String]) -> bool {
+        match self {
+            Self::One(audience) => accepted.contains(audience),
+            Self::Several(audiences) => audiences.iter().any(|it| accepted.contains(it)),
+        }
+    }
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -224,6 +252,12 @@ impl Verifier {
     /// # Errors
     /// The first reason why the token does not prove an identity.
     pub(crate) fn verify(&self, token: &[u8], now: u64) -> Result<Verified, Unproven> {
+        let claims = serde_json::from_value(self.signed(token)?);
+        self.principal(claims.map_err(|_| Unproven::Signature)?, now)
+    }
+
+    /// The claims of a token that a key of its issuer has signed.
+    pub(crate) fn signed(&self, token: &[u8]) -> Result<Value, Unproven> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(Unproven::TooLong);
         }
@@ -243,7 +277,7 @@ impl Verifier {
         let mut refused = Unproven::Signature;
         for key in keys.take(KEYS_TRIED_MAX) {
             match key.claims(token) {
-                Some(claims) if claims.iss == key.issuer => return self.principal(claims, now),
+                Some(claims) if claims["iss"] == key.issuer => return Ok(claims),
                 Some(_) => refused = Unproven::Issuer,
                 None => {}
             }
@@ -259,12 +293,7 @@ impl Verifier {
     }
 
     fn principal(&self, claims: Claims, now: u64) -> Result<Verified, Unproven> {
-        let has = |audience: &String| self.audiences.contains(audience);
-        let is_for_us = match &claims.aud {
-            Audiences::One(audience) => has(audience),
-            Audiences::Several(audiences) => audiences.iter().any(has),
-        };
-        if !is_for_us {
+        if !claims.aud.has_any(&self.audiences) {
             return Err(Unproven::Audience);
         }
         let soon = now.saturating_add(TOLERANCE.as_secs());
@@ -294,21 +323,29 @@ impl Verifier {
     /// Finds out why there is no key for a token. Nothing in the token is proven here, and it is
     /// refused in any case.
     fn without_key(&self, token: &[u8]) -> Unproven {
-        #[derive(Deserialize)]
-        struct Claimed {
-            iss: String,
-        }
-        match insecure_decode_claims::<Claimed>(token) {
-            Ok(claimed) if self.issuers.contains(&claimed.iss) => Unproven::Key,
-            Ok(_) => Unproven::Issuer,
-            Err(_) => Unproven::Unknown,
+        match claimed_issuer(token) {
+            Some(issuer) if self.issuers.contains(&issuer) => Unproven::Key,
+            Some(_) => Unproven::Issuer,
+            None => Unproven::Unknown,
         }
     }
 }
 
+/// The issuer that a token names, which is not proven.
+pub(crate) fn claimed_issuer(token: &[u8]) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Claimed {
+        iss: String,
+    }
+    if token.len() > TOKEN_BYTES_MAX {
+        return None;
+    }
+    Some(insecure_decode_claims::<Claimed>(token).ok()?.iss)
+}
+
 impl PublicKey {
     /// The claims, if this key has signed them.
-    fn claims(&self, token: &[u8]) -> Option<Claims> {
+    fn claims(&self, token: &[u8]) -> Option<Value> {
         let (algorithm, key) = match &self.key {
             VerifyingKey::Es512(key) => return key.claims(token),
             VerifyingKey::Other(algorithm, key) => (*algorithm, key),
@@ -319,7 +356,7 @@ impl PublicKey {
         validation.validate_exp = false;
         validation.validate_nbf = false;
         validation.validate_aud = false;
-        let token = decode::<Claims>(token, key, &validation).ok()?;
+        let token = decode::<Value>(token, key, &validation).ok()?;
         Some(token.claims)
     }
 }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use millrace_access::{Access, AccessFile, Author, Policy, Sensitive};
-use millrace_cluster::{Cluster, NamespaceQuotas, QuotaLimits, Stop};
+use millrace_cluster::{Cluster, Kind, NamespaceQuotas, QuotaLimits, Stop, Tasks};
 use millrace_crds::{EncodingError, Quotas, Report};
 use sha2::{Digest as _, Sha256};
 use tracing::warn;
@@ -105,6 +105,7 @@ struct Content {
     tokens: Vec<(String, Option<Sensitive>)>,
     /// Certificates of authorities for clients.
     authorities: Vec<Option<String>>,
+    client_secret: Option<Sensitive>,
 }
 
 impl std::fmt::Debug for Content {
@@ -165,8 +166,16 @@ impl AccessWatch {
         Ok(watch)
     }
 
-    /// Follows changes until the node stops. The cluster API gets the quotas.
-    pub(crate) async fn follow(
+    /// Follows the file, and the keys of its identity provider, until the node stops.
+    pub(crate) fn start(self, cluster: &Cluster, seat: Option<Seat>, tasks: &Tasks) {
+        let keys = crate::provider_keys::follow(self.access.clone(), tasks.stop().clone());
+        tasks.spawn(Kind::Vital, "provider keys", keys);
+        let following = self.follow(cluster.clone(), seat, tasks.stop().clone());
+        tasks.spawn(Kind::Vital, "access file", following);
+    }
+
+    /// The cluster API gets the quotas.
+    async fn follow(
         mut self,
         cluster: Cluster,
         seat: Option<Seat>,
@@ -244,6 +253,7 @@ impl AccessWatch {
                 .map(|it| (it.name.clone(), it.token.clone()))
                 .collect(),
             authorities: authorities.map(|it| it.authority.clone()).collect(),
+            client_secret: file.oidc.as_ref().and_then(|it| it.client_secret.clone()),
         };
         if self.seen.as_ref() == Some(&content) {
             return credentials;
@@ -317,6 +327,15 @@ fn read_credentials(file: &mut AccessFile, path: &Path) -> Result<(), AccessFile
         if let Some(name) = &authority.authority_file {
             let field = format!("certificates[{at}].authorityFile");
             authority.authority = beside(field, name.as_ref(), FILE_BYTES_MAX);
+        }
+    }
+    if let Some(oidc) = &mut file.oidc
+        && let Some(name) = &oidc.client_secret_file
+    {
+        let field = "oidc.clientSecretFile".to_owned();
+        match beside(field, name.as_ref(), TOKEN_BYTES_MAX) {
+            Some(secret) => oidc.client_secret = Some(Sensitive::new(secret.trim())),
+            None => oidc.provider.web_login = None,
         }
     }
     let (users, authorities) = (&mut file.users, &mut file.certificates);

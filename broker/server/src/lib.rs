@@ -29,6 +29,7 @@ mod mesh;
 mod metrics;
 mod peer_calls;
 mod private_file;
+mod provider_keys;
 mod report;
 mod restore;
 mod start_error;

@@ -342,8 +342,7 @@ fn access(config: &Config) -> Result<(Access, Option<AccessWatch>), StartError> 
 /// Follows changes of the access file until the node ends.
 fn follow(watch: Option<AccessWatch>, cluster: &Cluster, pages: &Tasks, seat: Option<Seat>) {
     if let Some(watch) = watch {
-        let following = watch.follow(cluster.clone(), seat, pages.stop().clone());
-        pages.spawn(Kind::Vital, "access file", following);
+        watch.start(cluster, seat, pages);
     }
 }
 

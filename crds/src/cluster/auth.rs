@@ -9,17 +9,18 @@ use schemars::{Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use super::SUBDOMAIN_PATTERN;
-use crate::access::{Mode, SameNamespace};
+use crate::access::{Mode, Oidc, SameNamespace};
 use crate::rules::between;
 use crate::{GROUP, Span};
 
-/// Pattern of a principal: a ServiceAccount, or a user of a certificate. Namespaces and
+/// Pattern of a principal: a ServiceAccount, or a user of a CA or provider. Namespaces and
 /// ServiceAccounts have the form of DNS names.
 const PRINCIPAL_PATTERN: &str = "^(system:serviceaccount:[a-z0-9-]{1,63}:[a-z0-9.-]{1,253}|\
-     tls:[a-z0-9.-]{1,253}:.{1,253})$";
+     tls:[a-z0-9.-]{1,253}:.{1,253}|oidc[a-z0-9.-]{0,32}:.{1,259})$";
 /// Pattern of a principal, of the id of a token, or of the number of a certificate.
 const DENIED_PATTERN: &str = "^(system:serviceaccount:[a-z0-9-]{1,63}:[a-z0-9.-]{1,253}|\
-     tls:[a-z0-9.-]{1,253}:.{1,253}|jti:[A-Za-z0-9._-]{1,128}|serial:[0-9a-f]{2,64})$";
+     tls:[a-z0-9.-]{1,253}:.{1,253}|oidc[a-z0-9.-]{0,32}:.{1,259}|\
+     jti:[A-Za-z0-9._-]{1,128}|serial:[0-9a-f]{2,64})$";
 /// Upper bound of a principal in bytes: the prefix and two names.
 const PRINCIPAL_BYTES_MAX: u32 = 340;
 
@@ -46,6 +47,10 @@ pub struct Auth {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub certificates: Vec<CertificateAuthority>,
+    /// The OpenID Connect provider whose users can log in. RoleBindings name them as the User
+    /// `oidc:NAME` or the Group `oidc:GROUP`. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oidc: Option<ClusterOidc>,
     /// How long the last answer that allowed something counts while the API server or the operator
     /// is away. A duration, 1m to 720h, default 24h.
     #[serde(default = "fail_static_for")]
@@ -53,14 +58,14 @@ pub struct Auth {
     pub fail_static_for: Span,
     /// Clients that are refused at once, and whose connections end:
     /// `system:serviceaccount:NAMESPACE:NAME`, `tls:AUTHORITY:NAME` for the user of a certificate,
-    /// `jti:ID` with the id of a token, or `serial:HEX` with the number of a certificate. At most
-    /// 100.
+    /// `oidc:NAME`, `jti:ID` with the id of a token, or `serial:HEX` with the number of a
+    /// certificate. At most 100.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 100), inner(
         length(min = 1, max = PRINCIPAL_BYTES_MAX), regex(pattern = DENIED_PATTERN)
     ))]
     pub deny: Vec<String>,
-    /// Clients that may do everything: `system:serviceaccount:NAMESPACE:NAME`, or
+    /// Clients that may do everything: `system:serviceaccount:NAMESPACE:NAME`, `oidc:NAME`, or
     /// `tls:AUTHORITY:NAME` for the user of a certificate. At most 32.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(
@@ -118,6 +123,20 @@ pub struct CertificateAuthority {
     pub trust_domain: Option<String>,
 }
 
+/// The OpenID Connect provider of a cluster.
+#[derive(schemars::JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ClusterOidc {
+    /// The fields that an access file has too.
+    #[serde(flatten)]
+    pub provider: Oidc,
+    /// Secret whose key `client-secret` has the client secret of `webLogin`. Another name restarts
+    /// the brokers; another content does not. Default: the web UI is a public client.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = SUBDOMAIN_PATTERN))]
+    pub client_secret_name: Option<String>,
+}
+
 impl Auth {
     /// The audiences of which a token for the cluster `NAMESPACE/NAME` must have one.
     #[must_use]
@@ -150,6 +169,7 @@ impl Default for Auth {
             same_namespace: SameNamespace::default(),
             service_accounts: AccountTokens::default(),
             certificates: Vec::new(),
+            oidc: None,
             fail_static_for: fail_static_for(),
             deny: Vec::new(),
             managers: Vec::new(),

@@ -3,7 +3,7 @@
 //! Promises: an upgrade of the operator never changes the mode of a cluster, and neither does a
 //! `spec.auth.mode` that is removed.
 
-use millrace_crds::access::{AccessFile, Decisions, Mode, ServiceAccounts};
+use millrace_crds::access::{AccessFile, Decisions, Mode, OidcEntry, ServiceAccounts};
 use millrace_crds::{BrokerCluster, BrokerClusterSpec};
 
 use super::client_authorities::entries;
@@ -14,6 +14,10 @@ use crate::reasons;
 /// Feature level from which on every broker obeys an access file. Brokers of an earlier level
 /// ignore it and accept every client.
 const ACCESS_LEVEL: i32 = 3;
+
+/// Directory in which brokers mount the client secret, which a ConfigMap must not have.
+pub(super) const OIDC_PATH: &str = "/etc/millrace/oidc";
+pub(super) const OIDC_SECRET_KEY: &str = "client-secret";
 
 /// How the brokers of a cluster check clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +36,8 @@ pub struct Admission {
     pub keys_gap: Option<String>,
     /// Why authorities for certificates of clients are left out; `None` if all are used.
     pub authorities_trouble: Option<String>,
+    /// Name of the Secret with the client secret for the identity provider.
+    pub oidc_secret: Option<String>,
 }
 
 impl Admission {
@@ -115,6 +121,7 @@ pub(super) fn admission(
         keys_trouble: references.keys.trouble.clone(),
         keys_gap: references.keys.gap.clone(),
         authorities_trouble,
+        oidc_secret: (cluster.spec.auth.oidc.as_ref()).and_then(|it| it.client_secret_name.clone()),
     }
 }
 
@@ -141,6 +148,12 @@ pub(super) fn access_file(
             issuers: references.keys.issuers.clone(),
         },
         certificates,
+        oidc: auth.oidc.as_ref().map(|it| OidcEntry {
+            provider: it.provider.clone(),
+            client_secret_file: (it.client_secret_name.as_ref())
+                .map(|_| format!("{OIDC_PATH}/{OIDC_SECRET_KEY}")),
+            client_secret: None,
+        }),
         managers: auth.managers.clone(),
         deny: auth.deny.clone(),
         quotas: spec.tenancy.quotas.clone(),

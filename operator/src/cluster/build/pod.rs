@@ -18,6 +18,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::{listeners, restore, spread};
+use crate::cluster::admission::{OIDC_PATH, OIDC_SECRET_KEY};
 use crate::cluster::desired::Desired;
 use crate::{hash, labels, names};
 
@@ -31,6 +32,7 @@ const CONTROL_VOLUME: &str = "control";
 const TMP_VOLUME: &str = "tmp";
 const SETTINGS_PATH: &str = "/etc/millrace/settings";
 const SETTINGS_VOLUME: &str = "settings";
+const OIDC_VOLUME: &str = "millrace-oidc";
 const TLS_PATH: &str = "/etc/millrace/tls";
 const TLS_VOLUME: &str = "tls";
 /// Keys of a Secret of type `kubernetes.io/tls`, and the environment variables with their paths.
@@ -198,6 +200,9 @@ fn mounts(desired: &Desired) -> Vec<VolumeMount> {
     if desired.tls_secret.is_some() {
         mounts.push(mount(TLS_VOLUME, TLS_PATH, Some(true)));
     }
+    if desired.admission.oidc_secret.is_some() {
+        mounts.push(mount(OIDC_VOLUME, OIDC_PATH, Some(true)));
+    }
     mounts.extend(desired.pod.volume_mounts.iter().map(as_stored));
     mounts
 }
@@ -276,6 +281,12 @@ fn volumes(desired: &Desired) -> Vec<Volume> {
     if let Some(name) = &desired.tls_secret {
         let files = TLS_FILES.map(|(file, _)| file);
         volumes.push(secret(TLS_VOLUME, name.clone(), &files));
+    }
+    if let Some(name) = &desired.admission.oidc_secret {
+        let mut volume = secret(OIDC_VOLUME, name.clone(), &[OIDC_SECRET_KEY]);
+        // A missing Secret stops single sign-on, and must not keep brokers from starting.
+        volume.secret.get_or_insert_default().optional = Some(true);
+        volumes.push(volume);
     }
     volumes.extend(desired.pod.volumes.iter().cloned().map(|mut volume| {
         if let Some(claim) = &mut volume.persistent_volume_claim {

@@ -1,0 +1,187 @@
+//! Verifies the tokens of the OpenID Connect provider with the keys that the server has fetched.
+//! The last keys stay in use while the provider is down, and only its own tokens wait for it.
+
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use millrace_crds::access::{Issuer, Oidc, OidcEntry};
+use millrace_types::{ErrorCode, Refusal};
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::sync::Notify;
+
+use super::{Access, Moment, lock};
+use crate::certificate::Credential;
+use crate::key_search::KeySearch;
+use crate::oidc;
+use crate::policy::Policy;
+use crate::principal::Principal;
+use crate::verifier::{Unproven, Verifier, claimed_issuer};
+
+/// Keys are fetched on demand every ten seconds at most.
+const RETRY_AFTER_MS: u64 = 2_000;
+
+/// The parts of a provider's discovery document that are used.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Discovery {
+    /// Text of the claim `iss`.
+    pub issuer: String,
+    /// URL of the public keys.
+    pub jwks_uri: String,
+    /// URL at which people log in; empty if the provider serves only programs.
+    pub authorization_endpoint: String,
+    /// URL at which a code is traded for tokens; likewise.
+    pub token_endpoint: String,
+    /// The ways in which a client can send its secret.
+    pub token_endpoint_auth_methods_supported: Vec<String>,
+}
+
+#[derive(Default)]
+pub(super) struct ProviderState {
+    fetched: Mutex<Option<Arc<FetchedKeys>>>,
+    search: KeySearch,
+    wanted: Notify,
+}
+
+struct FetchedKeys {
+    discovery: Discovery,
+    keys: Value,
+    verifier: Verifier,
+    at: Instant,
+}
+
+impl Access {
+    /// The provider of the access file.
+    #[must_use]
+    pub fn oidc(&self) -> Option<Arc<OidcEntry>> {
+        self.policy().oidc.clone()
+    }
+
+    /// The provider's last document; `None` if it has not answered yet.
+    #[must_use]
+    pub fn discovery(&self) -> Option<Discovery> {
+        Some(self.fetched(&self.oidc()?.provider)?.discovery.clone())
+    }
+
+    /// Uses a JWK set from now on. Streams whose key is gone end. Returns false, and changes
+    /// nothing, if no key of the set is usable.
+    #[must_use]
+    pub fn use_provider_keys(&self, discovery: Discovery, keys: Value) -> bool {
+        let issuer = discovery.issuer.clone();
+        let issuer = Issuer { issuer, keys };
+        let Some(verifier) = Verifier::default().with_issuers(std::slice::from_ref(&issuer)) else {
+            return false;
+        };
+        let fetched = Arc::new(FetchedKeys {
+            discovery,
+            keys: issuer.keys,
+            verifier,
+            at: Instant::now(),
+        });
+        let before = lock(&self.0.provider.fetched).replace(Arc::clone(&fetched));
+        if before.is_some_and(|it| it.keys != fetched.keys) {
+            lock(&self.0.tokens).clear();
+            self.0.changes.send_modify(|changes| *changes += 1);
+        }
+        true
+    }
+
+    /// Lets the calls go on that wait for keys, and waits until one needs newer keys.
+    pub async fn provider_keys_wanted(&self) {
+        self.0.provider.search.end();
+        self.0.provider.wanted.notified().await;
+    }
+
+    /// Has the keys fetched, and waits two seconds at most for them.
+    ///
+    /// # Errors
+    /// `AUTHORIZATION_UNAVAILABLE` if the provider may have newer keys than the broker.
+    pub async fn newest_provider_keys(&self) -> Result<(), Refusal> {
+        let (state, asked) = (&self.0.provider, Instant::now());
+        if let Some(waiting) = state.search.begin(asked) {
+            if state.search.tell() {
+                state.wanted.notify_one();
+            }
+            waiting.end().await;
+        }
+        if lock(&state.fetched)
+            .as_ref()
+            .is_some_and(|it| it.at >= asked)
+        {
+            return Ok(());
+        }
+        let text = "the broker has not got the newest keys of the identity provider; try again";
+        let refusal = Refusal::new(ErrorCode::AuthorizationUnavailable, text);
+        Err(refusal.retry_after_millis(RETRY_AFTER_MS))
+    }
+
+    /// Identifies the person in the ID token of a login to the web UI.
+    ///
+    /// # Errors
+    /// The reason why the token proves nothing, also if it has expired or is denied.
+    pub fn identify_person(
+        &self,
+        id_token: &[u8],
+        nonce: &str,
+        now: Moment,
+    ) -> Result<Principal, Unproven> {
+        let policy = self.policy();
+        let oidc = provider_of(&policy, id_token).ok_or(Unproven::Issuer)?;
+        let client = &oidc.web_login.as_ref().ok_or(Unproven::Audience)?.client_id;
+        let claims = self.signed_claims(oidc, id_token)?;
+        let principal = oidc::principal(oidc, &claims, std::slice::from_ref(client), now.wall)?;
+        if claims.get("azp").is_some_and(|party| party != client) {
+            return Err(Unproven::Audience);
+        }
+        if claims["nonce"] != nonce {
+            return Err(Unproven::Nonce);
+        }
+        self.is_over(&principal, now)?;
+        self.0.logins.add(&[principal.proof.name(), "accepted"]);
+        Ok(principal)
+    }
+
+    /// The audiences that the refusal of a credential names.
+    #[must_use]
+    pub fn audiences_for(&self, credential: Credential<'_>) -> Vec<String> {
+        let policy = self.policy();
+        match credential.bytes().and_then(|it| provider_of(&policy, it)) {
+            Some(oidc) => oidc.audiences.clone(),
+            None => self.audiences(),
+        }
+    }
+
+    /// Verifies the token of a client; `None` unless it claims to be of the provider.
+    pub(super) fn verify_oidc(
+        &self,
+        policy: &Policy,
+        token: &[u8],
+        now: Moment,
+    ) -> Option<Result<Principal, Unproven>> {
+        let oidc = provider_of(policy, token)?;
+        let claims = self.signed_claims(oidc, token);
+        Some(claims.and_then(|it| oidc::principal(oidc, &it, &oidc.audiences, now.wall)))
+    }
+
+    fn signed_claims(&self, oidc: &Oidc, token: &[u8]) -> Result<Value, Unproven> {
+        let fetched = self.fetched(oidc).ok_or(Unproven::ProviderKey)?;
+        match fetched.verifier.signed(token) {
+            Err(Unproven::Key) => Err(Unproven::ProviderKey),
+            claims => claims,
+        }
+    }
+
+    fn fetched(&self, oidc: &Oidc) -> Option<Arc<FetchedKeys>> {
+        let fetched = lock(&self.0.provider.fetched).clone();
+        fetched.filter(|it| it.discovery.issuer == oidc.issuer)
+    }
+}
+
+fn provider_of<'a>(policy: &'a Policy, token: &[u8]) -> Option<&'a Oidc> {
+    let oidc = &policy.oidc.as_ref()?.provider;
+    (claimed_issuer(token)? == oidc.issuer).then_some(oidc)
+}
+
+#[cfg(test)]
+mod tests;
