@@ -92,8 +92,8 @@ pub use publish::{Acknowledge, Entries, Partitioning, Publish, Published};
 
 /// Identities of callers, and what they may do.
 pub use millrace_access::{
-    Access, ClientCertificate, ConsumerGroup, DayKey, Mode, Principal, Proof, ScramExchange,
-    ScramHash, Signer, SigningSecret,
+    Access, ClientCertificate, ConsumerGroup, DayKey, Discovery, Mode, OidcEntry, Principal, Proof,
+    ScramExchange, ScramHash, Signer, SigningSecret,
 };
 
 /// Arguments and results of the calls about consumer groups.

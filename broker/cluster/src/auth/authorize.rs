@@ -326,6 +326,10 @@ impl AuthLayer {
         let access = self.access();
         let mut proven = self.prove(caller, Moment::now());
         let is_enforced = access.mode() == Mode::Enforce;
+        if is_enforced && matches!(proven, Err(Unproven::ProviderKey)) {
+            Box::pin(access.newest_provider_keys()).await?;
+            proven = self.prove(caller, Moment::now());
+        }
         let is_unknown = matches!(proven, Err(Unproven::Key | Unproven::Issuer));
         if is_enforced && is_unknown && access.newest_keys().await {
             proven = self.prove(caller, Moment::now());
@@ -360,7 +364,7 @@ impl AuthLayer {
             let delay = access.delay_refusal(caller.source(), now.clock);
             sleep(delay.min(patience(caller))).await;
         }
-        Err(unproven(why, &access.audiences()))
+        Err(unproven(why, &access.audiences_for(caller.credential())))
     }
 
     /// Adds the identity in a caller's certificate, without a decision about the call. Unlike a

@@ -6,6 +6,7 @@
 
 mod expiring;
 mod forms;
+mod people;
 mod seal;
 
 use std::fmt::{self, Write as _};
@@ -85,6 +86,14 @@ pub(crate) struct BrowserSession {
     /// Seconds since 1970.
     #[prost(uint64, tag = "4")]
     until: u64,
+    /// The name that was typed with `token` as the password.
+    #[prost(string, optional, tag = "5")]
+    login_name: Option<String>,
+    /// If set, `user` and `groups` are proven, and `token` is a hash of the provider's settings.
+    #[prost(bool, tag = "6")]
+    is_of_provider: bool,
+    #[prost(string, repeated, tag = "7")]
+    groups: Vec<String>,
 }
 
 impl fmt::Debug for Browsers {
@@ -147,9 +156,17 @@ impl AuthLayer {
             let text = "the link was used before, is older than five minutes, or is wrong";
             return Err(self.unproven_browser(&client, code, text));
         };
-        let caller = self.verified(client, &session).await?;
+        self.first_cookie(client, &session).await
+    }
+
+    async fn first_cookie(
+        &self,
+        client: Caller,
+        session: &BrowserSession,
+    ) -> Result<String, Refusal> {
+        let caller = self.verified(client, session).await?;
         self.note_page_action(&caller, "login", &session.id, None);
-        self.seal_cookie(&session)
+        self.seal_cookie(session)
     }
 
     /// Verifies a cookie and its token. `client` has the browser's address and no credentials.
@@ -242,8 +259,9 @@ impl AuthLayer {
             return Err(invalid("authorization", "must have a token"));
         };
         let user = principal.user().to_owned();
-        if token.len() + user.len() > TOKEN_BYTES_MAX {
-            return Err(over("token", TOKEN_BYTES_MAX, token.len() + user.len()));
+        let bytes = token.len() + user.len() + caller.name().map_or(0, str::len);
+        if bytes > TOKEN_BYTES_MAX {
+            return Err(over("token", TOKEN_BYTES_MAX, bytes));
         }
         let latest = Moment::now().wall + COOKIE_SECONDS_MAX;
         Ok(BrowserSession {
@@ -251,6 +269,8 @@ impl AuthLayer {
             user,
             token: Bytes::copy_from_slice(token),
             until: principal.until.map_or(latest, |until| until.min(latest)),
+            login_name: caller.name().map(str::to_owned),
+            ..BrowserSession::default()
         })
     }
 
@@ -259,7 +279,11 @@ impl AuthLayer {
             let text = "the login has ended with its token";
             return Err(Refusal::new(ErrorCode::CredentialExpired, text));
         }
-        let caller = client.showing([&b"Bearer "[..], &session.token[..]].concat().into());
+        let caller = match &session.login_name {
+            _ if session.is_of_provider => client.proven(self.sealed_person(session)?.into()),
+            Some(name) => client.with_password(name, &session.token),
+            None => client.showing([&b"Bearer "[..], &session.token[..]].concat().into()),
+        };
         let principal = self.identity(&caller).await?;
         Ok(caller.proven(principal))
     }
@@ -275,7 +299,7 @@ impl AuthLayer {
     }
 
     /// Counts and logs a code or cookie that proves nothing.
-    fn unproven_browser(&self, client: &Caller, shown: &str, text: &str) -> Refusal {
+    pub fn unproven_browser(&self, client: &Caller, shown: &str, text: &str) -> Refusal {
         let failed = (Credential::Token(shown.as_bytes()), Unproven::Unknown);
         let access = self.access();
         access.note_unproven(failed, None, client.source(), Moment::now());

@@ -150,7 +150,7 @@ impl AuthLayer {
     }
 
     /// Words a refusal for a client that knows of passwords and not of tokens.
-    fn login_refused(&self, mut refusal: Refusal) -> Refusal {
+    pub(super) fn login_refused(&self, mut refusal: Refusal) -> Refusal {
         let cause = refusal.metadata.get("cause").map(String::as_str);
         if cause == Some(Unproven::Missing.cause()) {
             refusal.message = "neither a password nor a certificate was sent".to_owned();

@@ -95,6 +95,29 @@ pub(crate) fn declared_by_client(object: &v1::TopologyObject) -> Result<Declared
     checked.map_err(|refusal| of(&object.address, refusal))
 }
 
+/// The settings that a client's declaration gives a new object.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` with the field.
+pub fn with_defaults(object: &v1::TopologyObject) -> Result<v1::topology_object::Spec, Refusal> {
+    let address = declarable(&object.address)?;
+    let whole = defaults::complete(&address, object)?;
+    checked(&address, &whole)?;
+    whole.spec.ok_or_else(|| invalid("spec", "is missing"))
+}
+
+/// Checks the settings of a resource, without the objects that they refer to.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` with the field.
+pub fn check_spec(address: &Address, spec: &v1::topology_object::Spec) -> Result<(), Refusal> {
+    let object = v1::TopologyObject {
+        spec: Some(spec.clone()),
+        ..v1::TopologyObject::default()
+    };
+    checked(address, &object).map(drop)
+}
+
 /// Checks uid and generation of a resource, and that only its removal deletes its queue.
 fn identity(object: &v1::TopologyObject) -> Result<(), Refusal> {
     uid(&object.uid)?;

@@ -3,15 +3,22 @@
 //!
 //! The cluster decides about each call. The rights that are asked here only choose what is offered.
 
+mod bind;
+mod close;
+mod create;
+mod declared;
+mod delete;
 mod pause;
 mod publish;
 mod purge;
 mod reset;
 mod send_back;
+pub(crate) mod unbind;
 
 use hyper::StatusCode;
 use maud::{Markup, html};
 use millrace_cluster::{Description, GroupName, QueueFacts, SummaryKind};
+use millrace_proto::v1;
 use millrace_types::{Address, Applied, Refusal};
 
 use crate::layout;
@@ -31,6 +38,7 @@ pub(crate) struct Offered {
     pub(crate) pause: bool,
     pub(crate) purge: bool,
     pub(crate) send_back: bool,
+    pub(crate) declare: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +48,11 @@ pub(crate) enum Action {
     Purge,
     Reset,
     SendBack,
+    Bind,
+    Close,
+    Create,
+    Delete,
+    Unbind,
 }
 
 /// The object of an action.
@@ -61,6 +74,32 @@ pub(crate) async fn offered(visit: &Visit<'_>, address: &Address) -> Offered {
         pause: manages && !is_dead,
         purge: manages,
         send_back: manages,
+        declare: !is_dead && cluster.would_let_declare(caller, address).await,
+    }
+}
+
+/// The buttons that change a declaration. The YAML to commit needs no right to declare.
+pub(crate) fn declaring(visit: &Visit<'_>, offered: &Offered, object: &v1::Summary) -> Markup {
+    let is_of_client = object.declared_by() == v1::DeclaredBy::Client;
+    let action = |page: &'static str| Href::to(page).with("address", &object.address);
+    html! {
+        @if offered.declare || (visit.may_act && !is_of_client) {
+            a.button href=(action("bind")) { "Bind…" }
+            a.button.bad href=(action("delete")) { "Delete…" }
+        }
+    }
+}
+
+/// The buttons above a list. Rights depend on names, which are not known yet.
+pub(crate) fn creating(visit: &Visit<'_>, list: &str) -> Markup {
+    let kinds: &[&str] = match list {
+        "queues" if visit.may_act => &["queue"],
+        "topics" if visit.may_act => &["topic", "exchange"],
+        _ => &[],
+    };
+    let form = Href::to("create").with("ns", visit.query.text("ns"));
+    html! {
+        @for kind in kinds { a.button href=(form.clone().with("kind", kind)) { "New " (kind) "…" } }
     }
 }
 
@@ -79,6 +118,11 @@ impl Action {
             "purge" => Some(Self::Purge),
             "reset" => Some(Self::Reset),
             "send-back" => Some(Self::SendBack),
+            "bind" => Some(Self::Bind),
+            "close" => Some(Self::Close),
+            "create" => Some(Self::Create),
+            "delete" => Some(Self::Delete),
+            "unbind" => Some(Self::Unbind),
             _ => None,
         }
     }
@@ -90,6 +134,11 @@ impl Action {
             Self::Purge => purge::show(visit).await,
             Self::Reset => reset::show(visit).await,
             Self::SendBack => send_back::show(visit).await,
+            Self::Bind => bind::show(visit).await,
+            Self::Close => close::show(visit).await,
+            Self::Create => create::show(visit),
+            Self::Delete => delete::show(visit).await,
+            Self::Unbind => unbind::show(visit).await,
         };
         shown.unwrap_or_else(|fault| fault.reply(Some(visit)))
     }
@@ -101,6 +150,11 @@ impl Action {
             Self::Purge => purge::run(visit, form).await,
             Self::Reset => reset::run(visit, form).await,
             Self::SendBack => send_back::run(visit, form).await,
+            Self::Bind => bind::run(visit, form).await,
+            Self::Close => close::run(visit, form).await,
+            Self::Create => create::run(visit, form).await,
+            Self::Delete => delete::run(visit, form).await,
+            Self::Unbind => unbind::run(visit, form).await,
         };
         done.unwrap_or_else(|fault| fault.reply(Some(visit)))
     }
@@ -110,6 +164,15 @@ impl Target {
     fn of(address: &Address) -> Self {
         let (name, page) = (address.to_string(), links::object(address));
         Self { name, page }
+    }
+
+    /// A binding, with the page of one of its ends.
+    fn of_binding(end: &Address, destination: &Address, binding: &v1::Binding) -> Self {
+        let (source, pattern) = (&binding.topic, &binding.pattern);
+        Self {
+            name: format!("{destination} from {source} by {pattern:.255}"),
+            page: links::tab(end, if end.is_queue() { "bindings" } else { "queues" }),
+        }
     }
 
     /// A page about the object. With a fault, it says that first, and has its status.

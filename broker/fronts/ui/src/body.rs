@@ -13,8 +13,8 @@ use crate::reply::Fault;
 
 /// Upper bound for the form of an action. A payload of 1 MiB fits, also if every byte is escaped.
 const FORM_BYTES_MAX: usize = 4 << 20;
-/// Upper bound for a form that is read before its sender is known.
-const SMALL_FORM_BYTES_MAX: usize = 1 << 10;
+/// Upper bound for a form that is read before its sender is known. A token fits.
+const SMALL_FORM_BYTES_MAX: usize = 8 << 10;
 /// A form is in memory as it came, as fields, as a message, and in the reply.
 const COPIES: usize = 4;
 /// Upper bound for the fields of a query or form. Each takes memory, however short it is.

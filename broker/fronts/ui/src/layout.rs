@@ -1,6 +1,7 @@
 //! The frame around every page: head, navigation and top bar. It asks the cluster nothing.
 
 use maud::{DOCTYPE, Markup, html};
+use millrace_cluster::Mode;
 use millrace_proto::v1;
 
 use crate::format::{count, moment};
@@ -115,6 +116,7 @@ impl Frame<'_> {
                 (entry("topics", "Topics, exchanges", all.map(|it| it.topic_count)))
                 (entry("groups", "Groups", all.and_then(|it| it.group_count)))
                 (entry("dead-letters", "Dead letters", totals.map(|it| it.dead_letters)))
+                (entry("transactions", "Transactions", None))
                 (entry("route", "Route test", None))
                 small { "Cluster" }
                 (entry("connections", "Connections", all.filter(is_whole).map(connections)))
@@ -141,8 +143,11 @@ impl Frame<'_> {
                 }
                 @if let Some(user) = &visit.user {
                     a.button href="logout" title="Log out" { (Short(user_name(user), 32)) }
-                } @else if !visit.may_act {
-                    small { "Read-only" }
+                } @else {
+                    @if !visit.may_act { small { "Read-only" } }
+                    @if visit.cluster.access().mode() == Mode::Audit {
+                        a.button href="login" { "Log in" }
+                    }
                 }
             }
         }

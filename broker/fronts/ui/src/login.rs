@@ -1,6 +1,9 @@
 //! Authenticates a visitor by a cookie, a `Bearer` token or a certificate. A header that only
 //! names a user is never believed. Also serves `login` and `logout`.
 
+pub(crate) mod form;
+pub(crate) mod oidc;
+
 use bytes::Bytes;
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
@@ -52,7 +55,7 @@ pub(crate) async fn identify(
         cookie,
     };
     let mut fault = Fault::new(StatusCode::UNAUTHORIZED, NOT_LOGGED_IN);
-    for cookie in cookies(cluster, head) {
+    for cookie in cookies(&cookie_name(cluster), head) {
         match cluster.browser_login(link.caller(), cookie).await {
             Ok(login) => {
                 extra.extend(login.cookie.map(|it| set_cookie(browser, head, &it)));
@@ -77,7 +80,7 @@ pub(crate) async fn identify(
     }
 }
 
-/// Trades a browser's code for a cookie, or a command's token for a code or a renewal.
+/// Trades a code or password for a cookie, or a command's token for a code or a renewal.
 pub(crate) async fn serve(
     browser: &Browser,
     head: &Parts,
@@ -85,10 +88,22 @@ pub(crate) async fn serve(
     extra: &mut ExtraHeaders,
 ) -> Result<Reply, Fault> {
     let is_post = head.method == Method::POST;
+    let (cluster, next) = (&browser.site.cluster, form::own_page(fields.text("next")));
+    let is_open = cluster.access().mode() == Mode::Open;
+    if let Some(password) = fields.get("password").filter(|_| is_post && !is_open) {
+        let (client, name) = (browser.link.caller(), fields.text("name").trim());
+        let cookie = cluster.password_cookie(client, name, password.as_bytes());
+        match cookie.await {
+            Ok(cookie) => extra.push(set_cookie(browser, head, &cookie)),
+            Err(refusal) => return Ok(form::page(browser, next, Some(&refusal.into()))),
+        }
+        return Ok(Reply::redirect(next));
+    }
     let Some(code) = fields.get("code") else {
         return match is_post {
             true => serve_command(browser, head, fields).await,
-            false => Ok(Reply::redirect("./")),
+            false if is_open => Ok(Reply::redirect("./")),
+            false => Ok(form::page(browser, next, None)),
         };
     };
     // Another site must not log a browser in unasked, and a preview must not use the code up.
@@ -96,7 +111,6 @@ pub(crate) async fn serve(
     if head.method == Method::HEAD || !is_opened_by_hand {
         return Ok(confirmation(code));
     }
-    let cluster = &browser.site.cluster;
     let cookie = cluster
         .redeem_login_code(browser.link.caller(), code)
         .await?;
@@ -160,46 +174,9 @@ pub(crate) async fn log_out(
     extra.push(set_cookie(browser, head, ""));
     let content = html! {
         header { div { h1 { "Logged out" } } }
-        section { p.plan { a.button href="./" { "Log in again" } } }
+        section { p.plan { a.button href="login" { "Log in again" } } }
     };
     Ok(layout::bare("Logged out", content))
-}
-
-/// The page for a visitor that is not logged in. It tells nothing about the cluster.
-pub(crate) fn instructions(head: &Parts, fault: &Fault) -> Reply {
-    let name = head.uri.path().rsplit('/').next().unwrap_or_default();
-    let again = match (name, head.uri.query()) {
-        ("login", _) => "./".to_owned(),
-        (_, None) => format!("./{name}"),
-        (_, Some(query)) => format!("./{name}?{query}"),
-    };
-    let content = html! {
-        header { div { h1 { "Log in" } } }
-        @if fault.text != NOT_LOGGED_IN {
-            section.why.warn { p { "You are not logged in: " (Plain(&fault.text)) "." } }
-        }
-        section {
-            header { h2 { "One command opens this page, logged in" } }
-            div.pad {
-                p { "In Kubernetes:" }
-                pre { "kubectl millrace -n NAMESPACE ui" }
-                br;
-                p { "With a token in a file:" }
-                pre { "millrace ui --token-file FILE" }
-                br;
-                p {
-                    "Add " code { "--url" } " with the address of this page to log in here. "
-                    "The command renews the login while it runs."
-                }
-            }
-            // A browser withholds the cookie from a link on another site, but not from this one.
-            div.plan {
-                p.grow { "Logged in already?" }
-                a.button href=(again) { "Continue" }
-            }
-        }
-    };
-    layout::bare("Log in", content).with_status(StatusCode::UNAUTHORIZED)
 }
 
 pub(crate) fn json(value: &Value) -> Reply {
@@ -236,8 +213,8 @@ fn cookie_name(cluster: &Cluster) -> String {
 }
 
 /// Reads the headers as bytes, because the cookies of other programs need not be ASCII.
-fn cookies<'a>(cluster: &Cluster, head: &'a Parts) -> Vec<&'a str> {
-    let start = format!("{}=", cookie_name(cluster));
+fn cookies<'a>(name: &str, head: &'a Parts) -> Vec<&'a str> {
+    let start = format!("{name}=");
     let headers = head.headers.get_all("cookie").into_iter();
     let pairs = headers.flat_map(|it| it.as_bytes().split(|byte| *byte == b';'));
     let own = pairs.filter_map(|pair| pair.trim_ascii().strip_prefix(start.as_bytes()));
@@ -249,12 +226,20 @@ fn cookies<'a>(cluster: &Cluster, head: &'a Parts) -> Vec<&'a str> {
 /// sees, whatever a proxy has done to the path.
 fn set_cookie(browser: &Browser, head: &Parts, value: &str) -> (&'static str, String) {
     let name = cookie_name(&browser.site.cluster);
-    let mut cookie = format!("{name}={value}; HttpOnly; SameSite=Strict");
-    if browser.link.is_encrypted() || header(head, "x-forwarded-proto").starts_with("https") {
-        cookie.push_str("; Secure");
-    }
+    let secure = secure(browser, head);
+    let mut cookie = format!("{name}={value}; HttpOnly; SameSite=Strict{secure}");
     if value.is_empty() {
         cookie.push_str("; Max-Age=0");
     }
     ("set-cookie", cookie)
+}
+
+/// The attribute of a cookie for a browser that uses TLS.
+fn secure(browser: &Browser, head: &Parts) -> &'static str {
+    let is_proxied = header(head, "x-forwarded-proto").starts_with("https");
+    if browser.link.is_encrypted() || is_proxied {
+        "; Secure"
+    } else {
+        ""
+    }
 }

@@ -20,6 +20,7 @@ mod session;
 mod sessions;
 mod tables;
 mod topic;
+mod transactions;
 
 use std::time::Duration;
 
@@ -36,11 +37,13 @@ use crate::query::Query;
 use crate::reply::{Fault, Reply};
 use crate::visit::Visit;
 
+pub(crate) use parts::{condition, protocol_name};
+
 /// A page is sent without the numbers in its navigation if they take longer.
 const NAVIGATION_WITHIN: Duration = Duration::from_secs(1);
 
 /// The name of each page, and the entry of the navigation that it belongs to.
-const SECTIONS: [(&str, &str); 17] = [
+const SECTIONS: &[(&str, &str)] = &[
     ("", "overview"),
     ("overview", "overview"),
     ("queues", "queues"),
@@ -50,6 +53,7 @@ const SECTIONS: [(&str, &str); 17] = [
     ("groups", "groups"),
     ("group", "groups"),
     ("dead-letters", "dead-letters"),
+    ("transactions", "transactions"),
     ("route", "route"),
     ("connections", "connections"),
     ("sessions", "sessions"),
@@ -159,6 +163,7 @@ fn content<'a>(visit: &'a Visit<'_>, name: &str) -> BoxFuture<'a, Result<Page, F
         "topic" => topic::page(visit).boxed(),
         "group" => group::page(visit).boxed(),
         "message" => message::page(visit).boxed(),
+        "transactions" => transactions::page(visit).boxed(),
         "route" => route::page(visit).boxed(),
         "connections" => connections::page(visit).boxed(),
         "sessions" => sessions::page(visit).boxed(),

@@ -28,7 +28,7 @@ pub(crate) struct Reply {
     pub(crate) body: Bytes,
     /// Makes the browser save the body under this name, of the characters `[A-Za-z0-9._-]`.
     pub(crate) attachment: Option<String>,
-    /// A relative URL for the header `Location`.
+    /// The URL for the header `Location`.
     pub(crate) redirect: Option<String>,
 }
 
@@ -56,7 +56,7 @@ impl Reply {
         Self::new("text/html; charset=utf-8", document.into_string())
     }
 
-    /// Status 303 to a relative URL.
+    /// Status 303. Only the URL of an identity provider is not relative.
     pub(crate) fn redirect(to: impl Display) -> Self {
         Self {
             status: StatusCode::SEE_OTHER,

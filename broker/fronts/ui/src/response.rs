@@ -85,7 +85,10 @@ pub(crate) fn finish(link: &Link, reply: Reply, mut extra: ExtraHeaders) -> Resp
     }
     for (name, value) in extra {
         if let Ok(value) = HeaderValue::try_from(value) {
-            headers.insert(name, value);
+            if name != "set-cookie" {
+                headers.remove(name);
+            }
+            headers.append(name, value);
         }
     }
     response

@@ -49,7 +49,7 @@ pub(crate) fn answer(
                 login::json(&serde_json::json!({"error": fault.text})).with_status(fault.status)
             }
             Err(fault) if fault.status == StatusCode::UNAUTHORIZED => {
-                login::instructions(&head, &fault)
+                login::form::instead(&browser, &head, &fault)
             }
             Err(fault) => fault.reply(None),
         };
@@ -85,7 +85,7 @@ async fn run(
         extra.push(("cache-control", "private, max-age=300".to_owned()));
         return Ok(asset);
     }
-    if !takes_forms && head.uri.query().is_none() && is_prefix(name) {
+    if !takes_forms && name != "oidc" && head.uri.query().is_none() && is_prefix(name) {
         let reply = Reply::redirect(format_args!("./{name}/"));
         return Ok(reply.with_status(StatusCode::PERMANENT_REDIRECT));
     }
@@ -96,6 +96,9 @@ async fn run(
             false => query,
         };
         return login::serve(browser, head, &fields, extra).await;
+    }
+    if name == "oidc" {
+        return Ok(login::oidc::serve(browser, head, &query, extra).await);
     }
     let visitor = login::identify(browser, head, extra).await?;
     match action {

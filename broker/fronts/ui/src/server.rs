@@ -15,6 +15,7 @@ use millrace_cluster::{Cluster, WhenCutOff};
 use millrace_front::{Connection, Front, Link, Listener, ListenerSettings, Mount};
 use tokio::time::timeout;
 
+use crate::login::oidc::ProviderCalls;
 use crate::route;
 use crate::turns::Turns;
 
@@ -40,6 +41,7 @@ pub(crate) struct Site {
     /// True if the port is bound to a loopback address.
     pub(crate) is_on_loopback: bool,
     pub(crate) turns: Turns,
+    pub(crate) provider_calls: ProviderCalls,
 }
 
 /// One connection to the site.
@@ -57,6 +59,7 @@ impl Front for PageFront {
             settings: Arc::clone(listener.settings()),
             is_on_loopback: listener.is_on_loopback(),
             turns: Turns::new(),
+            provider_calls: ProviderCalls::new(),
         });
         let listener = listener.when_cut_off(WhenCutOff::Serve);
         listener.serve_each(move |connection| converse(Arc::clone(&site), connection))

@@ -6,7 +6,7 @@ use millrace_engine::group::GroupName;
 use millrace_types::Address;
 use tokio::time::Instant;
 
-use super::{may, patience};
+use super::{DECLARING, may, patience};
 use crate::auth::AuthLayer;
 use crate::auth::authorize::groups::protected;
 use crate::base::caller::Caller;
@@ -22,6 +22,12 @@ impl AuthLayer {
     #[crate::boxed]
     pub async fn would_let_manage(&self, caller: &Caller, address: &Address) -> bool {
         self.would_admit(caller, &[Verb::Manage], address).await
+    }
+
+    /// The same for the rights by which objects of clients are bound and deleted.
+    #[crate::boxed]
+    pub async fn would_let_declare(&self, caller: &Caller, address: &Address) -> bool {
+        self.would_admit(caller, &DECLARING, address).await
     }
 
     /// The same for the rights by which the cursors of a group are reset.

@@ -98,9 +98,7 @@ impl AuthLayer {
         let Some((place, found)) = self.find_connection(caller, id).await? else {
             return Ok(false);
         };
-        let namespace = namespace_of(&found.user).unwrap_or_default();
-        let only_user = self.restriction(caller, &namespace).await?;
-        let is_allowed = only_user.is_none_or(|user| user == found.user);
+        let is_allowed = self.may_close(caller, &found).await?;
         let closed = ClosedConnection {
             id: &found.id,
             protocol: &found.protocol,
@@ -118,6 +116,29 @@ impl AuthLayer {
         let request = v1::CloseConnectionRequest { id, reason };
         let reply = operate::<EndConnection>(self, caller, place, request);
         Ok(reply.await?.closed)
+    }
+
+    /// The connection that [`Self::close_connection`] would close.
+    ///
+    /// # Errors
+    /// As that call.
+    #[crate::boxed]
+    pub async fn closable_connection(
+        &self,
+        caller: &Caller,
+        id: &str,
+    ) -> Result<Option<v1::Connection>, Refusal> {
+        let caller = &self.admit_known(caller).await?;
+        let Some((_, found)) = self.find_connection(caller, id).await? else {
+            return Ok(None);
+        };
+        Ok(self.may_close(caller, &found).await?.then_some(found))
+    }
+
+    async fn may_close(&self, caller: &Caller, found: &v1::Connection) -> Result<bool, Refusal> {
+        let namespace = namespace_of(&found.user).unwrap_or_default();
+        let only_user = self.restriction(caller, &namespace).await?;
+        Ok(only_user.is_none_or(|user| user == found.user))
     }
 
     /// Selects the connections that a caller could list: in mode `Enforce` those of a namespace,

@@ -63,14 +63,19 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
                 @if listed.filtered { (aside("Only those of your own user")) }
             }
             @if listed.connections.is_empty() { (nothing("No connection is to be seen.")) }
-            @else { (listing(&listed.connections, &brokers)) }
+            @else { (listing(visit, &listed.connections, &brokers)) }
             (pager(visit, Href::to("connections"), &listed.next_page_token))
         }
     };
     Ok(Page::live("Connections", content))
 }
 
-fn listing(connections: &[v1::Connection], brokers: &[v1::BrokerState]) -> Markup {
+fn listing(
+    visit: &Visit<'_>,
+    connections: &[v1::Connection],
+    brokers: &[v1::BrokerState],
+) -> Markup {
+    let close = Href::to("close").with("ns", visit.query.text("ns"));
     let rows = html! {
         @for connection in connections {
             tr {
@@ -86,6 +91,9 @@ fn listing(connections: &[v1::Connection], brokers: &[v1::BrokerState]) -> Marku
                 td { (count(connection.requests)) }
                 td { (bytes(connection.received_bytes)) }
                 td { (bytes(connection.sent_bytes)) }
+                @if visit.may_act {
+                    td { a.button href=(close.clone().with("id", &connection.id)) { "Close…" } }
+                }
             }
         }
     };
@@ -98,5 +106,6 @@ fn listing(connections: &[v1::Connection], brokers: &[v1::BrokerState]) -> Marku
         "Open for",
     ];
     columns.extend(["Requests", "Received", "Sent"]);
+    columns.extend(visit.may_act.then_some("Action"));
     table(&columns, rows)
 }

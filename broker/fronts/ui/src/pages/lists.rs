@@ -180,7 +180,7 @@ fn framed(visit: &Visit<'_>, page: &'static str, title: &str, listing: &Listing)
         (false, true) => "There are none.",
     };
     let content = html! {
-        header { div { h1 { (title) } } }
+        header { div { h1 { (title) } } (crate::actions::creating(visit, page)) }
         section id="list" tabindex="0" {
             form.filter action=(page) {
                 (carried(visit, &["ns"]))

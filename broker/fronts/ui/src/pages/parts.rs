@@ -345,7 +345,7 @@ pub(super) fn warnings(described: &v1::DescribeResponse) -> Markup {
     }
 }
 
-pub(super) fn protocol_name(protocol: &str) -> &str {
+pub(crate) fn protocol_name(protocol: &str) -> &str {
     match protocol {
         "grpc" => "gRPC",
         "kafka" => "Kafka",
@@ -369,7 +369,7 @@ pub(super) const fn death_words(reason: v1::death::Reason) -> &'static str {
 }
 
 /// The subjects and headers that a binding takes.
-pub(super) fn condition(binding: &v1::Binding) -> Markup {
+pub(crate) fn condition(binding: &v1::Binding) -> Markup {
     let is_any = matches!(
         binding.r#match(),
         v1::binding::Match::Any | v1::binding::Match::AnyButX

@@ -68,7 +68,7 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
         _ => settings(&address, &described),
     };
     let content = html! {
-        (head(&address, queue.buttons(&offered)))
+        (head(&address, queue.buttons(visit, &offered)))
         (advice::why(activity))
         (warnings(&described))
         (queue.figures())
@@ -173,7 +173,7 @@ impl ShownQueue<'_> {
         (letters > 0 || !self.sends_dead_letters_away()).then_some(letters)
     }
 
-    fn buttons(&self, offered: &Offered) -> Markup {
+    fn buttons(&self, visit: &Visit<'_>, offered: &Offered) -> Markup {
         let action = |page: &'static str| Href::to(page).with("address", self.address);
         let paused = self.described.condition.map(|it| it.paused());
         let is_paused = paused.is_some_and(|it| it != v1::Paused::NothingPaused);
@@ -183,6 +183,7 @@ impl ShownQueue<'_> {
                 a.button href=(action("pause")) { @if is_paused { "Resume…" } @else { "Pause…" } }
             }
             @if offered.purge { a.button.bad href=(action("purge")) { "Purge…" } }
+            (actions::declaring(visit, offered, self.summary))
         }
     }
 

@@ -80,7 +80,10 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
     };
     let picture = topic.picture(visit).await;
     let publish = Href::to("publish").with("address", &address);
-    let buttons = html! { @if offered.publish { a.button href=(publish) { "Publish…" } } };
+    let buttons = html! {
+        @if offered.publish { a.button href=(publish) { "Publish…" } }
+        (actions::declaring(visit, &offered, topic.summary))
+    };
     let received = Series {
         label: "In",
         tone: Tone::Calm,
@@ -282,11 +285,16 @@ impl ShownTopic<'_> {
                                 @else { "Topic or exchange" }
                             }
                             td.l { @if let Some(binding) = &bound.binding { (condition(binding)) } }
+                            @if let Some(it) = bound.binding.as_ref().filter(|_| visit.may_act) {
+                                td { (actions::unbind::link(&bound.queue, it)) }
+                            }
                         }
                     }
                 };
+                let mut columns = vec!["Target", "<Kind", "<Takes"];
+                columns.extend(visit.may_act.then_some("Action"));
                 html! {
-                    (table(&["Target", "<Kind", "<Takes"], rows)) (pages)
+                    (table(&columns, rows)) (pages)
                     @if unlisted > 0 { p.none { "Not listed: " (count(unlisted)) " more." } }
                 }
             }

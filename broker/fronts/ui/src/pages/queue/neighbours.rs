@@ -7,6 +7,7 @@ use millrace_proto::v1;
 use millrace_proto::v1::summary::Stats;
 
 use super::ShownQueue;
+use crate::actions::unbind;
 use crate::format::{age, count, moment, rate};
 use crate::layout::user_name;
 use crate::links::Href;
@@ -111,14 +112,15 @@ pub(super) fn consumers(visit: &Visit<'_>, queue: &ShownQueue<'_>) -> Result<Mar
 pub(super) fn bindings(visit: &Visit<'_>, queue: &ShownQueue<'_>) -> Result<Markup, Fault> {
     let all = declared(queue);
     let (shown, pages) = portion(visit, Href::to("queue").at("tabs"), "from", &all)?;
-    let rows = html! { @for binding in shown { (binding_row(queue, binding)) } };
-    let columns = [
+    let rows = html! { @for binding in shown { (binding_row(visit, queue, binding)) } };
+    let mut columns = vec![
         "Topic or exchange",
         "<Takes",
         "<State",
         "Behind",
         "Copied/s",
     ];
+    columns.extend(visit.may_act.then_some("Action"));
     let body = match all.is_empty() {
         true => nothing("It has no bindings, and gets only what is published straight to it."),
         false => html! { (table(&columns, rows)) (pages) },
@@ -127,7 +129,7 @@ pub(super) fn bindings(visit: &Visit<'_>, queue: &ShownQueue<'_>) -> Result<Mark
     Ok(card("bindings", "Bindings", remark, body))
 }
 
-fn binding_row(queue: &ShownQueue<'_>, binding: &v1::Binding) -> Markup {
+fn binding_row(visit: &Visit<'_>, queue: &ShownQueue<'_>, binding: &v1::Binding) -> Markup {
     let mut inflows = queue.summary.activity.iter().flat_map(|it| &it.inflows);
     let inflow = inflows.find(|it| it.topic == binding.topic);
     let partitions = queue.described.bindings.iter();
@@ -148,6 +150,7 @@ fn binding_row(queue: &ShownQueue<'_>, binding: &v1::Binding) -> Markup {
             }
             td { @if partitions.is_empty() { "–" } @else { (known(lag.map(count))) } }
             td { (known(inflow.and_then(|it| it.rate).map(rate))) }
+            @if visit.may_act { td { (unbind::link(&queue.summary.address, binding)) } }
         }
     }
 }

@@ -1,0 +1,117 @@
+//! Logs people in without a command: by name and password, or by an ID token.
+//!
+//! An ID token may last only minutes, and not fit into a cookie. So the cookie has the identity
+//! that the token has proven. Each request checks `deny`, and that the provider is still the same.
+
+use std::sync::Arc;
+
+use aws_lc_rs::digest::{SHA256, digest};
+use bytes::Bytes;
+use millrace_access::{Credential, Moment, Principal, Proof, Unproven};
+use millrace_types::{ErrorCode, Refusal};
+
+use super::{BrowserSession, TOKEN_BYTES_MAX, random_text};
+use crate::auth::AuthLayer;
+use crate::base::caller::Caller;
+
+impl AuthLayer {
+    /// Trades the name and password that [`Self::login`] takes for the value of a cookie.
+    ///
+    /// # Errors
+    /// As [`Self::login_code`], also in mode `Audit`.
+    #[crate::boxed]
+    pub async fn password_cookie(
+        &self,
+        client: Caller,
+        name: &str,
+        password: &[u8],
+    ) -> Result<String, Refusal> {
+        let key_id = self.access().full_key_id(name, password, Moment::now());
+        let name = key_id.as_deref().unwrap_or(name);
+        let caller = client.clone().with_password(name, password);
+        let session = self.browser_session(&caller, random_text()?).await;
+        let session = session.map_err(|refusal| self.login_refused(refusal))?;
+        self.first_cookie(client, &session).await
+    }
+
+    /// Trades the ID token of the login with this nonce for the value of a cookie.
+    ///
+    /// # Errors
+    /// `UNAUTHENTICATED`; `AUTHORIZATION_UNAVAILABLE` if the provider's keys cannot be fetched.
+    #[crate::boxed]
+    pub async fn oidc_cookie(
+        &self,
+        client: Caller,
+        id_token: &[u8],
+        nonce: &str,
+    ) -> Result<String, Refusal> {
+        let (access, now) = (self.access(), Moment::now());
+        let mut person = access.identify_person(id_token, nonce, now);
+        if matches!(person, Err(Unproven::ProviderKey)) {
+            access.newest_provider_keys().await?;
+            person = access.identify_person(id_token, nonce, now);
+        }
+        let refuse = |why: Unproven| {
+            access.note_unproven(
+                (Credential::Token(id_token), why),
+                None,
+                client.source(),
+                now,
+            );
+            Refusal::new(ErrorCode::Unauthenticated, why.to_string())
+        };
+        let subject = Arc::unwrap_or_clone(person.map_err(refuse)?.subject);
+        // Each group also takes a tag and a length.
+        let groups = subject.groups.iter().map(|it| it.len() + 3);
+        if subject.user.len() + groups.sum::<usize>() > TOKEN_BYTES_MAX {
+            return Err(refuse(Unproven::Groups));
+        }
+        let (token, seconds) = self.provider_terms().ok_or_else(provider_changed)?;
+        let session = BrowserSession {
+            id: random_text()?,
+            user: subject.user,
+            token,
+            until: now.wall + seconds,
+            login_name: None,
+            is_of_provider: true,
+            groups: subject.groups,
+        };
+        self.first_cookie(client, &session).await
+    }
+
+    pub(super) fn sealed_person(&self, session: &BrowserSession) -> Result<Principal, Refusal> {
+        if self
+            .provider_terms()
+            .is_none_or(|(terms, _)| terms != session.token)
+        {
+            return Err(provider_changed());
+        }
+        Ok(Principal {
+            until: Some(session.until),
+            ..Principal::new(&*session.user, session.groups.clone(), Proof::Oidc)
+        })
+    }
+
+    /// A hash of the settings that decide about an identity, and the seconds that a login lasts.
+    fn provider_terms(&self) -> Option<(Bytes, u64)> {
+        let entry = self.access().oidc()?;
+        let (oidc, web) = (&entry.provider, entry.provider.web_login.as_ref()?);
+        let seconds = web.session_lifetime.duration().ok()?.as_secs();
+        let terms: [&str; 7] = [
+            &oidc.issuer,
+            &web.client_id,
+            &oidc.prefix,
+            &oidc.user_claim,
+            &oidc.groups_claim,
+            &seconds.to_string(),
+            &oidc.group_filter.join("\n"),
+        ];
+        let hash = digest(&SHA256, terms.join("\n").as_bytes());
+        Some((Bytes::copy_from_slice(hash.as_ref()), seconds))
+    }
+}
+
+fn provider_changed() -> Refusal {
+    let text = "the settings of the identity provider have changed";
+    Refusal::new(ErrorCode::Unauthenticated, text)
+}
