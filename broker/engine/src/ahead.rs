@@ -100,6 +100,7 @@ impl Ahead {
             | Command::Renumber { .. }
             | Command::ExpireRestored
             | Command::Hold { .. }
+            | Command::Mirror { .. }
             | Command::RecallDead { .. }
             | Command::RedirectDead { .. }
             | Command::ForgetDead { .. }

@@ -16,6 +16,7 @@ mod exchanges;
 mod growth;
 mod history;
 mod index;
+mod links;
 mod objects;
 mod partition_quota;
 mod placed;
@@ -49,6 +50,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::DecodeError;
 use crate::codec::fields::{Needs, Parts, numbered};
 use crate::codec::with::with_fields;
+use crate::mirror::LINKS_LEVEL;
 use crate::pool::Pool;
 use crate::refusal;
 use crate::semantics::Semantics;
@@ -71,6 +73,7 @@ pub use declared::{
 pub use exchanges::{EXCHANGE_BINDINGS_MAX, ExchangeCommand, NAMESPACE_BINDINGS_MAX, not_stored};
 pub use exchanges::{EXCHANGE_LISTENERS_MAX, ExchangeListener, ListenerChange};
 pub use history::REMOVED_BINDINGS_MAX;
+pub use links::{ClusterLink, LinkCommand, LinkStage, SourceObject, link_matches, no_such_link};
 pub use placed::{Capacity, Object, ObjectKind};
 pub use problem::{DEAD_LETTER_HOPS_MAX, Problem, ProblemKind};
 pub use references::Reference;
@@ -214,6 +217,12 @@ pub enum CatalogueCommand {
         /// The node that gets the new replicas.
         node: NodeId,
     },
+    /// Changes links to other clusters, or the roles of objects.
+    Link {
+        /// The change; every broker of the cluster has to know this command.
+        #[serde(skip)]
+        link: Option<Box<LinkCommand>>,
+    },
 }
 
 numbered! { enum CatalogueCommand {
@@ -226,6 +235,7 @@ numbered! { enum CatalogueCommand {
     Exchange { 110: exchange since EXCHANGES_LEVEL },
     Cut { 260: cut since BACKUP_LEVEL },
     Backup { 261: backup since BACKUP_LEVEL },
+        Link { 600: link since LINKS_LEVEL },
 } }
 with_fields!(CatalogueCommand);
 
@@ -290,6 +300,7 @@ impl CatalogueCommand {
                 | Self::Declare { .. }
                 | Self::Redeclare { .. }
                 | Self::SetShards { .. }
+                | Self::Link { .. }
         )
     }
 }
@@ -392,6 +403,7 @@ impl Catalogue {
             }
             CatalogueCommand::Roster(command) => Arc::make_mut(&mut self.roster).apply(command),
             CatalogueCommand::Cut { .. } => Ok(false),
+            CatalogueCommand::Link { link } => self.change_links(link.as_deref(), now),
             CatalogueCommand::Backup { backup } => self.change_backups(backup.as_deref(), now),
         };
         let revision = match entry.command {
@@ -418,6 +430,7 @@ impl Catalogue {
         let revision = self.topology.revision.saturating_add(1).max(next);
         self.last_log = self.last_log.max(LogId::new(next));
         self.configure_all(revision);
+        self.topology.links.pause(revision);
         Arc::make_mut(&mut self.roster).begin_anew(next);
         Arc::make_mut(&mut self.backups).begin_anew(at);
         if self.roster.feature_level() >= crate::RENUMBER_LEVEL {
@@ -502,26 +515,6 @@ impl Catalogue {
             return Err(Refusal::new(ErrorCode::ShardUnavailable, message));
         }
         Ok(())
-    }
-
-    fn shard_configured(&mut self, shard: ShardId, revision: u64) -> Result<bool, Refusal> {
-        let topology = &mut self.topology;
-        let known = (1..=topology.data_shards).contains(&shard.get());
-        if !known || revision > topology.revision {
-            return Err(refusal::invalid(format!(
-                "shard {shard} cannot be at revision {revision}: there are {} data shards and \
-                 the topology is at {}",
-                topology.data_shards, topology.revision
-            )));
-        }
-        if revision <= topology.done(shard) {
-            return Ok(false);
-        }
-        topology.configured.insert(shard, revision);
-        self.removed
-            .retain(|(of, _), removed| *of != shard || *removed > revision);
-        self.index.done(shard, revision);
-        Ok(true)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Encoding of commands and states: a version byte, then postcard, then numbered fields. Decoding
 //! never panics; it refuses unknown versions, unknown fields and trailing bytes.
 
+pub(crate) mod complete;
 pub(crate) mod fields;
 pub(crate) mod first;
 mod selectors;

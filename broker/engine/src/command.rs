@@ -34,6 +34,7 @@ use crate::group::{GroupChange, GroupName};
 use crate::guard::ClockGuard;
 use crate::last_values::LastValueChange;
 use crate::marks::{Details, Marks};
+use crate::mirror::{LINKS_LEVEL, LinkRole, MirrorChange};
 use crate::outbox::OutboxChange;
 use crate::policy::{FailurePolicy, Gone};
 use crate::restored::{Expired, HoldStage, RENUMBER_LEVEL};
@@ -97,6 +98,9 @@ pub enum Command {
         spec: QueueSpec,
         /// Where the dead letters of the queue go.
         dead_letters: DeadLetters,
+        /// What links have made of it.
+        #[serde(skip)]
+        role: Option<Box<LinkRole>>,
     },
     /// Creates or changes a partition of a topic. An orphaned partition is in use again.
     ConfigurePartition {
@@ -110,6 +114,9 @@ pub enum Command {
         revision: u64,
         /// The declared settings, with defaults filled in.
         spec: PartitionSpec,
+        /// What links have made of it.
+        #[serde(skip)]
+        role: Option<Box<LinkRole>>,
     },
     /// Freezes a queue or partition whose resource was removed and whose messages are kept: it
     /// delivers nothing and accepts nothing.
@@ -470,11 +477,17 @@ pub enum Command {
         /// Messages that the selector matches, in the order of delivery.
         offsets: Vec<Offset>,
     },
+    /// Fills a mirrored topic or standby queue. Its records are the entry's data.
+    Mirror {
+        /// The change; every broker of the cluster has to know this command.
+        #[serde(skip)]
+        mirror: Option<Box<MirrorChange>>,
+    },
 }
 
 numbered! { enum Command {
-    ConfigureQueue { 1: spec },
-    ConfigurePartition { 1: spec },
+    ConfigureQueue { 1: spec, 600: role since LINKS_LEVEL },
+    ConfigurePartition { 1: spec, 600: role since LINKS_LEVEL },
     Publish { 1: batch },
     Transfer { 1: batch },
     AcceptDead { 1: batch },
@@ -507,6 +520,7 @@ numbered! { enum Command {
     Hold { 270: stage since BACKUP_LEVEL },
     Renumber { 340: at since RENUMBER_LEVEL, 341: expired since RENUMBER_LEVEL },
     Transaction { 500: transaction since TRANSACTIONS_LEVEL },
+        Mirror { 600: mirror since LINKS_LEVEL },
 } }
 with_fields!(Command);
 

@@ -24,6 +24,7 @@ pub mod last_values;
 mod limits;
 mod log;
 pub mod marks;
+pub mod mirror;
 pub mod outbox;
 pub mod outcome;
 mod partition;

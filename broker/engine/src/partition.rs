@@ -4,11 +4,13 @@
 mod compacted;
 mod first;
 mod milestones;
+mod mirrored;
 mod passes;
 mod produced;
 mod skips;
 mod undecided;
 
+use alloc::boxed::Box;
 use alloc::format;
 use core::ops::Range;
 
@@ -24,6 +26,7 @@ use crate::codec::fields::numbered;
 use crate::command::BatchHeader;
 use crate::dedup::Seen;
 use crate::log::{self, Log, check_batch};
+use crate::mirror::{LINKS_LEVEL, LogLink};
 use crate::outcome::{BodyChange, Outcome};
 use crate::queue::{ArrivalRefusal, Arrivals};
 use crate::refusal;
@@ -75,6 +78,9 @@ pub struct Partition {
     /// The messages of open transactions, by their first offsets.
     #[serde(skip)]
     undecided: Chunks<Offset, OpenRange>,
+    /// `None` unless a link has given it a role.
+    #[serde(skip)]
+    pub(crate) link: Option<Box<LogLink>>,
 }
 
 numbered! { struct Partition {
@@ -85,6 +91,7 @@ numbered! { struct Partition {
     240: arrivals since LIVE_LEVEL,
     341: kept_since since RENUMBER_LEVEL,
     500: undecided since TRANSACTIONS_LEVEL,
+        600: link since LINKS_LEVEL,
 } }
 
 /// The declared state of a partition, as in `Command::ConfigurePartition`.
@@ -113,13 +120,16 @@ impl Partition {
             arrivals: Arrivals::default(),
             kept_since: None,
             undecided: Chunks::new(),
+            link: None,
         }
     }
 
     /// Gives the next message an offset of at least `next`, because messages after the present end
     /// may have been lost.
     pub(crate) fn begin_anew(&mut self, next: Offset) {
-        self.skips.skip(self.end, next);
+        if !self.link.as_mut().is_some_and(|it| it.defers_jump(next)) {
+            self.skips.skip(self.end, next);
+        }
     }
 
     /// Keeps the messages that are too old at this time, or none.
@@ -156,12 +166,37 @@ impl Partition {
         if let Err(ArrivalRefusal::Before(arrived)) = self.arrivals.check(source, number) {
             return Outcome::Numbered(arrived);
         }
-        if let Err(refusal) = self.check_publish(batch) {
+        let role = self
+            .link
+            .as_ref()
+            .map_or(Ok(()), |it| it.role.check_reachable(&self.topic));
+        if let Err(refusal) = role.and_then(|()| self.check_usable(batch)) {
             return Outcome::Refused(refusal);
         }
         let end = number.saturating_add(batch.count.into());
         self.arrivals.take(source, end);
         self.append(batch, stamp, changes)
+    }
+
+    #[inline]
+    fn check_usable(&self, batch: &BatchHeader) -> Result<(), Refusal> {
+        check_batch(batch)?;
+        if self.frozen {
+            return Err(refusal::orphaned(&self.topic));
+        }
+        Ok(())
+    }
+
+    /// Gives a batch the next offsets, and returns the first of them.
+    #[inline]
+    fn push(&mut self, batch: &BatchHeader, wall: Wall) -> Offset {
+        let age_ms_max = self.spec.age_ms_max.map_or(SPAN_AGE_MS_MAX, |age_ms| {
+            (age_ms / SPAN_AGE_PARTS).clamp(SPAN_AGE_MS_MIN, SPAN_AGE_MS_MAX)
+        });
+        let first = self.next();
+        self.spans.append(first, batch, wall, age_ms_max);
+        self.end = first.plus(u64::from(batch.count));
+        first
     }
 
     /// Removes all messages below `first`. It is no error if they were removed before.
@@ -228,20 +263,15 @@ impl Log for Partition {
     }
 
     fn check_publish(&self, batch: &BatchHeader) -> Result<(), Refusal> {
-        check_batch(batch)?;
-        if self.frozen {
-            return Err(refusal::orphaned(&self.topic));
+        if let Some(link) = &self.link {
+            link.role.check_writable(&self.topic)?;
         }
-        Ok(())
+        self.check_usable(batch)
     }
 
     fn append(&mut self, batch: &BatchHeader, stamp: Stamp, changes: &mut Changes) -> Outcome {
-        let age_ms_max = self.spec.age_ms_max.map_or(SPAN_AGE_MS_MAX, |age_ms| {
-            (age_ms / SPAN_AGE_PARTS).clamp(SPAN_AGE_MS_MIN, SPAN_AGE_MS_MAX)
-        });
-        let first = self.next();
-        self.spans.append(first, batch, stamp.wall, age_ms_max);
-        self.end = first.plus(u64::from(batch.count));
+        let copied_at = self.link.as_ref().map_or(stamp.wall, |it| it.stored_at);
+        let first = self.push(batch, stamp.wall.max(copied_at));
         log::stored(self.log, first..self.end, changes)
     }
 }
@@ -404,7 +434,11 @@ impl Partition {
         let age_ms_max = self.spec.age_ms_max.filter(|_| self.kept_expired() == 0);
         let by_age = times(age_ms_max).map(|age| self.first_within(age, wall));
         let by_bytes = times(self.spec.bytes_max).map(|max| self.first_of_last(max));
-        let points = [by_count, by_age, by_bytes].into_iter().flatten();
+        // A trim of the source waits for bound queues however far they are behind.
+        let by_source = self.source_first().filter(|_| factor == 1);
+        let points = [by_count, by_age, by_bytes, by_source]
+            .into_iter()
+            .flatten();
         let point = points.max().min(Some(self.stable_end()));
         let point = point.filter(|point| *point > self.first)?;
         match self.compacted.removed {

@@ -32,6 +32,7 @@ mod runs;
 mod selector_scan;
 mod sending;
 mod settle;
+mod standby;
 mod suspects;
 mod usage;
 mod views;
@@ -55,6 +56,7 @@ use crate::codec::fields::numbered;
 use crate::command::LeaseId;
 use crate::dedup::Seen;
 use crate::guard::Skip;
+use crate::mirror::{LINKS_LEVEL, LogLink};
 use crate::outcome::{BodyChange, Effect};
 use crate::pool::Pool;
 use crate::removed::ExitCounts;
@@ -145,11 +147,14 @@ pub struct Queue {
     /// The time of a restore. Messages that had expired by then stay overdue.
     #[serde(skip)]
     kept_since: Option<Wall>,
+    /// `None` unless a link has given it a role.
+    #[serde(skip)]
+    pub(crate) link: Option<Box<LogLink>>,
     /// True while the queue's shard is on hold. Stored with the shard.
     #[serde(skip)]
     is_on_hold: bool,
-    /// True while the queue is frozen or on hold: it delivers nothing, and no message or lease ends
-    /// because of time. Computed, not stored.
+    /// True while the queue is frozen, on hold, a standby or demoted: it delivers nothing, and no
+    /// message or lease ends because of time. Computed, not stored.
     #[serde(skip)]
     is_stopped: bool,
     /// True if the latest operation reached its limit of deliveries, and more messages could be
@@ -182,6 +187,7 @@ numbered! { struct Queue {
     101: is_abandoned since RULES_LEVEL,
     270: awaits_consumer since BACKUP_LEVEL,
     341: kept_since since RENUMBER_LEVEL,
+        600: link since LINKS_LEVEL,
 } }
 
 /// The declared state of a queue, as in `Command::ConfigureQueue`.
@@ -246,6 +252,7 @@ impl Queue {
             is_abandoned: false,
             awaits_consumer: false,
             kept_since: None,
+            link: None,
             is_on_hold: false,
             is_stopped: false,
             unfinished: false,
@@ -386,7 +393,7 @@ impl Queue {
         if self.has_available() {
             effects.push(self.available_effect());
         }
-        if (self.starved || !self.cursors.is_empty()) && !self.frozen {
+        if (self.starved || !self.cursors.is_empty()) && !self.is_resting() {
             effects.push(Effect::TransferDue { queue });
         }
         if self.ledger.dying() > 0 {

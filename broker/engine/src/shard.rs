@@ -13,6 +13,7 @@ mod cuts;
 mod hold;
 mod last_values;
 mod lives;
+mod mirroring;
 mod ordered;
 mod outbox;
 mod publishing;
@@ -38,6 +39,7 @@ use crate::guard::ClockGuard;
 use crate::held::HeldBodies;
 use crate::last_values::LastValueTable;
 use crate::limits::{DETACHED_MAX, EXPIRIES_MAX};
+use crate::mirror::ShardLinks;
 use crate::outbox::{Delays, Outbox};
 use crate::outcome::{Applied, BodyChange, Effect, Outcome};
 use crate::partition::Partition;
@@ -95,6 +97,7 @@ pub struct Shard {
     cuts: Vec<u64>,
     /// The first offset of new queues and partitions; 0 unless the shard has lost all its data.
     first_offset: Offset,
+    links: Option<Arc<ShardLinks>>,
     /// The queue of each session. Computed, not stored.
     sessions: BTreeMap<SessionId, LogId>,
     /// The next deadline of each queue that has one. Computed, not stored.
@@ -155,6 +158,7 @@ impl Shard {
             last_values: LastValueTable::default(),
             cuts: Vec::new(),
             first_offset: Offset::new(0),
+            links: None,
             sessions: BTreeMap::new(),
             deadlines: Schedule::new(),
             appointments: Schedule::new(),
@@ -215,7 +219,8 @@ impl Shard {
             Command::Publish { log, batch, dedup } => {
                 self.publish(*log, batch, dedup.as_ref(), changes)
             }
-            Command::Group { .. } => self.groups.apply(command, stamp),
+            Command::Group { .. } => self.change_group(command),
+            Command::Mirror { .. } => self.mirror(command, changes),
             Command::Clients { client_command } => {
                 self.change_clients(client_command.as_deref(), changes)
             }

@@ -44,6 +44,7 @@ mod inboxes;
 mod last_values;
 mod live;
 mod marks;
+mod mirror_check;
 mod node;
 mod peers;
 mod pumps;
@@ -137,6 +138,7 @@ pub use millrace_engine::{BrowseCursor, PageSize, ReadOrder};
 pub use millrace_engine::{Exit, ExitCounts, FailurePolicy, RETRY_DELAY_MS_MAX};
 pub use millrace_replica::{Lane, Role, ShardMessage};
 pub use millrace_storage::{Area, Cluster, PackedBatch, Times, TimesSeen};
+pub use mirror_check::check_mirrored;
 pub use node::leader_wait::is_elsewhere;
 pub use node::levels::check_level;
 pub use node::options::{

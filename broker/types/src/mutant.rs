@@ -145,6 +145,26 @@ pub enum Mutant {
     PinnedLeaseExpires,
     /// A restore releases the leases that a transaction has pinned.
     RestoreReleasesPin,
+    /// A mirror appends a batch wherever it ends.
+    MirroredTwice,
+    /// A link applies settlements and cursors before the messages of their time have arrived.
+    ProgressBeforeMessages,
+    /// A round of a link makes no further pass after a standby queue got a hole.
+    OnePassDespiteHoles,
+    /// A source tells its ends while committed messages are still in an outbox.
+    LanesNotAwaited,
+    /// A link copies undecided messages.
+    OpenRecordMirrored,
+    /// A shard takes commands of a link after its promotion.
+    OldEpochAccepted,
+    /// A forced promotion uses offsets again that the source may have given.
+    PromotedWithoutJump,
+    /// A standby queue expires messages by its own clock.
+    StandbyExpires,
+    /// A mirror goes on although the source has removed a tombstone that it never got.
+    MissedTombstoneIgnored,
+    /// A mirror goes on although its source was restored.
+    RestoredSourceFollowed,
 }
 
 impl Mutant {

@@ -29,7 +29,7 @@ use crate::semantics::Semantics;
 
 /// A delta that is being applied.
 pub(super) struct PendingChange<'a> {
-    catalogue: &'a mut Catalogue,
+    pub(super) catalogue: &'a mut Catalogue,
     /// The objects that the delta has changed, as they were before it, by address.
     before: Before,
     changed: bool,
@@ -107,6 +107,15 @@ impl<'a> PendingChange<'a> {
 
     /// Adds or changes an object. One that exists keeps its logs and its clients' bindings.
     pub(super) fn declare_from(&mut self, declared: &Declared, origin: Origin) {
+        let placed = self.placed_from(declared, origin);
+        let old = self.catalogue.topology.objects.get(&declared.address);
+        if old.is_none_or(|old| **old != placed) {
+            self.put(&declared.address, Some(Arc::new(placed)));
+        }
+    }
+
+    /// An object as it is after a declaration, with the logs that it needs.
+    pub(super) fn placed_from(&mut self, declared: &Declared, origin: Origin) -> Placed {
         let address = &declared.address;
         let old = self.catalogue.topology.objects.get(address).cloned();
         // An object that is placed already stays on its shards, whatever class it asks for now.
@@ -124,7 +133,7 @@ impl<'a> PendingChange<'a> {
             (DeclaredSpec::Exchange(_), None) => self.catalogue.topology.revision.saturating_add(1),
             (DeclaredSpec::Queue(_) | DeclaredSpec::Topic(_), _) => 0,
         };
-        let placed = Placed {
+        Placed {
             address: Arc::new(address.clone()),
             uid: declared.uid.clone(),
             generation: declared.generation,
@@ -139,9 +148,7 @@ impl<'a> PendingChange<'a> {
             history: permitted.history,
             barred: permitted.barred,
             born,
-        };
-        if old.as_deref() != Some(&placed) {
-            self.put(address, Some(Arc::new(placed)));
+            role: old.as_ref().and_then(|old| old.role.clone()),
         }
     }
 
@@ -160,7 +167,13 @@ impl<'a> PendingChange<'a> {
         if let Some(placed) = &placed {
             index.add(placed);
         }
-        (self.catalogue.topology).reindex_waiting(old.as_deref(), placed.as_deref());
+        let topology = &mut self.catalogue.topology;
+        for it in old.iter().chain(&placed) {
+            topology
+                .links
+                .note_change(it, topology.revision.saturating_add(1));
+        }
+        topology.reindex_waiting(old.as_deref(), placed.as_deref());
         let mut unbound = self.catalogue.rebind(address, old.as_deref());
         self.unbound.append(&mut unbound);
         self.before.entry(address.clone()).or_insert(old);
@@ -349,7 +362,9 @@ fn told(catalogue: &Catalogue, before: &Before, address: &Address) -> Told {
     let is_news = |lane: &Lane| {
         let known = old.and_then(|old| Some((old, old.lane(lane.log)?)));
         known.is_none_or(|(old, old_lane)| {
-            compile::spec(&old_scene, old, old_lane.part) != compile::spec(&scene, new, lane.part)
+            old.role != new.role
+                || compile::spec(&old_scene, old, old_lane.part)
+                    != compile::spec(&scene, new, lane.part)
         })
     };
     told.news = new.lanes().filter(is_news).collect();

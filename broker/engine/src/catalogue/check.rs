@@ -202,7 +202,7 @@ fn queue(address: &Address, queue: &DeclaredQueue) -> Result<(), Refusal> {
     bindings(address, &queue.bindings)
 }
 
-fn bindings(address: &Address, bindings: &[DeclaredBinding]) -> Result<(), Refusal> {
+pub(super) fn bindings(address: &Address, bindings: &[DeclaredBinding]) -> Result<(), Refusal> {
     if bindings.len() > BINDINGS_MAX {
         let message = format!("are {}, more than {BINDINGS_MAX}", bindings.len());
         return Err(wrong(address, "bindings", message));

@@ -1,6 +1,7 @@
 //! Translates declared objects into the commands that data shards get, with log ids instead of
 //! names. The log ids come from the objects that the declaration refers to.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -60,6 +61,12 @@ pub(super) fn command(scene: &Scene<'_>, placed: &Placed, lane: Lane) -> Command
         Part::Queue | Part::Partition(_) => None,
     };
     let address = address.unwrap_or_else(|| Address::clone(&placed.address));
+    let index = match lane.part {
+        Part::Queue => 0,
+        Part::Dead => 1,
+        Part::Partition(number) => number as usize,
+    };
+    let role = placed.role.as_ref().map(|it| Box::new(it.of_log(index)));
     match spec(scene, placed, lane.part) {
         None => Command::Freeze { log, revision },
         Some(LogSpec::Queue { spec, dead_letters }) => Command::ConfigureQueue {
@@ -68,6 +75,7 @@ pub(super) fn command(scene: &Scene<'_>, placed: &Placed, lane: Lane) -> Command
             revision,
             spec,
             dead_letters,
+            role,
         },
         Some(LogSpec::Partition { number, spec }) => Command::ConfigurePartition {
             log,
@@ -75,6 +83,7 @@ pub(super) fn command(scene: &Scene<'_>, placed: &Placed, lane: Lane) -> Command
             partition: number,
             revision,
             spec,
+            role,
         },
     }
 }

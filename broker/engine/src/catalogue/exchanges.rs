@@ -10,6 +10,7 @@ mod listeners;
 mod problems;
 mod routing;
 
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -102,6 +103,27 @@ impl Topology {
             self.client_routes.remove(&binding);
             self.routes.insert(binding);
         }
+    }
+
+    /// Replaces the clients' bindings to a destination. Returns true if that changes any.
+    pub(super) fn set_client_routes(
+        &mut self,
+        destination: &Address,
+        wanted: &BTreeSet<&Arc<ExchangeBinding>>,
+    ) -> bool {
+        let gone = self
+            .client_routes_to(destination)
+            .filter(|it| !wanted.contains(it));
+        let gone = Vec::from_iter(gone.cloned());
+        let new = Vec::from_iter(wanted.iter().filter(|it| !self.routes.contains(it)));
+        for binding in &gone {
+            self.remove_route(binding);
+        }
+        for binding in &new {
+            self.client_routes.insert(Arc::clone(binding));
+            self.routes.insert(Arc::clone(binding));
+        }
+        !(gone.is_empty() && new.is_empty())
     }
 
     fn remove_route(&mut self, binding: &Arc<ExchangeBinding>) {

@@ -91,7 +91,9 @@ impl History {
             return None;
         }
         let is_last = |dated: &Dated| bindings.iter().all(|it| it.topic != dated.binding.topic);
-        history.next_period += u64::from(ended.iter().any(is_last));
+        history.next_period = history
+            .next_period
+            .saturating_add(ended.iter().any(is_last).into());
         removed.append(&mut ended);
         removed.drain(..removed.len().saturating_sub(REMOVED_BINDINGS_MAX));
         history.bindings = removed.into_iter().chain(present).chain(added).collect();
@@ -99,7 +101,7 @@ impl History {
     }
 
     /// The history of a queue. Bindings from before feature level 4 count as declared at time 0.
-    fn of(placed: &Placed) -> Self {
+    pub(super) fn of(placed: &Placed) -> Self {
         let mut history = placed.history.clone();
         for binding in placed.all_bindings() {
             if history.present(binding).is_none() {
@@ -154,7 +156,7 @@ impl History {
     }
 }
 
-fn without_start(binding: &DeclaredBinding) -> DeclaredBinding {
+pub(super) fn without_start(binding: &DeclaredBinding) -> DeclaredBinding {
     DeclaredBinding {
         start: BindingStart::default(),
         ..binding.clone()

@@ -239,6 +239,7 @@ mod tests {
             history: Default::default(),
             barred: Default::default(),
             born: 0,
+            role: None,
         })
     }
 

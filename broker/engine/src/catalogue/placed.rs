@@ -22,6 +22,7 @@ use super::starts::Starts;
 use super::subscriptions::Bars;
 use crate::codec::fields::numbered;
 use crate::exchange::DeclaredExchange;
+use crate::mirror::{LINKS_LEVEL, LinkRole};
 use crate::partitioner::Partitioner;
 use crate::rules::Ordering;
 
@@ -60,6 +61,8 @@ pub(super) struct Placed {
     /// The topology revision that created an exchange, which has no log id; 0 for other objects.
     #[serde(skip)]
     pub(super) born: u64,
+    #[serde(skip)]
+    pub(super) role: Option<Arc<LinkRole>>,
 }
 
 numbered! { struct Placed {
@@ -70,6 +73,7 @@ numbered! { struct Placed {
     40: history since RULES_LEVEL,
     160: barred since RULES_LEVEL,
     231: born since EXCHANGES_LEVEL,
+        600: role since LINKS_LEVEL,
 } }
 
 /// The shards and logs of an object.

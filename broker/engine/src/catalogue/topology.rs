@@ -17,6 +17,7 @@ use sha2::{Digest, Sha256};
 use super::clients::Origin;
 use super::declared::DeclaredBinding;
 use super::exchanges::ListenerEntry;
+use super::links::LinkTable;
 use super::objects::Objects;
 use super::placed::{Object, Part, Placed, PlacedState};
 use super::problem::{self, Problem};
@@ -24,6 +25,7 @@ use super::references::Reference;
 use super::restored::WaitingBinding;
 use crate::codec::fields::numbered;
 use crate::exchange::{BindingIndex, ExchangeBinding, SharedSet};
+use crate::mirror::LINKS_LEVEL;
 use crate::restored::{RENUMBER_LEVEL, Restored};
 
 /// SHA-256 of the text of a topology file.
@@ -67,6 +69,8 @@ pub struct Topology {
     /// True if no orphan expires until `Resume`, because one had expired at a restore.
     #[serde(skip)]
     pub(super) keeps_orphans: bool,
+    #[serde(skip)]
+    pub(super) links: LinkTable,
     /// Computed, not stored.
     #[serde(skip)]
     pub(super) waiting_bindings: SharedSet<WaitingBinding>,
@@ -82,6 +86,7 @@ numbered! { struct Topology {
     271: hold_revision since BACKUP_LEVEL,
     341: renumbered_at since RENUMBER_LEVEL,
     342: keeps_orphans since RENUMBER_LEVEL,
+        600: links since LINKS_LEVEL,
 } }
 
 impl Topology {

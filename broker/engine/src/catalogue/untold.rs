@@ -1,14 +1,16 @@
 //! Computes the changes that data shards have not applied yet.
 
+use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use millrace_types::{Address, LogId, ShardId};
+use millrace_types::{Address, LogId, Refusal, ShardId};
 
 use super::Catalogue;
 use super::compile;
 use super::topology::Scene;
 use crate::command::Command;
+use crate::refusal;
 use crate::restored::HoldStage;
 
 /// A log with a change that its shard has not applied yet.
@@ -28,6 +30,30 @@ impl Untold {
 }
 
 impl Catalogue {
+    pub(super) fn shard_configured(
+        &mut self,
+        shard: ShardId,
+        revision: u64,
+    ) -> Result<bool, Refusal> {
+        let topology = &mut self.topology;
+        let known = (1..=topology.data_shards).contains(&shard.get());
+        if !known || revision > topology.revision {
+            return Err(refusal::invalid(format!(
+                "shard {shard} cannot be at revision {revision}: there are {} data shards and \
+                 the topology is at {}",
+                topology.data_shards, topology.revision
+            )));
+        }
+        if revision <= topology.done(shard) {
+            return Ok(false);
+        }
+        topology.configured.insert(shard, revision);
+        self.removed
+            .retain(|(of, _), removed| *of != shard || *removed > revision);
+        self.index.done(shard, revision);
+        Ok(true)
+    }
+
     /// The logs of a data shard that changed after revision `applied`, in order of log id, starting
     /// after one. Returns at most `max` of them, and fewer at the end. When the shard has applied
     /// the commands that `command_for` returns for them, page by page, it has applied everything up
@@ -103,6 +129,7 @@ impl Catalogue {
         let commands = untold.iter().filter_map(|log| self.command_for(shard, log));
         let first = self.empty_command(shard, applied).into_iter();
         let first = first.chain(self.hold_command(applied, HoldStage::Held));
+        let first = first.chain(self.fence_command(applied));
         let last = self.hold_command(applied, HoldStage::Ended);
         let all = first.chain(commands).chain(last);
         all.chain([Command::Configured { revision }]).collect()

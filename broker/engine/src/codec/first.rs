@@ -107,6 +107,7 @@ impl From<ConfigureQueue> for Command {
             revision: old.revision,
             spec: old.spec.into(),
             dead_letters: old.dead_letters,
+            role: None,
         }
     }
 }
@@ -150,6 +151,7 @@ impl From<ConfigurePartition> for Command {
             partition: old.partition,
             revision: old.revision,
             spec: old.spec.into(),
+            role: None,
         }
     }
 }

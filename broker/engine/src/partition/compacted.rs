@@ -151,7 +151,7 @@ impl Partition {
 
     /// Joins the spans that a pass has read, so that their number follows the messages that are
     /// left, and not those that were ever stored.
-    fn join_spans(&mut self, scanned: &Range<Offset>) {
+    pub(super) fn join_spans(&mut self, scanned: &Range<Offset>) {
         let part = |max: Option<u64>, parts| max.map_or(u64::MAX, |max| max / parts);
         let bounds = JoinBounds {
             messages: part(self.spec.messages_max, JOINED_PARTS),

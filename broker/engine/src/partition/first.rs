@@ -41,6 +41,7 @@ impl From<PartitionV1> for Partition {
             compacted: Compacted::default(),
             arrivals: Default::default(),
             kept_since: None,
+            link: None,
             undecided: Default::default(),
         }
     }

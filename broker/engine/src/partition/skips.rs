@@ -49,6 +49,19 @@ impl Skips {
         lost.map(|skip| skip.start.max(from))
     }
 
+    /// The skipped parts of a range.
+    pub(crate) fn within(&self, offsets: &Range<Offset>) -> impl Iterator<Item = Range<Offset>> {
+        let parts = self
+            .0
+            .iter()
+            .map(|it| it.start.max(offsets.start)..it.end.min(offsets.end));
+        parts.filter(|part| !part.is_empty())
+    }
+
+    pub(crate) fn forget_below(&mut self, first: Offset) {
+        self.0.retain(|skip| skip.end >= first);
+    }
+
     /// Number of offsets in a range that are not skipped.
     pub(crate) fn count(&self, offsets: &Range<Offset>) -> u64 {
         let within = |skip: &Range<Offset>| {

@@ -99,6 +99,15 @@ impl Queue {
         if self.frozen {
             return not_now(refusal::orphaned(&self.address));
         }
+        if let Some(link) = &self.link {
+            let checked = match way.waits() {
+                true => link.role.check_reachable(&self.address),
+                false => link.role.check_writable(&self.address),
+            };
+            if let Err(refusal) = checked {
+                return not_now(refusal);
+            }
+        }
         if self.paused().stops_publishing() {
             return not_now(refusal::paused(&self.address));
         }
@@ -122,6 +131,7 @@ impl Queue {
         if self.frozen {
             return Err(refusal::orphaned(&self.address));
         }
+        self.check_writable()?;
         if self.paused().stops_publishing() {
             return Err(refusal::paused(&self.address));
         }
@@ -324,7 +334,7 @@ impl Queue {
     /// How much the queue still accepts on a way.
     #[must_use]
     pub fn room(&self, way: Way) -> Room {
-        if self.frozen || self.paused().stops_publishing() {
+        if self.is_resting() || self.paused().stops_publishing() {
             return Room {
                 messages: 0,
                 bytes: 0,

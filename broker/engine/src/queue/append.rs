@@ -52,7 +52,7 @@ impl Queue {
             )));
         }
         let outcome = match step.batch {
-            None if self.frozen => return Outcome::Refused(refusal::orphaned(&self.address)),
+            None if self.is_resting() => return Outcome::Refused(refusal::orphaned(&self.address)),
             None => Outcome::Done,
             Some(batch) => match self.admit_moved(Way::Copy, batch) {
                 Ok(()) => self.enter(Way::Copy, batch, stamp, changes),

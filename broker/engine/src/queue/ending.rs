@@ -26,7 +26,7 @@ impl Queue {
     }
 
     /// Frees the bodies of neighbours that the ledger has discarded together.
-    fn free_run(&mut self, offsets: Range<Offset>, exit: Exit) {
+    pub(super) fn free_run(&mut self, offsets: Range<Offset>, exit: Exit) {
         self.count(exit, offsets.start.until(offsets.end));
         self.notes().removed.push(offsets);
     }
@@ -38,6 +38,11 @@ impl Queue {
     }
 
     pub(crate) fn manage(&mut self, change: &Change, stamp: Stamp) -> Outcome {
+        if !matches!(change, Change::Arrived { .. } | Change::TakeBack { .. })
+            && let Err(refusal) = self.check_writable()
+        {
+            return Outcome::Refused(refusal);
+        }
         match change {
             Change::Send { to, offsets } => self.send(*to, offsets, stamp),
             Change::Arrived { to, number } => self.arrived_at(*to, *number),

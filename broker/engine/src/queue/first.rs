@@ -62,6 +62,7 @@ impl From<QueueV1> for Queue {
             is_abandoned: false,
             awaits_consumer: false,
             kept_since: None,
+            link: None,
             is_on_hold: false,
             is_stopped: old.frozen,
             unfinished: false,

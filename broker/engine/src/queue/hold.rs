@@ -6,18 +6,19 @@ use alloc::vec::Vec;
 use millrace_types::{Elapsed, Offset, Wall, mutant};
 
 use super::Queue;
+use crate::mirror::Demotion;
 use crate::restored::HoldStage;
 
 impl Queue {
     /// Tells a new or decoded queue about the hold of its shard.
-    pub(crate) const fn set_hold(&mut self, stage: HoldStage) {
+    pub(crate) fn set_hold(&mut self, stage: HoldStage) {
         self.is_on_hold = matches!(stage, HoldStage::Held);
         self.update_stopped();
     }
 
-    /// Has to follow every change of `frozen`.
-    pub(crate) const fn update_stopped(&mut self) {
-        self.is_stopped = self.frozen || self.is_on_hold;
+    /// Has to follow every change of `frozen` and of the role.
+    pub(crate) fn update_stopped(&mut self) {
+        self.is_stopped = self.frozen || self.is_on_hold || self.has_reached(Demotion::Draining);
     }
 
     /// Follows the beginning or the end of the shard's hold.
@@ -29,7 +30,9 @@ impl Queue {
 
     /// Gives the next message an offset of at least `first`, because later ones may be lost.
     pub(crate) fn skip_offsets(&mut self, first: Offset) {
-        self.ledger.skip_to(first);
+        if !self.link.as_mut().is_some_and(|it| it.defers_jump(first)) {
+            self.ledger.skip_to(first);
+        }
     }
 
     /// Keeps the messages that have expired by this time, or none.

@@ -8,6 +8,7 @@
 //!
 //! A message that is none of these is settled, so no set of settled offsets is needed.
 
+mod alive;
 mod entering;
 mod exception;
 mod followers;

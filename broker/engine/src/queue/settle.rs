@@ -141,6 +141,7 @@ impl Queue {
     fn settle_late(&mut self, settlement: &Settlement, stamp: Stamp) -> Result<(), Refusal> {
         let Settlement { held, settle, .. } = settlement;
         let (held, now) = (*held, stamp.elapsed);
+        self.check_writable().map_err(|_| self.stale(held))?;
         let counts = |it: &Exception| it.policy == FailurePolicy::Count && !it.is_parked;
         match (settle, self.ledger.exception(held.offset).copied()) {
             (Settle::Accept, Some(_)) => self.free(held.offset, Exit::Accepted),

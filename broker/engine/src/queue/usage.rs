@@ -11,6 +11,7 @@ use millrace_types::{Elapsed, ErrorCode, Refusal, SessionId};
 
 use super::Queue;
 use crate::command::{Sharing, Usage};
+use crate::mirror::Demotion;
 use crate::outcome::Outcome;
 use crate::refusal;
 use crate::shared_subscription::GROUP_UNUSED_MS;
@@ -88,7 +89,7 @@ impl Queue {
     pub(super) fn consumer_gone(&mut self, now: Elapsed) {
         match self.sessions.has_consumers() {
             true => {}
-            false if self.spec.rules.auto_delete && !self.is_on_hold => self.abandon(),
+            false if self.spec.rules.auto_delete && !self.is_kept() => self.abandon(),
             false => {
                 self.awaits_consumer = self.spec.rules.auto_delete;
                 self.begin_unused(now);
@@ -126,8 +127,13 @@ impl Queue {
         let rules = &self.spec.rules;
         let return_ms = (self.awaits_consumer && rules.auto_delete).then_some(CONSUMER_RETURN_MS);
         let ttl_ms = rules.unused_ttl_ms.into_iter().chain(return_ms).min();
-        let ttl_ms = ttl_ms.filter(|_| !self.is_on_hold);
+        let ttl_ms = ttl_ms.filter(|_| !self.is_kept());
         self.unused_until = ttl_ms.map(|ttl_ms| now.plus_millis(ttl_ms));
+    }
+
+    /// True while consumers have no reason to come, or to stay.
+    fn is_kept(&self) -> bool {
+        self.is_on_hold || self.has_reached(Demotion::Draining)
     }
 
     fn abandon(&mut self) {

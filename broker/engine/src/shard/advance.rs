@@ -22,7 +22,7 @@ impl Shard {
             return Outcome::Done;
         };
         let is_cleared = |log: &LogId| {
-            let queue = self.queue(*log).filter(|queue| !queue.is_frozen());
+            let queue = self.queue(*log).filter(|queue| !queue.is_resting());
             let place = queue.and_then(|it| Some((it.revision(), it.cursor(partition)?)));
             place.is_some_and(|(revision, at)| at < scan.to && scan.clears(*log, revision, at))
         };

@@ -128,7 +128,13 @@ impl Shard {
             return Err(Refusal::new(ErrorCode::StaleDelivery, text));
         }
         self.check_inputs(&commit.inputs)?;
+        if let Some(links) = &self.links {
+            for (address, share) in &commit.shares {
+                links.check_log(address, share.target.log)?;
+            }
+        }
         if let Some(cursors) = &commit.cursors {
+            self.check_unsealed(&cursors.cursors).map_err(of_cursors)?;
             self.groups.check_input(cursors).map_err(of_cursors)?;
         }
         self.commits.check_room(&self.outbox, commit)

@@ -33,6 +33,7 @@ impl Shard {
                 partition,
                 revision,
                 spec,
+                role,
             } => {
                 let configuration = PartitionConfiguration {
                     topic: address,
@@ -41,6 +42,9 @@ impl Shard {
                     spec,
                 };
                 self.configure_partition(*log, &configuration, changes);
+                if let Some(partition) = own(&mut self.partitions, *log) {
+                    partition.set_role(role.as_deref(), *revision);
+                }
             }
             Command::Freeze { log, revision } => self.freeze_log(*log, *revision, changes),
             Command::Remove { log, revision } => self.remove(*log, *revision, changes),
@@ -59,6 +63,7 @@ impl Shard {
             revision,
             spec,
             dead_letters,
+            role,
         } = command
         else {
             return;
@@ -69,7 +74,7 @@ impl Shard {
             spec: self.specs.share(spec),
             dead_letters: *dead_letters,
         };
-        let (log, now) = (*log, self.stamp);
+        let (log, now, first) = (*log, self.stamp, self.first_offset);
         if let Some(old) = self.queues.get(&log) {
             self.topic_index.remove(log, old.spec());
         } else {
@@ -84,6 +89,7 @@ impl Shard {
             self.queues.insert(log, Arc::new(queue));
         }
         self.on_queue(log, changes, |queue, _| {
+            queue.set_role(role.as_deref(), *revision, first);
             queue.configure(&configuration, now);
             Outcome::Done
         });

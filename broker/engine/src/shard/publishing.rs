@@ -71,8 +71,9 @@ impl Shard {
         changes: &mut Changes,
     ) -> Outcome {
         let before = self.dedup_ids_of(log);
-        let outcome = self.on_queue(log, changes, |queue, _| {
-            Outcome::Numbered(also.map_or(0, |also| queue.purge_with(also)))
+        let outcome = self.on_queue(log, changes, |queue, _| match queue.check_writable() {
+            Ok(()) => Outcome::Numbered(also.map_or(0, |also| queue.purge_with(also))),
+            Err(refusal) => Outcome::Refused(refusal),
         });
         self.recount(log, before);
         outcome

@@ -22,6 +22,7 @@ use crate::group::{GroupMap, GroupTable};
 use crate::guard::ClockGuard;
 use crate::held::HeldBodies;
 use crate::last_values::LastValueTable;
+use crate::mirror::{LINKS_LEVEL, ShardLinks};
 use crate::outbox::{Delays, OUTBOX_LEVEL, Outbox};
 use crate::partition::Partition;
 use crate::producers::OrderedProducers;
@@ -78,6 +79,8 @@ pub struct FrozenShard {
     pub(super) hold: HoldStage,
     #[serde(skip)]
     pub(super) first_offset: Offset,
+    #[serde(skip)]
+    pub(super) links: Option<Arc<ShardLinks>>,
 }
 
 numbered! { struct FrozenShard {
@@ -98,6 +101,7 @@ numbered! { struct FrozenShard {
     420: commits since TRANSACTIONS_LEVEL,
     500: transactions since TRANSACTIONS_LEVEL,
     501: participations since TRANSACTIONS_LEVEL,
+        600: links since LINKS_LEVEL,
 } }
 
 impl FrozenShard {
@@ -135,7 +139,7 @@ impl FrozenShard {
         shard.outbox = self.outbox;
         shard.delays = self.delays.thaw()?;
         shard.commits = self.commits.thaw();
-        shard.cuts = self.cuts;
+        (shard.cuts, shard.links) = (self.cuts, self.links);
         shard.first_offset = self.first_offset;
         self.producers.check()?;
         shard.producers = self.producers;

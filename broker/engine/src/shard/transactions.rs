@@ -98,6 +98,7 @@ impl Shard {
         cursors: &GroupCursors,
     ) -> Result<Outcome, Refusal> {
         self.participations.check(ticket)?;
+        self.check_unsealed(cursors)?;
         let all = self.groups.stage(group, ticket, by, cursors)?;
         self.participations
             .join(ticket)

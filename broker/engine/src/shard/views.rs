@@ -195,6 +195,7 @@ impl Shard {
             last_values: self.last_values.clone(),
             cuts: self.cuts.clone(),
             first_offset: self.first_offset,
+            links: self.links.clone(),
         }
     }
 

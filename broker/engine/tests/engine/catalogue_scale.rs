@@ -310,6 +310,7 @@ fn learn(known: &mut Known, command: Command) {
             revision: 0,
             spec,
             dead_letters,
+            role: None,
         },
         Command::ConfigurePartition {
             log,
@@ -323,6 +324,7 @@ fn learn(known: &mut Known, command: Command) {
             partition,
             revision: 0,
             spec,
+            role: None,
         },
         other => other,
     };

@@ -156,6 +156,7 @@ fn a_queue_cannot_become_a_partition() {
         partition: 0,
         revision: 9,
         spec: partition_spec(),
+        role: None,
     };
     assert_eq!(refused(&bench.apply(partition)), ErrorCode::InvalidArgument);
 }

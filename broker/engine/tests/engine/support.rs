@@ -96,6 +96,7 @@ pub(crate) fn configure_to(
         revision,
         spec,
         dead_letters,
+        role: None,
     }
 }
 
@@ -106,6 +107,7 @@ pub(crate) fn configure_partition(revision: u64, spec: PartitionSpec) -> Command
         partition: 0,
         revision,
         spec,
+        role: None,
     }
 }
 

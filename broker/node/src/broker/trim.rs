@@ -36,6 +36,10 @@ impl Broker {
     ) -> Result<Offset, Refusal> {
         self.find_partition(address, partition).await?;
         let (shard, log) = self.partition(address, partition)?;
+        let view = self.node.catalogue.view.borrow().clone();
+        if let Some(role) = view.topology()?.role(address) {
+            role.check_writable(address)?;
+        }
         let facts = self.node.log_facts(shard, vec![log]).await?;
         let facts = facts.first().and_then(|(_, facts)| facts.partition());
         let facts = facts.ok_or_else(gone)?;

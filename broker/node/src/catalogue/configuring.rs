@@ -42,7 +42,8 @@ pub(crate) struct Round {
 enum NextPortion {
     /// The first offset of a shard that has lost its data, before any log is created.
     Empty,
-    /// The hold of a restored cluster, which has to cover every queue from its creation on.
+    /// The hold of a restored cluster, which has to cover every queue from its creation on, and the
+    /// fence of links.
     Hold,
     /// The changes of the logs after this one. The configuration of a log is read from the
     /// catalogue only when it is sent: a log that changes during the round may be sent twice, but
@@ -115,8 +116,10 @@ impl Round {
         }
         if matches!(self.next, NextPortion::Hold) {
             self.next = NextPortion::Changes { after: None };
-            if let Some(command) = hold(HoldStage::Held) {
-                return vec![command];
+            let fence = catalogue.fence_command(self.revisions.start);
+            let portion = Vec::from_iter(hold(HoldStage::Held).into_iter().chain(fence));
+            if !portion.is_empty() {
+                return portion;
             }
         }
         while let NextPortion::Changes { after } = self.next {

@@ -242,7 +242,7 @@ fn matchers(topic: &BoundTopic) -> Result<Vec<(Matcher, FilterTimes)>, FilterErr
 
 async fn ask(node: &Node, shard: ShardId, queue: LogId) -> Result<Option<Bound>, Refusal> {
     node.ask(shard, move |shard| {
-        let queue = shard.queue(queue).filter(|queue| !queue.is_frozen())?;
+        let queue = shard.queue(queue).filter(|queue| !queue.is_resting())?;
         let topics = queue.spec().bindings.iter();
         Some(Bound {
             address: queue.address().clone(),
@@ -259,7 +259,7 @@ async fn ask(node: &Node, shard: ShardId, queue: LogId) -> Result<Option<Bound>,
 /// The revision of a queue's configuration, and its room.
 async fn look(node: &Node, shard: ShardId, queue: LogId) -> Result<Option<(u64, Room)>, Refusal> {
     node.ask(shard, move |shard| {
-        let queue = shard.queue(queue).filter(|queue| !queue.is_frozen())?;
+        let queue = shard.queue(queue).filter(|queue| !queue.is_resting())?;
         Some((queue.revision(), queue.room(Way::Copy)))
     })
     .await

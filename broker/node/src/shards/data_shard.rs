@@ -31,6 +31,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use millrace_engine::command::{Command, Entry};
+use millrace_engine::mirror::MirrorChange;
 use millrace_engine::outbox::OutboxChange;
 use millrace_engine::outcome::{Delivery, Effect, Outcome};
 use millrace_engine::{Ahead, DecodeError, Shard};
@@ -307,6 +308,7 @@ impl DataShard {
                 self.work.waking.add(*queue);
             }
             Command::PublishMany { parts } => self.note_parts(parts, outcome),
+            Command::Mirror { .. } => self.note_mirrored(command),
             Command::Advance { partition, .. } => {
                 let cursor_of = |queue| self.shard().queue(queue)?.cursor(*partition);
                 (self.node.catalogue.logs).set_cursors(*partition, self.id, cursor_of);
@@ -532,6 +534,19 @@ impl DataShard {
             // Do this first, so that pumps can always find out what has arrived in the queue.
             self.publish_departed(log);
             self.node.catalogue.logs.remove(log);
+        }
+    }
+
+    #[inline(never)]
+    fn note_mirrored(&mut self, command: &Command) {
+        match command.mirror_change() {
+            Some(MirrorChange::Append(it)) if self.publish_extent(it.log) => {
+                self.work.waking.add(it.log);
+            }
+            Some(MirrorChange::Queue(it)) if self.shard().queue(it.log).is_some() => {
+                self.publish_log(it.log);
+            }
+            _ => {}
         }
     }
 

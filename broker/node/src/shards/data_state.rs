@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use millrace_engine::Shard;
 use millrace_engine::command::{Command, Entry, PublishPart};
+use millrace_engine::mirror::MirrorChange;
 use millrace_engine::outcome::{BodyChange, Effect, Outcome};
 use millrace_storage::{EncodeSnapshot, Store};
 use millrace_types::{Count, Elapsed, LogId, LogIndex, Offset, Wall};
@@ -30,8 +31,11 @@ impl DataState {
         entry: &Entry,
         body: Bytes,
     ) -> (Outcome, Vec<Effect>) {
-        let applied = self.shard.apply(index, entry);
+        let mut applied = self.shard.apply(index, entry);
         let mut part = 0;
+        if let Command::Mirror { .. } = entry.command {
+            self.store_mirrored(index, &entry.command, &body, &mut applied.bodies);
+        }
         for change in applied.bodies {
             match change {
                 BodyChange::Store { log, offsets } => {
@@ -40,7 +44,7 @@ impl DataState {
                     // Only the stored times of a topic never go back.
                     let stored_at = match entry.guard.ahead_ms {
                         1.. if self.shard.queue(log).is_some() => self.shard.time_of_day(),
-                        _ => entry.stamp.wall,
+                        _ => self.shard.stored_time(log, entry.stamp.wall),
                     };
                     let (store, first) = (&self.store, offsets.start);
                     let records = match (&entry.command, &applied.outcome) {
@@ -63,6 +67,43 @@ impl DataState {
             }
         }
         (applied.outcome, applied.effects)
+    }
+
+    /// Stores the runs of an append that was applied, and takes them out of `changes`.
+    #[inline(never)]
+    fn store_mirrored(
+        &self,
+        index: LogIndex,
+        command: &Command,
+        body: &Bytes,
+        changes: &mut Vec<BodyChange>,
+    ) {
+        let Some(MirrorChange::Append(append)) = command.mirror_change() else {
+            return;
+        };
+        let (all, mut rest) = (changes.len(), &body[..]);
+        changes.retain(|it| !matches!(it, BodyChange::Store { log, .. } if *log == append.log));
+        for run in append.runs.iter().take(all - changes.len()) {
+            let (own, later) = rest.split_at(run.batch.bytes.try_into().unwrap_or(usize::MAX));
+            // The body may be a slice of a larger buffer, which would stay in memory uncounted.
+            let (log, records) = (append.log, Bytes::copy_from_slice(own));
+            let append_run = match run.batch.is_packed {
+                true => Store::append_packed,
+                false => Store::append,
+            };
+            append_run(
+                &self.store,
+                log,
+                run.first,
+                run.stored_at,
+                run.batch.count,
+                records,
+            );
+            if own.len() == body.len() {
+                self.offer_link(log, run.first, index, body);
+            }
+            rest = later;
+        }
     }
 
     /// Lets a large batch of a topic stay where the journal has written it. Messages of queues and

@@ -29,8 +29,10 @@ pub(crate) fn trim_to(
 /// Whether retention can ever remove anything from the partition.
 pub(crate) fn has_bounds(partition: &Partition) -> bool {
     let spec = partition.spec();
-    let bounded =
-        spec.age_ms_max.is_some() || spec.bytes_max.is_some() || spec.messages_max.is_some();
+    let bounded = spec.age_ms_max.is_some()
+        || spec.bytes_max.is_some()
+        || spec.messages_max.is_some()
+        || partition.source_first().is_some();
     bounded && !partition.is_frozen() && partition.first() < partition.end()
 }
 
@@ -62,6 +64,7 @@ mod tests {
             partition: 0,
             revision: 1,
             spec,
+            role: None,
         };
         apply(&mut shard, configure, Wall::from_millis(1));
         publish(&mut shard, count, Wall::from_millis(1));

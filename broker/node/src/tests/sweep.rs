@@ -101,6 +101,7 @@ async fn a_removed_log_that_a_late_leader_makes_again_is_removed_again() {
         revision,
         spec,
         dead_letters: millrace_engine::spec::DeadLetters::Waiting,
+        role: None,
     };
     let made = running.broker.node.start(shard, late, Bytes::new());
     in_time(made.answer()).await.unwrap();

@@ -83,6 +83,7 @@ impl MemoryState {
             revision: 1,
             spec,
             dead_letters: DeadLetters::Dropped,
+            role: None,
         };
         state.apply(configure).ok().map(|_| state)
     }

@@ -128,6 +128,22 @@ impl Catalogue {
         Ok(self.change_for_client(now, |change| change.rebound(unbound)))
     }
 
+    /// Those bindings of a link's source whose exchanges this cluster has.
+    pub(in super::super) fn check_followed_routes<'a>(
+        &self,
+        all: &'a [Arc<ExchangeBinding>],
+    ) -> Result<BTreeSet<&'a Arc<ExchangeBinding>>, Refusal> {
+        all.iter().try_for_each(|binding| binding.check())?;
+        let usable = all
+            .iter()
+            .filter(|it| self.topology.exchange(&it.source).is_some());
+        let new = usable
+            .clone()
+            .filter(|it| !self.topology.routes.contains(it));
+        self.check_route_room(&new.collect())?;
+        Ok(usable.collect())
+    }
+
     fn check_unchanged(
         &self,
         made: &[Arc<ExchangeBinding>],

@@ -66,6 +66,7 @@ impl From<FirstPlaced> for Placed {
             history: Default::default(),
             barred: Default::default(),
             born: 0,
+            role: None,
         }
     }
 }

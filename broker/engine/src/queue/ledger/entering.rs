@@ -58,6 +58,27 @@ impl Ledger {
         first
     }
 
+    /// As `append`, for marks that a queue of another cluster has computed.
+    pub(in crate::queue) fn append_marked(&mut self, entering: &Entering<'_>) {
+        let (first, batch) = (self.end, entering.batch);
+        self.add_to_spans(entering);
+        self.end = first.plus(u64::from(batch.count));
+        if batch.marks.is_empty() {
+            return;
+        }
+        let is_ordered = entering.spec.rules.ordering == Ordering::Key;
+        if is_ordered && let Some(keys) = batch.marks.keys() {
+            self.spans.add_keys(keys);
+        }
+        for at in 0..batch.count {
+            let offset = first.plus(u64::from(at));
+            let mut mark = self.keep_in_line(offset, batch.marks.get(at), None, entering);
+            mark.priority *= u8::from(!is_ordered);
+            self.place(offset, &mark);
+        }
+        self.skip();
+    }
+
     fn add_to_spans(&mut self, entering: &Entering<'_>) {
         let Entering { batch, now, .. } = *entering;
         let single = [u32::try_from(batch.bytes).unwrap_or(u32::MAX)];

@@ -46,6 +46,7 @@ pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenShard, &[u8])> {
         hold: crate::HoldStage::Never,
         guard: Default::default(),
         held: Default::default(),
+        links: None,
         last_values: Default::default(),
         clients: Default::default(),
         outbox: Default::default(),

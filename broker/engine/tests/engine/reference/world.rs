@@ -94,6 +94,7 @@ impl World {
                 partition,
                 revision: 1,
                 spec,
+                role: None,
             });
         }
         for (log, spec, dead_letters) in world.queues() {

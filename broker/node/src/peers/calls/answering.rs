@@ -10,6 +10,7 @@ use millrace_engine::Way;
 use millrace_engine::catalogue::{CatalogueCommand, Roster};
 use millrace_engine::command::Command;
 use millrace_engine::commit::CommitStep;
+use millrace_engine::mirror::MirrorChange;
 use millrace_engine::outcome::Outcome;
 use millrace_storage::{Limits, ReadError, records};
 use millrace_types::{BATCH_MESSAGES_MAX, ErrorCode, LogId, NodeId, Offset, Refusal, ShardId};
@@ -247,6 +248,9 @@ impl Node {
 fn check_body(command: &Command, body: &[u8]) -> Result<(), Refusal> {
     if let Some(CommitStep::Decide(commit)) = command.commit_step() {
         return crate::held::check_records(commit.sizes.iter().copied(), body);
+    }
+    if let Some(MirrorChange::Append(append)) = command.mirror_change() {
+        return crate::mirror_check::check_framing(append, body);
     }
     let batch = match command {
         Command::Clients {

@@ -344,7 +344,7 @@ impl<'a> SharedStep<'a> {
 }
 
 fn place(shard: &Shard, queue: LogId, partition: LogId) -> Option<QueuePlace> {
-    let queue = shard.queue(queue).filter(|queue| !queue.is_frozen())?;
+    let queue = shard.queue(queue).filter(|queue| !queue.is_resting())?;
     let mut periods = queue.spec().bindings.iter().enumerate();
     let (period, cursor) =
         periods.find_map(|(at, topic)| Some((at, queue.cursor_in(topic, partition)?)))?;

@@ -22,6 +22,7 @@ pub(super) const fn is_configuration(command: &Command) -> bool {
             | Command::FinishPeriod { .. }
             | Command::Renumber { .. }
             | Command::Hold { .. }
+            | Command::Mirror { .. }
             | Command::Upgrade { .. }
     )
 }

@@ -189,7 +189,7 @@ fn data_command(kinds: &mut Kinds, command: &Command) {
         ],
         5: [
             Command::Renumber { .. }, Command::ExpireRestored, Command::Transaction { .. },
-            Command::Pick { .. },
+            Command::Pick { .. }, Command::Mirror { .. },
         ],
         3: [
             Command::OpenSession { lease_ms: Some(LEASE_UNTIMED), .. },
@@ -324,7 +324,7 @@ fn catalogue_command(kinds: &mut Kinds, command: &CatalogueCommand) {
             CatalogueCommand::Init { .. }, CatalogueCommand::Roster(_),
         ],
         2: [CatalogueCommand::ExpireOrphans],
-        5: [CatalogueCommand::BeginEmpty { .. }],
+        5: [CatalogueCommand::BeginEmpty { .. }, CatalogueCommand::Link { .. }],
         4: [
             CatalogueCommand::FileApplied { .. }, CatalogueCommand::Exchange { .. },
             CatalogueCommand::Cut { .. }, CatalogueCommand::Backup { .. },

@@ -1,0 +1,252 @@
+//! Describes an object at the source, and makes its mirror at the receiver. A standby gets the
+//! history of its source's bindings, so that both number their periods alike.
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::{mem, slice};
+
+use millrace_types::{Address, BINDINGS_MAX, ErrorCode, LogId, QUEUE_LOGS, Refusal, ShardId, Wall};
+use serde::{Deserialize, Serialize};
+
+use super::ClusterLink;
+use crate::catalogue::clients::within_call;
+use crate::catalogue::history::{History, REMOVED_BINDINGS_MAX};
+use crate::catalogue::placed::{Placed, PlacedState};
+use crate::catalogue::subscriptions::Bars;
+use crate::catalogue::{
+    Catalogue, Declared, DeclaredBinding, DeclaredSpec, Origin, Reference, Topology, check,
+};
+use crate::exchange::ExchangeBinding;
+use crate::mirror::{LinkRole, MirrorFault, MirrorSource};
+use crate::refusal;
+
+/// A queue, topic or exchange as a source describes it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct SourceObject {
+    /// Its declaration, without the UID and generation of a resource.
+    #[serde(with = "crate::codec::complete")]
+    pub declared: Declared,
+    /// As `Topology::logs`.
+    pub logs: Vec<(ShardId, LogId)>,
+    /// Its role at the source.
+    pub role: LinkRole,
+    /// The bindings to stored topics that clients have made.
+    bindings: Vec<DeclaredBinding>,
+    /// Those from exchanges.
+    routes: Vec<Arc<ExchangeBinding>>,
+    history: History,
+    barred: Bars,
+}
+
+impl SourceObject {
+    /// The objects that it refers to, without the exchanges that only clients have bound it to.
+    #[must_use]
+    pub fn references(&self) -> Vec<Reference<'_>> {
+        self.declared.spec.references(&self.bindings)
+    }
+
+    /// Checks what `check::objects` does not see.
+    fn check(&self) -> Result<(), Refusal> {
+        let address = &self.declared.address;
+        check::size(slice::from_ref(&self.declared), &[])?;
+        let logs = match &self.declared.spec {
+            DeclaredSpec::Queue(_) => QUEUE_LOGS,
+            DeclaredSpec::Topic(topic) => topic.partitions as usize,
+            DeclaredSpec::Exchange(_) => 0,
+        };
+        let is_sound = logs == self.logs.len()
+            && !is_exclusive(&self.declared.spec)
+            && (address.is_queue() || self.bindings.is_empty())
+            && self.routes.iter().all(|it| it.destination == *address);
+        if !is_sound {
+            return Err(check::wrong(
+                address,
+                "description",
+                "of the source contradicts itself",
+            ));
+        }
+        let bindings = self.history.iter().count().max(self.bindings.len());
+        within_call(
+            "bindings",
+            bindings,
+            REMOVED_BINDINGS_MAX + 3 * BINDINGS_MAX,
+        )?;
+        let all = self.history.iter().map(|it| &it.binding);
+        all.chain(&self.bindings)
+            .try_for_each(|it| check::bindings(address, slice::from_ref(it)))
+    }
+}
+
+impl Topology {
+    /// An object for a link; `None` for an orphan and for the queue of one connection.
+    #[must_use]
+    pub fn source_object(&self, address: &Address) -> Option<SourceObject> {
+        let placed = self.objects.get(address)?;
+        let is_offered = placed.state == PlacedState::Active && !is_exclusive(&placed.spec);
+        is_offered.then(|| SourceObject {
+            declared: Declared {
+                uid: String::new(),
+                generation: 0,
+                ..declaration(placed)
+            },
+            logs: self.logs(address),
+            role: placed.role.as_deref().cloned().unwrap_or_default(),
+            bindings: placed.bindings.clone(),
+            routes: self.client_routes_to(address).cloned().collect(),
+            history: History::of(placed),
+            barred: placed.barred.clone(),
+        })
+    }
+}
+
+impl Catalogue {
+    /// Applies `LinkCommand::Follow`.
+    pub(super) fn follow(
+        &mut self,
+        link: &ClusterLink,
+        object: &SourceObject,
+        anew: bool,
+        now: Wall,
+    ) -> Result<bool, Refusal> {
+        let address = &object.declared.address;
+        let old = self.topology.objects.get(address).cloned();
+        object.check()?;
+        check_fit(link, object, old.as_deref())?;
+        let logs = Vec::from_iter(object.logs.iter().map(|(_, log)| *log));
+        let anew = anew && !logs.is_empty();
+        let known = old.as_ref().and_then(|it| it.role.as_ref()?.mirror());
+        let known = known.filter(|it| !anew && !it.logs.is_empty());
+        if known.is_some_and(|it| it.cluster != link.source_cluster || !logs.starts_with(&it.logs))
+        {
+            return Err(MirrorFault::SourceReplaced.refusal(address));
+        }
+        let declared = local_declaration(object, old.as_deref());
+        check::objects(self, slice::from_ref(&declared), &BTreeSet::new())?;
+        let routes = self.check_followed_routes(&object.routes)?;
+        let since = old
+            .as_ref()
+            .and_then(|it| it.role.as_ref()?.mirror())
+            .map_or(now, |it| it.since);
+        let source = Some(MirrorSource {
+            link: link.name.clone(),
+            cluster: link.source_cluster.clone(),
+            epoch: link.epoch,
+            logs,
+            since,
+            promoted: None,
+        });
+        let role = Some(Arc::new(LinkRole {
+            source,
+            demoted: None,
+        }));
+        let origin = old.as_ref().map_or(Origin::Client, |it| it.origin.clone());
+        let changed = self.change_for_client(now, |change| {
+            if anew {
+                change.put(address, None);
+            }
+            let mut new = Placed {
+                role,
+                ..change.placed_from(&declared, origin)
+            };
+            if address.is_queue() {
+                new = change.catalogue.bound_like(new, object, since);
+            }
+            if anew || old.as_deref() != Some(&new) {
+                change.put(address, Some(Arc::new(new)));
+            }
+            if change
+                .catalogue
+                .topology
+                .set_client_routes(address, &routes)
+            {
+                change.rebound(core::iter::empty());
+            }
+        });
+        Ok(changed)
+    }
+
+    /// Gives a standby the bindings of its source. Others that it declares count from `since`.
+    fn bound_like(&self, queue: Placed, object: &SourceObject, since: Wall) -> Placed {
+        let at_source = Placed {
+            spec: Arc::new(object.declared.spec.clone()),
+            bindings: object.bindings.clone(),
+            starts: Default::default(),
+            history: object.history.clone(),
+            barred: object.barred.clone(),
+            ..queue.clone()
+        };
+        let own = queue.spec.bindings();
+        let all = at_source.spec.bindings().iter().chain(&object.bindings);
+        let others = all.filter(|binding| !own.iter().any(|it| it.is_like(binding)));
+        let bindings = Vec::from_iter(others.map(crate::catalogue::history::without_start));
+        let all = own.iter().chain(&bindings);
+        let permitted = self.permit(&queue.address, Some(&at_source), all, since);
+        permitted.of(Placed { bindings, ..queue })
+    }
+}
+
+fn check_fit(
+    link: &ClusterLink,
+    object: &SourceObject,
+    old: Option<&Placed>,
+) -> Result<(), Refusal> {
+    let Declared { address, spec, .. } = &object.declared;
+    let why = match (old, spec) {
+        _ if !link.matches(address) || link.source_cluster.is_empty() => {
+            "the link does not select it"
+        }
+        _ if object.role.mirror().is_some() => "it is a mirror at the source, too",
+        (None, _) => return Ok(()),
+        (Some(old), _) if old.state != PlacedState::Active => {
+            return Err(refusal::orphaned(address));
+        }
+        (Some(old), _) if is_exclusive(&old.spec) => "it belongs to a connection here",
+        (Some(old), _) if mem::discriminant(&*old.spec) != mem::discriminant(spec) => {
+            "it is an exchange on one side, and a stored topic on the other"
+        }
+        (Some(old), DeclaredSpec::Topic(topic))
+            if old.origin != Origin::Client && old.object().partitioner != topic.partitioner =>
+        {
+            "it is declared with another partitioner here"
+        }
+        (Some(_), _) => return Ok(()),
+    };
+    let text = format!("{address} is not copied: {why}");
+    Err(Refusal::new(ErrorCode::DeclaredDifferently, text).with("address", format!("{address}")))
+}
+
+/// The settings of a local resource, or else the source's, with the partitions of both sides.
+fn local_declaration(object: &SourceObject, old: Option<&Placed>) -> Declared {
+    let of_resource = old.filter(|it| it.origin != Origin::Client);
+    let mut declared = of_resource.map_or_else(
+        || Declared {
+            uid: String::new(),
+            ..object.declared.clone()
+        },
+        declaration,
+    );
+    if let DeclaredSpec::Topic(topic) = &mut declared.spec {
+        let most = old
+            .map_or(0, |it| it.partitions().len())
+            .max(object.logs.len());
+        topic.partitions = u32::try_from(most).unwrap_or(u32::MAX);
+    }
+    declared
+}
+
+fn declaration(placed: &Placed) -> Declared {
+    Declared {
+        address: Address::clone(&placed.address),
+        uid: placed.uid.clone(),
+        generation: placed.generation,
+        wire: placed.wire.clone(),
+        spec: DeclaredSpec::clone(&placed.spec),
+    }
+}
+
+const fn is_exclusive(spec: &DeclaredSpec) -> bool {
+    matches!(spec, DeclaredSpec::Queue(queue) if queue.rules.owner.is_some())
+}

@@ -1,0 +1,22 @@
+//! The part of data shards in a link between two clusters: the roles of logs, the commands that
+//! fill mirrored topics and standby queues, and the facts by which both sides compare their logs.
+//! The links themselves are in the catalogue.
+
+mod append;
+mod change;
+mod facts;
+mod role;
+mod state;
+
+pub use append::{MIRROR_RUNS_MAX, MirrorAppend, MirrorRun};
+pub use change::{
+    BindingCursor, FailedMessage, GroupProgress, LinkFence, MirrorChange, ProgressPage,
+    QueueProgress,
+};
+pub(crate) use change::{PAGE_FAILED_MAX, PAGE_RANGES_MAX};
+pub use facts::{FormerSource, MirrorFacts, MirrorFault, SourceMark};
+pub use role::{Demoted, Demotion, LinkRole, MirrorSource, Promotion};
+pub(crate) use state::{LogLink, ShardLinks};
+
+/// Feature level from which on a cluster can be either side of a link.
+pub const LINKS_LEVEL: u32 = 5;
