@@ -328,3 +328,32 @@ fn the_longest_access_file_fits_into_an_environment_variable() {
 
     assert!(text.len() < VARIABLE_BYTES_MAX, "{} bytes", text.len());
 }
+
+#[test]
+fn a_provider_reaches_the_brokers_and_only_its_secret_is_mounted() {
+    let with = |oidc: Value| validated(&cluster(&json!({ "oidc": oidc }), json!({})), claimless());
+    let pod = |desired: &Desired| {
+        let objects = build::objects(desired);
+        let set = objects.iter().find(|it| it.kind == Kind::StatefulSet);
+        set.unwrap().body["spec"]["template"]["spec"].clone()
+    };
+    let public = with(json!({ "issuer": "https://id.test" }));
+    assert_eq!(file(&public).oidc.unwrap().provider.prefix, "oidc:");
+    assert_eq!(pod(&public), pod(&with(Value::Null)));
+
+    let desired = with(json!({ "issuer": "https://id.test", "clientSecretName": "sso" }));
+    let (pod, entry) = (pod(&desired), file(&desired).oidc.unwrap());
+    let last = |list: &Value| list.as_array().unwrap().last().unwrap().clone();
+    let (volume, mount) = (
+        last(&pod["volumes"]),
+        last(&pod["containers"][0]["volumeMounts"]),
+    );
+    assert_eq!(volume["name"], mount["name"]);
+    assert_eq!(volume["secret"]["secretName"], "sso");
+    assert_eq!(volume["secret"]["optional"], true);
+    let path = [&mount["mountPath"], &volume["secret"]["items"][0]["path"]];
+    assert_eq!(
+        entry.client_secret_file,
+        Some(path.map(|it| it.as_str().unwrap()).join("/"))
+    );
+}

@@ -8,11 +8,12 @@ import { createInterface } from "node:readline";
 import * as actions from "./actions.js";
 import { closeBrowser, problems } from "./browser.js";
 import * as content from "./content.js";
+import * as people from "./people.js";
 import * as refusals from "./refusals.js";
 import * as tour from "./tour.js";
 import * as usage from "./usage.js";
 
-const steps = { ...actions, ...content, ...refusals, ...tour, ...usage };
+const steps = { ...actions, ...content, ...people, ...refusals, ...tour, ...usage };
 
 for await (const line of createInterface({ input: process.stdin })) {
   const command = JSON.parse(line);

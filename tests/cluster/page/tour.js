@@ -28,6 +28,7 @@ const LISTS = {
   topics: "topics",
   groups: "groups",
   "dead-letters": "dead-letters",
+  transactions: "transactions",
   route: "route",
   connections: "connections",
   sessions: "sessions",
@@ -112,12 +113,13 @@ export async function readVerdict({ noun, name }) {
   }, paths);
 }
 
-async function inspect(page, state, name) {
+export async function inspect(page, state, name) {
   const note = (text) => problems.push(`${state}/${name}: ${text}`);
   const looks = [
     ["light", DESKTOP, "light"],
     ["dark", DESKTOP, "dark"],
     ["phone", PHONE, "light"],
+    ["phone-dark", PHONE, "dark"],
   ];
   await page.evaluate(axe.source);
   for (const [look, viewport, colorScheme] of looks) {

@@ -3,6 +3,7 @@
 
 mod actions;
 mod backups;
+mod declaring;
 mod guards;
 mod logins;
 mod sessions;

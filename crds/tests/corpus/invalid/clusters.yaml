@@ -399,6 +399,21 @@ metadata:
 spec:
   auth: { mode: Closed, sameNamespace: Maybe }
 ---
+# error: spec.auth.oidc.issuer
+# error: spec.auth.oidc.prefix
+# error: spec.auth.oidc.webLogin.redirectUrl
+# error: spec.auth.oidc.webLogin.sessionLifetime
+apiVersion: millrace.dev/v1alpha1
+kind: BrokerCluster
+metadata:
+  name: a
+spec:
+  auth:
+    oidc:
+      issuer: http://id.example.com
+      prefix: "system:"
+      webLogin: { clientId: page, redirectUrl: "https://tools.example.com", sessionLifetime: 13h }
+---
 # error: spec.auth.failStaticFor
 # error: spec.auth.serviceAccounts.outageGrace
 # error: spec.auth.serviceAccounts.audiences[0]

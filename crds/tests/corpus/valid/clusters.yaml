@@ -144,7 +144,22 @@ spec:
     certificates:
       - { secretName: clients-ca, trustDomain: cluster.local }
       - { configMapName: partners }
+    oidc:
+      issuer: https://id.example.com/realms/staff
+      ca: PEM
+      audiences: [millrace]
+      prefix: "oidc-staff:"
+      userClaim: sub
+      groupsClaim: realm_access.roles
+      groupFilter: [mq-*]
+      clientSecretName: sso
+      webLogin:
+        clientId: page
+        redirectUrl: https://tools.example.com/millrace/oidc
+        scopes: [groups]
+        sessionLifetime: 12h
     deny:
+      - "oidc-staff:7"
       - "system:serviceaccount:shop:stolen"
       - "jti:0e6d2e7c-5bd4-4b8e-a9a5-1f0a3c0e8f11"
       - "tls:partners:Ann Example"

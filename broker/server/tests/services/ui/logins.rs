@@ -134,3 +134,27 @@ async fn codes_cookies_forms_and_a_logout_hold_at_every_node() {
         get(node, "logout", &cookie).await.is(401, "logout");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_password_logs_in_from_the_own_form_until_it_changes() {
+    let node = node_with(|_| {}).await;
+    let keyed = USERS.replace("token: of-ann", "accessKey: {id: ANN, secret: of-ann}");
+    for (users, name) in [(USERS, "ann"), (keyed.as_str(), "ANN")] {
+        using(&node, users);
+        let form = format!("name={name}&next=./queues&password=of-ann");
+        for (request, site, body, status) in [
+            ("POST /login", OWN, &*format!("{form}x"), 401),
+            ("POST /login", "sec-fetch-site: cross-site", &*form, 403),
+            (&*format!("GET /login?{form}"), OWN, "", 200),
+        ] {
+            let page = ask(&node, request, &[site], body).await;
+            assert_eq!((page.status, page.header("set-cookie")), (status, None));
+        }
+        let page = ask(&node, "POST /login", &[OWN], &form).await;
+        assert_eq!(page.header("location"), Some("./queues"));
+        let cookie = format!("cookie: {}", page.header("set-cookie").unwrap());
+        get(&node, "queues", &cookie).await.is(200, "orders");
+        using(&node, &users.replace("of-ann", "newer"));
+        get(&node, "queues", &cookie).await.is(401, "Password");
+    }
+}

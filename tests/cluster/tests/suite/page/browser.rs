@@ -38,6 +38,8 @@ impl Browser {
         let settings = json!({
             "millrace": program::path()?,
             "pages": site.pages,
+            "kafka": site.kafka,
+            "accessFile": site.access_file(),
             "servers": site.grpc_urls,
             "tokens": Map::from_iter(tokens),
             "screenshots": screenshots,

@@ -3,6 +3,7 @@
 
 mod content;
 mod faults;
+mod people;
 mod surfaces;
 mod traffic;
 

@@ -106,9 +106,13 @@ impl Site {
                 "consumerGroups": ["shop/*"],
             }],
         });
-        let file = self.files.path().join("access.yaml");
+        let file = self.access_file();
         fs::write(&file, access.to_string())?;
         Ok(file)
+    }
+
+    pub(super) fn access_file(&self) -> PathBuf {
+        self.files.path().join("access.yaml")
     }
 
     pub(super) fn token_file(&self, (_, name): Account) -> PathBuf {

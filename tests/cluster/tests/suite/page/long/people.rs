@@ -1,0 +1,65 @@
+//! Logins at a real OpenID Connect provider, and the daily actions of a person who has logged in.
+
+use anyhow::{Result, ensure};
+use serde_json::Value;
+
+use crate::page::browser::Browser;
+use crate::page::site::{NODES, Site};
+
+const TOPOLOGY: &str = "
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: billing, namespace: shop}
+spec: {}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata: {name: orders, namespace: shop}
+spec: {}
+";
+
+/// Runs steps of `people.js`. The audit log has to name the person for each action.
+async fn story(steps: &[&str], actions: &[&str]) -> Result<()> {
+    let (mut nodes, site) = Site::start(TOPOLOGY, &[["--client-objects", "shop=10"]]).await?;
+    let mut browser = Browser::start(&site).await?;
+    browser.step("startProvider", Value::Null).await?;
+    for step in steps {
+        browser.step(step, Value::Null).await?;
+    }
+    browser.close().await?;
+    let log: String = (0..NODES)
+        .map(|it| nodes.disk(it).last_audit_log())
+        .collect();
+    for action in actions {
+        let words = [*action, "oidc:ann@shop.test", "done"].map(|it| format!("\"{it}\""));
+        let is_audited = log
+            .lines()
+            .any(|line| words.iter().all(|it| line.contains(it)));
+        ensure!(is_audited, "no line about {action}: {log}");
+    }
+    ensure!(
+        !log.contains("of support") && !log.contains("eyJhbGci"),
+        "a secret is in {log}"
+    );
+    nodes.all_run()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn people_and_programs_log_in_and_wrong_tokens_are_refused() -> Result<()> {
+    story(
+        &["providerLogin", "wrongLogins", "clientLogins"],
+        &["login", "logout"],
+    )
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_key_works_and_a_frozen_provider_stops_no_other_login() -> Result<()> {
+    story(&["rotationAndOutage"], &["login"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_person_declares_and_closes_without_script() -> Result<()> {
+    let actions = ["create", "bind", "unbind", "delete", "close"];
+    story(&["declaring", "transactionsAndConnections"], &actions).await
+}
