@@ -21,6 +21,7 @@ pub mod encoded {
 
 mod backups;
 mod links;
+mod list_order;
 pub mod membership;
 mod message;
 pub mod peer;

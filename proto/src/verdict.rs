@@ -4,9 +4,10 @@ use crate::v1::verdict::{Kind, Severity};
 
 impl Kind {
     /// All known verdicts, the worst first.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::NoLeader,
         Self::Missed,
+        Self::Dropping,
         Self::Full,
         Self::BindingStalled,
         Self::NobodyConsumes,
@@ -26,6 +27,7 @@ impl Kind {
             Self::Unspecified => ["Unknown", "Unknown", ""],
             Self::NoLeader => ["NoLeader", "No leader", "noleader"],
             Self::Missed => ["Missed", "Missed messages", "missed"],
+            Self::Dropping => ["Dropping", "Drops messages", "dropping"],
             Self::Paused => ["Paused", "Paused", "paused"],
             Self::Full => ["Full", "Full", "full"],
             Self::BindingStalled => ["BindingStalled", "Binding stalled", "bindingstalled"],
@@ -81,6 +83,7 @@ impl Kind {
             }
             Self::NoLeader
             | Self::Missed
+            | Self::Dropping
             | Self::Full
             | Self::BindingStalled
             | Self::NobodyConsumes

@@ -124,10 +124,15 @@ pub(crate) fn add_json(value: &mut Value, activity: Option<&Activity>) {
         "evidence": evidence(Some(activity)),
         "since": moment(verdict.and_then(|it| it.since)),
     });
+    let losses = activity
+        .losses
+        .iter()
+        .map(|it| (it.cause.clone(), Value::from(it.messages)));
     value["activity"] = json!({
         "rates": activity.rates.map(rates_json),
         "counters": activity.counters.as_ref().map(counters_json),
         "recent_dead_letters": activity.rates.map(|_| activity.recent_dead_letters),
+        "losses": Value::Object(losses.collect()),
         "late_by_seconds": late_by(activity),
         "inflows": activity.inflows.iter().map(inflow_json).collect::<Value>(),
         "consumers": activity.consumers.iter().map(consumers_json).collect::<Value>(),

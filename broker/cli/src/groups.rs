@@ -7,7 +7,8 @@ use millrace_client::{Client, Error, Position};
 use millrace_crds::DEFAULT_NAMESPACE;
 use millrace_proto::v1::verdict::Kind;
 use millrace_proto::v1::{
-    DeleteGroupRequest, DescribeGroupRequest, GroupSummary, ListGroupsRequest, ResetGroupRequest,
+    DeleteGroupRequest, DescribeGroupRequest, GroupSummary, ListGroupsRequest, ListOrder,
+    ResetGroupRequest,
 };
 use millrace_types::Address;
 use serde_json::Value;
@@ -56,6 +57,9 @@ pub(crate) struct Args {
     /// With `list`: only with one of these health statuses, such as FallsBehind,Rebalancing
     #[arg(long, value_delimiter = ',', value_parser = activity::verdict_named)]
     verdict: Vec<Kind>,
+    /// With `list`: sort by name, backlog, age or rate, the largest figure first
+    #[arg(long, value_name = "ORDER", default_value = "name", value_parser = ListOrder::named)]
+    sort: ListOrder,
     /// With `list` and `reset`: only this topic, topic/NAME or topic/NAMESPACE/NAME. Without it,
     /// `reset` takes all topics in which the group has committed offsets
     #[arg(long, value_name = "ADDRESS")]
@@ -207,6 +211,7 @@ async fn list(
     let mut listed =
         listed.map_err(|error| Failure::call("cannot list groups", client.url(), &error))?;
     listed.groups.retain(|group| args.selects(group));
+    args.sort.sort_groups(&mut listed.groups);
     if listed.filtered {
         tell::line("only the groups that you may browse are listed");
     } else if listed.groups.is_empty() && args.has_filter() {

@@ -6,7 +6,7 @@ use millrace_crds::DEFAULT_NAMESPACE;
 use millrace_proto::v1::list_request::Kind;
 use millrace_proto::v1::summary::Stats;
 use millrace_proto::v1::verdict::Kind as VerdictKind;
-use millrace_proto::v1::{DeclaredBy, ListRequest, QueueStats, Summary, TopicStats};
+use millrace_proto::v1::{DeclaredBy, ListOrder, ListRequest, QueueStats, Summary, TopicStats};
 use serde_json::{Value, json};
 
 use crate::connection::Connection;
@@ -59,6 +59,9 @@ pub(crate) struct Args {
     /// Only queues with dead letters
     #[arg(long)]
     dead_letters: bool,
+    /// Sort by name, backlog, age or rate, the largest figure first
+    #[arg(long, value_name = "ORDER", default_value = "name", value_parser = ListOrder::named)]
+    sort: ListOrder,
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
     output: ListFormat,
@@ -119,7 +122,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     };
     let listed = client.admin().filtered(request).await;
     let listed = listed.map_err(|error| Failure::call("cannot list", client.url(), &error))?;
-    let items = listed.items;
+    let mut items = listed.items;
+    args.sort.sort(&mut items);
     if listed.filtered {
         tell::line(format_args!(
             "only queues and topics that you may browse are listed"

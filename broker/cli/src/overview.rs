@@ -39,7 +39,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let (admin, request) = (
         client.admin(),
         OverviewRequest {
-            namespace: args.namespace.unwrap_or_default(),
+            namespace: args.namespace.clone().unwrap_or_default(),
             objects_max: args.rows,
         },
     );
@@ -52,7 +52,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         tell::line(format_args!("brokers are not shown: {why}"));
         None
     });
-    let findings = Diagnosis::of(&overview);
+    let mut findings = Diagnosis::of(&overview);
+    findings.namespace = args.namespace.unwrap_or_default();
     if args.json || args.output == ListFormat::Json {
         let value = json::overview(&overview, &findings, brokers.as_ref());
         return output::text(&format!("{value:#}"));

@@ -58,7 +58,7 @@ mod tests;
 
 pub use activity::attendance::{Audience, ConsumerClient, ConsumerExit};
 pub use activity::counts::{Counted, EventCounts};
-pub use activity::tallies::{LogTally, ShardTallies};
+pub use activity::tallies::{DropTotals, LogTally, ShardTallies};
 pub use backups::cut::Cut;
 pub use backups::cut_shard::CutShard;
 pub use backups::records::{BackupBegun, BackupCancel, BackupStatus, BackupVerdict};

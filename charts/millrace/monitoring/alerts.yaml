@@ -136,13 +136,21 @@ groups:
         or increase(millrace_queue_missed_messages_total[15m])
       ) > $limit
     summary: Retention has removed messages before the queue {{ $labels.namespace }}/{{ $labels.name }} had them.
+  # Brokers leave out what is dropped on purpose. InboxesOverflow has the full inboxes.
+  - name: MessagesLost
+    severity: warning
+    for: 0s
+    limit: 0
+    expr: |-
+      sum by (broker_namespace, broker_cluster, namespace, name, cause) (millrace_lost_messages{cause!="inbox_full"}) > $limit
+    summary: "{{ $labels.namespace }}/{{ $labels.name }} has dropped {{ $value }} confirmed messages: {{ $labels.cause }}."
   # The two minutes bridge a change of leader, after which a verdict is unknown for a while.
   - name: QueueNeedsALook
     severity: warning
     for: 10m
     expr: |-
       max by (broker_namespace, broker_cluster, namespace, name, verdict) (
-        max_over_time(millrace_queue_verdict{verdict!~"NoLeader|Paused|Unknown"}[2m])
+        max_over_time(millrace_queue_verdict{verdict!~"Dropping|NoLeader|Paused|Unknown"}[2m])
       )
     summary: The queue {{ $labels.namespace }}/{{ $labels.name }} has the verdict {{ $labels.verdict }}.
     runbook: "{{ $labels.verdict | toLower }}"
@@ -156,17 +164,21 @@ groups:
     labels: {namespace: "{{ $labels.tenant }}"}
     summary: The consumer group {{ $labels.tenant }}/{{ $labels.group }} has the verdict {{ $labels.verdict }}.
     runbook: "{{ $labels.verdict | toLower }}"
+  # The counter includes retries. It stands in for brokers up to 0.3.0, which have neither the gauge nor commits.
   - name: DeadLetters
     severity: warning
     for: 0s
     limit: 0
     expr: |-
       sum by (broker_namespace, broker_cluster, namespace, name) (
-        (
-          (millrace_queue_dead_lettered_messages_total unless millrace_queue_dead_lettered_messages_total offset 15m)
-          and on (instance) millrace_build_info offset 15m
-        )
-        or increase(millrace_queue_dead_lettered_messages_total[15m])
+        millrace_queue_recent_dead_letters
+        or (
+          (
+            (millrace_queue_dead_lettered_messages_total unless millrace_queue_dead_lettered_messages_total offset 15m)
+            and on (instance) millrace_build_info offset 15m
+          )
+          or increase(millrace_queue_dead_lettered_messages_total[15m])
+        ) unless on (instance) last_over_time(millrace_commits_total[15m])
       ) > $limit
     summary: The queue {{ $labels.namespace }}/{{ $labels.name }} has new dead letters.
   - name: MessagesOverdue

@@ -153,10 +153,19 @@ groups:
     annotations:
       summary: "Retention has removed messages before the queue {{ $labels.namespace }}/{{ $labels.name }} had them."
       runbook_url: "docs/runbooks.md#messagesmissed"
+  - alert: MillraceMessagesLost
+    expr: |-
+      sum by (broker_namespace, broker_cluster, namespace, name, cause) (millrace_lost_messages{cause!="inbox_full"}) > 0
+    for: 0s
+    labels:
+      severity: warning
+    annotations:
+      summary: "{{ $labels.namespace }}/{{ $labels.name }} has dropped {{ $value }} confirmed messages: {{ $labels.cause }}."
+      runbook_url: "docs/runbooks.md#messageslost"
   - alert: MillraceQueueNeedsALook
     expr: |-
       max by (broker_namespace, broker_cluster, namespace, name, verdict) (
-        max_over_time(millrace_queue_verdict{verdict!~"NoLeader|Paused|Unknown"}[2m])
+        max_over_time(millrace_queue_verdict{verdict!~"Dropping|NoLeader|Paused|Unknown"}[2m])
       )
     for: 10m
     labels:
@@ -179,11 +188,14 @@ groups:
   - alert: MillraceDeadLetters
     expr: |-
       sum by (broker_namespace, broker_cluster, namespace, name) (
-        (
-          (millrace_queue_dead_lettered_messages_total unless millrace_queue_dead_lettered_messages_total offset 15m)
-          and on (instance) millrace_build_info offset 15m
-        )
-        or increase(millrace_queue_dead_lettered_messages_total[15m])
+        millrace_queue_recent_dead_letters
+        or (
+          (
+            (millrace_queue_dead_lettered_messages_total unless millrace_queue_dead_lettered_messages_total offset 15m)
+            and on (instance) millrace_build_info offset 15m
+          )
+          or increase(millrace_queue_dead_lettered_messages_total[15m])
+        ) unless on (instance) last_over_time(millrace_commits_total[15m])
       ) > 0
     for: 0s
     labels:

@@ -31,7 +31,7 @@ pub struct QueueAlerts {
     /// Health statuses that the queue never gets, such as NobodyConsumes for a queue that is
     /// emptied once a night. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 7))]
+    #[schemars(length(max = 8))]
     pub disabled: Vec<OptionalVerdict>,
 }
 
@@ -52,6 +52,8 @@ pub enum OptionalVerdict {
     Failing,
     /// The backlog keeps growing, or is beyond a limit.
     FallsBehind,
+    /// Messages are dropped by overflow, by expiry, or for want of a dead-letter queue.
+    Dropping,
 }
 
 /// What the metrics say about a queue.
@@ -90,7 +92,7 @@ impl QueueAlerts {
 }
 
 impl OptionalVerdict {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Missed,
         Self::Full,
         Self::BindingStalled,
@@ -98,6 +100,7 @@ impl OptionalVerdict {
         Self::ConsumersStuck,
         Self::Failing,
         Self::FallsBehind,
+        Self::Dropping,
     ];
 
     /// The verdict in the protocol.
@@ -111,6 +114,7 @@ impl OptionalVerdict {
             Self::ConsumersStuck => Kind::ConsumersStuck,
             Self::Failing => Kind::Failing,
             Self::FallsBehind => Kind::FallsBehind,
+            Self::Dropping => Kind::Dropping,
         }
     }
 

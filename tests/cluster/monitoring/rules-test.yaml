@@ -417,6 +417,37 @@ tests:
         runbook_url: docs/runbooks.md#deadletters
   - {eval_time: 40m, alertname: MillraceDeadLetters, exp_alerts: []}
 
+- name: retries are no dead letters, and the losses of all brokers add up
+  interval: 1m
+  input_series:
+  - series: millrace_commits_total{instance="main-0"}
+    values: 0x30
+  - series: millrace_queue_dead_lettered_messages_total{broker_cluster="main", instance="main-0", namespace="shop", name="retry", reason="expired"}
+    values: 0+9x30
+  - series: millrace_queue_recent_dead_letters{broker_cluster="main", instance="main-0", namespace="shop", name="failed"}
+    values: _x20 2x10
+  - series: millrace_lost_messages{broker_cluster="main", instance="main-0", namespace="shop", name="events", cause="unroutable"}
+    values: _x20 2x10
+  - series: millrace_lost_messages{broker_cluster="main", instance="main-1", namespace="shop", name="events", cause="unroutable"}
+    values: _x20 3x10
+  alert_rule_test:
+  - {eval_time: 19m, alertname: MillraceDeadLetters, exp_alerts: []}
+  - {eval_time: 19m, alertname: MillraceMessagesLost, exp_alerts: []}
+  - eval_time: 21m
+    alertname: MillraceDeadLetters
+    exp_alerts:
+    - exp_labels: {severity: warning, broker_cluster: main, namespace: shop, name: failed}
+      exp_annotations:
+        summary: The queue shop/failed has new dead letters.
+        runbook_url: docs/runbooks.md#deadletters
+  - eval_time: 21m
+    alertname: MillraceMessagesLost
+    exp_alerts:
+    - exp_labels: {severity: warning, broker_cluster: main, namespace: shop, name: events, cause: unroutable}
+      exp_annotations:
+        summary: "shop/events has dropped 5 confirmed messages: unroutable."
+        runbook_url: docs/runbooks.md#messageslost
+
 - name: messages are held back for longer than after an outage
   interval: 1m
   input_series:

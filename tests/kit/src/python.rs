@@ -21,6 +21,8 @@ pub enum Environment {
     KafkaOthers,
     /// Celery with its transport for SQS.
     Celery,
+    /// Celery, boto3, librdkafka and paho-mqtt, which run side by side.
+    Everyday,
     /// The clients for Kafka and RabbitMQ that the tests on Kubernetes run.
     Kubernetes,
     /// pika, a client of RabbitMQ.
@@ -49,6 +51,7 @@ impl Environment {
             Self::Kafka => "kafka",
             Self::KafkaOthers => "kafka-others",
             Self::Celery => "celery",
+            Self::Everyday => "everyday",
             Self::Kubernetes => "kubernetes",
             Self::Pika => "pika",
             Self::Proton => "proton",

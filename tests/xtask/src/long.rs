@@ -62,6 +62,8 @@ pub(crate) enum Area {
     Page,
     /// Prometheus scrapes three brokers: alerts from real faults, and the dashboard's queries
     Monitoring,
+    /// Celery, Spring, Kafka Connect, a poller and devices: calm while healthy, named when broken
+    Everyday,
     /// Backups to MinIO under load and faults, restored to one broker and to three
     Backup,
     /// The `console` blocks of the README and the guides, against real brokers
@@ -135,6 +137,9 @@ impl Area {
             Self::Page => _ = report.run("page", &[], || nextest::run(house, Group::Page)),
             Self::Monitoring => {
                 report.run("monitoring", &[], || nextest::run(house, Group::Monitoring));
+            }
+            Self::Everyday => {
+                _ = report.run("everyday", &[], || nextest::run(house, Group::Everyday))
             }
             Self::Backup => _ = report.run("backup", &[], || nextest::run(house, Group::Backup)),
             Self::Packages => package::test(house, report),

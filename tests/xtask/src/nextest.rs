@@ -31,6 +31,8 @@ pub(crate) enum Group {
     Page,
     /// Alerts and the dashboard with a running Prometheus.
     Monitoring,
+    /// Real frameworks beside the health statuses and alerts, at normal speed.
+    Everyday,
     /// Backups and restores with MinIO, under load and faults, and of a cluster that has grown.
     Backup,
     /// The `console` blocks of the README and the guides.
@@ -75,6 +77,7 @@ const GROUPS: &[(Group, &str)] = &[
         Group::KafkaClients,
         "binary(suite) & test(/^kafka_clients::|^fronts::kafka::a_rolling_/)",
     ),
+    (Group::Everyday, "binary(suite) & test(/^everyday::/)"),
     (Group::Page, "binary(suite) & test(/^page::long::/)"),
     (
         Group::Monitoring,
@@ -129,7 +132,10 @@ const NEEDS: [(Need, &str); 13] = [
         "python|^fronts::(kafka|mqtt)::|^(page|backup)::long::|(^|:)sqs(_clients)?::",
     ),
     (Need::Helm, "^monitoring::(chart::|long::alerts)"),
-    (Need::Prometheus, "^monitoring::(promtool|long::alerts)"),
+    (
+        Need::Prometheus,
+        "^monitoring::(promtool|long::alerts)|^everyday::",
+    ),
     (Need::Minio, "^backup::long::"),
     (Need::Postgresql, "postgresql"),
     (Need::Shellcheck, "shellcheck"),

@@ -28,6 +28,8 @@ pub(super) struct Diagnosis {
     pub(super) is_complete: bool,
     /// The headline if nothing needs a look. It says how much the caller sees.
     all_clear: &'static str,
+    /// Empty if the overview is of all namespaces.
+    pub(super) namespace: String,
 }
 
 impl Diagnosis {
@@ -48,6 +50,9 @@ impl Diagnosis {
         let counted: u64 = counts.map(|it| it.queues + it.groups).sum();
         let unlisted = counted.saturating_sub(objects.len() as u64);
         let mut listed = of_cluster(overview);
+        let topics = overview.topics.iter();
+        let dropping = topics.filter(|it| kind(it.activity.as_ref()) == Kind::Dropping);
+        listed.extend(dropping.map(|it| of_verdict(it.address.clone(), it.activity.as_ref())));
         listed.extend(objects.into_iter().map(|(about, it)| of_verdict(about, it)));
         listed.extend(overview.backups.iter().flat_map(of_backups));
         listed.extend(overview.links.iter().filter_map(of_link));
@@ -57,6 +62,7 @@ impl Diagnosis {
             listed,
             unlisted,
             is_complete: overview.totals.is_some() && !has_unknown,
+            namespace: String::new(),
             all_clear: match overview.queue_count + overview.topic_count {
                 _ if !overview.filtered => "All is well",
                 0 => "You see no queue or topic: others need the permission to browse",
@@ -66,11 +72,15 @@ impl Diagnosis {
     }
 
     pub(super) fn headline(&self) -> String {
-        match self.listed.len() as u64 + self.unlisted {
+        let headline = match self.listed.len() as u64 + self.unlisted {
             0 if self.is_complete => self.all_clear.to_owned(),
             0 => "Some health statuses are not known yet".to_owned(),
             1 => "1 thing needs a look".to_owned(),
             count => format!("{count} things need a look"),
+        };
+        match self.namespace.as_str() {
+            "" => headline,
+            namespace => format!("{headline} in {namespace}"),
         }
     }
 

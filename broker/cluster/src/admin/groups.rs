@@ -162,6 +162,9 @@ impl AdminLayer {
             let topic = argument::address(&list.topic)?;
             self.admit_cursors(caller, &topic).await??;
         }
+        if list.order != 0 {
+            return self.ranked_groups(known, &list).await;
+        }
         let size = PAGE_SIZE.check(list.page_size)?;
         list.page_size = size + 1;
         let (size, mut groups) = (size as usize, Vec::new());

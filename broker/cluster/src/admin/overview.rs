@@ -11,6 +11,7 @@ mod brokers;
 mod census;
 mod filter;
 mod list;
+mod ranking;
 mod report;
 mod reporters;
 mod shared;
@@ -43,6 +44,7 @@ pub(crate) use activities::{
 };
 pub(crate) use brokers::ReportVitals;
 pub(crate) use filter::SelectObjects;
+pub(crate) use ranking::RankObjects;
 pub(crate) use report::ReportShards;
 pub(crate) use reporters::Reporters;
 

@@ -6,7 +6,9 @@ use millrace_types::Refusal;
 use crate::admin::autoscale::ProbeWork;
 use crate::admin::groups::summaries::SummarizeGroups;
 use crate::admin::groups::{DescribeGroup, ListGroups};
-use crate::admin::overview::{FindActivities, ReportShards, ReportVitals, SelectObjects};
+use crate::admin::overview::{
+    FindActivities, RankObjects, ReportShards, ReportVitals, SelectObjects,
+};
 use crate::admin::redrive::{CancelRedrive, ChooseLetters, FindRedrives};
 use crate::admin::refused_topics::NoteCreation;
 use crate::admin::search::{CountCauses, ScanShard};
@@ -52,6 +54,7 @@ impl Cluster {
             ReportShards::NAME => serve::<ReportShards>(self, caller, call).await,
             NoteCreation::NAME => serve::<NoteCreation>(self, caller, call).await,
             ReportVitals::NAME => serve::<ReportVitals>(self, caller, call).await,
+            RankObjects::NAME => serve::<RankObjects>(self, caller, call).await,
             SelectObjects::NAME => serve::<SelectObjects>(self, caller, call).await,
             PublishRound::NAME => serve::<PublishRound>(self, caller, call).await,
             PublishDelayed::NAME => serve::<PublishDelayed>(self, caller, call).await,

@@ -114,8 +114,11 @@ fn alerts(alerts: &v1::QueueAlerts) -> Result<AlertRules, Refusal> {
     }
     let optional = Kind::Full as i32..=Kind::FallsBehind as i32;
     for number in &alerts.disabled {
-        if *number != Kind::Missed as i32 && !optional.contains(number) {
-            let text = format!("has {number}; want MISSED, or one of FULL to FALLS_BEHIND");
+        if ![Kind::Missed as i32, Kind::Dropping as i32].contains(number)
+            && !optional.contains(number)
+        {
+            let text =
+                format!("has {number}; want MISSED, DROPPING, or one of FULL to FALLS_BEHIND");
             return Err(invalid(field, text));
         }
         disabled |= 1 << *number;

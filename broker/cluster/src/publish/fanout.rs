@@ -117,6 +117,7 @@ impl Fanout {
             } else if needs_subscriber {
                 router.counts.messages += 1;
                 router.counts.unroutable += 1;
+                router.counts.refused += 1;
                 return Err(unroutable(&self.exchange, message));
             }
             copies += targets.len();

@@ -18,6 +18,8 @@ pub(crate) struct RoutedCounts {
     pub(crate) messages: u64,
     /// The messages that no binding matches.
     pub(crate) unroutable: u64,
+    /// The part of `unroutable` that was refused, and so is not lost.
+    pub(crate) refused: u64,
 }
 
 impl PublishLayer {
@@ -27,6 +29,7 @@ impl PublishLayer {
         let add = |counts: &mut EventCounts| {
             counts[Counted::Published] += routed.messages;
             counts[Counted::Unroutable] += routed.unroutable;
+            counts[Counted::Refused] += routed.refused;
         };
         match all.get_mut(exchange) {
             Some(counts) => add(counts),

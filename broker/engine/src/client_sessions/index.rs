@@ -37,6 +37,8 @@ pub(super) struct ExchangeIndex {
     /// The number of each session, by client id.
     pub(super) clients: BTreeMap<Arc<str>, u64>,
     pub(super) filters: FilterIndex<Subscriber>,
+    /// Messages that the inboxes of its present sessions have dropped: when full, and by expiry.
+    pub(super) lost: [u64; 2],
 }
 
 /// A subscription without its filter, so that matching looks at no session.
@@ -77,6 +79,7 @@ pub(super) struct Footprint {
     link: Option<ClientLink>,
     deadline: Option<Elapsed>,
     usage: ClientUsage,
+    lost: [u64; 2],
 }
 
 impl Subscriber {
@@ -120,6 +123,7 @@ impl Footprint {
         Self {
             link: session.link(),
             deadline: session.deadline(),
+            lost: [session.dropped(), session.expired()],
             usage: ClientUsage {
                 sessions: 1,
                 connected: session.link().is_some().into(),
@@ -146,6 +150,7 @@ impl Index {
             namespace: exchange.address.namespace().into(),
             clients: BTreeMap::new(),
             filters: FilterIndex::new(),
+            lost: [0; 2],
         };
         self.exchanges.insert(key, index);
     }
@@ -219,6 +224,15 @@ impl Index {
                 self.epochs.insert(link.epoch, number);
                 self.hosts.entry(link.host).or_default().insert(link.epoch);
             }
+        }
+        if old.lost != new.lost
+            && let Some(it) = self.exchanges.get_mut(&session.exchange)
+        {
+            it.lost = [0, 1].map(|at| {
+                it.lost[at]
+                    .wrapping_add(new.lost[at])
+                    .wrapping_sub(old.lost[at])
+            });
         }
         self.total.replace(&old.usage, &new.usage);
         let exchange = self.exchanges.get(&session.exchange);

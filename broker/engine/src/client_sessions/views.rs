@@ -59,6 +59,13 @@ impl ClientTable {
         (numbers.into_iter().flatten()).filter_map(|(_, number)| self.get(*number))
     }
 
+    /// The exchanges whose present sessions have lost messages: to a full inbox, and by expiry.
+    pub fn losses(&self) -> impl Iterator<Item = (&Address, [u64; 2])> {
+        let keys = self.index.addresses.iter();
+        let all = keys.filter_map(|(it, key)| Some((it, self.index.exchanges.get(key)?.lost)));
+        all.filter(|(_, lost)| *lost != [0; 2])
+    }
+
     /// The exchanges that have sessions, in order and starting after one. Each has the latest
     /// revision of the topology at which a client has connected.
     pub fn exchanges_after<'a>(

@@ -122,6 +122,18 @@ impl Queue {
         self.ledger.count_expired(wall)
     }
 
+    /// True if the first unsettled message has a time to live.
+    #[must_use]
+    pub fn head_expires(&self) -> bool {
+        self.ledger.expiry(self.head()).is_some()
+    }
+
+    /// How many messages have left the queue in each way.
+    #[must_use]
+    pub const fn exits(&self) -> &crate::ExitCounts {
+        &self.removed
+    }
+
     /// Offset of the first unsettled message; the end of the queue if there is none.
     #[must_use]
     pub fn head(&self) -> Offset {

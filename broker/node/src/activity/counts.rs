@@ -13,7 +13,7 @@ pub enum Counted {
     Copied,
     /// It has come from another queue, as a dead letter or by a redrive.
     Arrived,
-    /// Its publish was refused, because the queue was full.
+    /// Its publish was refused, because the queue was full or the exchange had no route.
     Refused,
     /// It is confirmed, but stays in an outbox because the queue is full. Each attempt counts.
     Deferred,
@@ -43,6 +43,12 @@ pub enum Counted {
     DeadDisplaced,
     /// No binding of an exchange matched it.
     Unroutable,
+    /// It has waited in a delayed exchange, and no binding matched it when it was due.
+    DueUnroutable,
+    /// The full inbox of a client session has dropped it.
+    InboxFull,
+    /// It has expired in the inbox of a client session.
+    InboxExpired,
     /// A cursor of a group has passed it.
     Read,
 }

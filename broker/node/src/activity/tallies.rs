@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use millrace_engine::outcome::Delivery;
-use millrace_types::{LogId, Wall};
+use millrace_engine::{Exit, ExitCounts, Shard};
+use millrace_types::{Address, LogId, Wall};
 
 use super::counts::{Counted, EventCounts};
 
@@ -21,6 +22,19 @@ pub struct ShardTallies {
     pub is_continued: bool,
     /// An entry without counts means that the log has changed in another way.
     pub logs: BTreeMap<LogId, LogTally>,
+    /// Only in the first sample: what had been dropped when this node began to lead.
+    pub dropped_before: Option<DropTotals>,
+    /// The present [`DropTotals::inboxes`].
+    pub inboxes: BTreeMap<Address, [u64; 2]>,
+}
+
+/// The stored numbers of dropped messages in a shard, for the objects that have any.
+#[derive(Debug, Default)]
+pub struct DropTotals {
+    /// In the order of [`Self::of_queue`].
+    pub queues: BTreeMap<LogId, [u64; 3]>,
+    /// By exchange: dropped by full inboxes, and expired in inboxes.
+    pub inboxes: BTreeMap<Address, [u64; 2]>,
 }
 
 /// The events of one queue or partition.
@@ -32,15 +46,34 @@ pub struct LogTally {
     pub copies: BTreeMap<LogId, u64>,
 }
 
-/// Messages that bound queues have missed since their last sample. Pumps count them, on other
+/// Messages that queues or exchanges have lost since their last sample. Pumps count them, on other
 /// threads than those of the shards.
-#[derive(Debug, Default)]
-pub(crate) struct NewlyMissed(Mutex<BTreeMap<LogId, u64>>);
+#[derive(Debug)]
+pub(crate) struct NewlyMissed<K = LogId>(Mutex<BTreeMap<K, u64>>);
+
+impl DropTotals {
+    /// The messages that were displaced, have expired, or had nowhere to go.
+    #[must_use]
+    pub fn of_queue(exits: &ExitCounts) -> [u64; 3] {
+        [Exit::Displaced, Exit::Expired, Exit::Dropped].map(|it| exits.by(it))
+    }
+
+    fn of(shard: &Shard) -> Self {
+        let queues = shard
+            .queues()
+            .map(|it| (it.log(), Self::of_queue(it.exits())));
+        Self {
+            queues: queues.filter(|(_, lost)| *lost != [0; 3]).collect(),
+            inboxes: inbox_losses(shard),
+        }
+    }
+}
 
 impl ShardTallies {
-    pub(crate) fn new(led_since: Wall) -> Self {
+    pub(crate) fn new(led_since: Wall, shard: &Shard) -> Self {
         Self {
             led_since,
+            dropped_before: Some(DropTotals::of(shard)),
             ..Self::default()
         }
     }
@@ -75,11 +108,13 @@ impl ShardTallies {
     }
 
     /// Returns the events so far, and begins anew.
-    pub(crate) fn take(&mut self) -> Self {
+    pub(crate) fn take(&mut self, shard: &Shard) -> Self {
         Self {
             led_since: self.led_since,
             is_continued: std::mem::replace(&mut self.is_continued, true),
             logs: std::mem::take(&mut self.logs),
+            dropped_before: self.dropped_before.take(),
+            inboxes: inbox_losses(shard),
         }
     }
 }
@@ -94,15 +129,26 @@ impl LogTally {
     }
 }
 
-impl NewlyMissed {
-    pub(crate) fn add(&self, queue: LogId, missed: u64) {
+impl<K> Default for NewlyMissed<K> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<K: Ord> NewlyMissed<K> {
+    pub(crate) fn add(&self, object: K, missed: u64) {
         let mut all = self.lock();
-        let count = all.entry(queue).or_default();
+        let count = all.entry(object).or_default();
         *count = count.saturating_add(missed);
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<LogId, u64>> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<K, u64>> {
         // No code panics while it holds the lock.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn inbox_losses(shard: &Shard) -> BTreeMap<Address, [u64; 2]> {
+    let losses = shard.clients().losses();
+    losses.map(|(it, lost)| (it.clone(), lost)).collect()
 }

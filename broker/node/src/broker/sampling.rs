@@ -16,7 +16,7 @@ use super::facts::Problem;
 use super::log_facts::LOGS_SLICE;
 use crate::activity::attendance::{Audience, ConsumerClient};
 use crate::activity::counts::Counted;
-use crate::activity::tallies::ShardTallies;
+use crate::activity::tallies::{DropTotals, ShardTallies};
 use crate::catalogue::view::CatalogueView;
 use crate::node::{Node, not_leader};
 use crate::peers::leaders::Led;
@@ -54,6 +54,8 @@ pub struct QueueSample {
     pub waits_for_matches: bool,
     /// What its declaration or a command has stopped.
     pub paused: Paused,
+    /// True if its first message has a time to live.
+    pub head_expires: bool,
     /// True for an orphan.
     pub is_frozen: bool,
     /// True while a new binding looks for its first message.
@@ -141,7 +143,13 @@ impl Broker {
         Ok(tallies)
     }
 
-    /// The queues of a shard that have messages or sessions, or are paused. Looks at all queues.
+    /// The delayed messages that have found no route since the last call, by exchange.
+    #[must_use]
+    pub fn take_due_unroutable(&self) -> BTreeMap<Address, u64> {
+        std::mem::take(&mut *self.node.figures.due_unroutable.lock())
+    }
+
+    /// The queues of a shard that have messages, sessions or losses, or are paused. Looks at all.
     ///
     /// # Errors
     /// `NOT_LEADER`, `SHARD_UNAVAILABLE`.
@@ -305,6 +313,7 @@ fn is_occupied(queue: &Queue) -> bool {
         || queue.sessions().next().is_some()
         || queue.paused() != Paused::Nothing
         || queue.is_frozen()
+        || DropTotals::of_queue(queue.exits()) != [0; 3]
 }
 
 /// The queue of an implicit dead-letter queue.
@@ -334,6 +343,7 @@ fn sample(shard: &Shard, view: &CatalogueView, log: LogId, recent: Wall) -> LogS
         blocked: queue.blocked(),
         waits_for_matches: queue.waits_for_matches(),
         paused: queue.paused(),
+        head_expires: queue.head_expires(),
         is_frozen: queue.is_frozen(),
         is_seeking: !queue.starts().is_empty(),
         has_room: room.messages > 0 && room.bytes > 0,

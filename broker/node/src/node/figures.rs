@@ -44,6 +44,7 @@ pub(crate) struct Figures {
     /// Messages that were trimmed before a binding had read them, by queue.
     pub(crate) missed: Missed,
     pub(crate) newly_missed: NewlyMissed,
+    pub(crate) due_unroutable: NewlyMissed<millrace_types::Address>,
     pub(crate) attendance: Attendance,
     /// Durations of the workers' turns. During a turn, nothing else happens in the worker's shards.
     pub(crate) worker_turns: Times,

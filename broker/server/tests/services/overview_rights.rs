@@ -132,6 +132,45 @@ async fn a_caller_learns_no_name_or_figure_of_what_it_may_not_browse() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn sorted_lists_span_all_that_a_caller_may_browse_and_no_more() {
+    let node = two_namespaces().await;
+    using(&node, RIGHTS);
+    let (copies, jobs) = ("queue/test/copies", "queue/secret/jobs");
+    for (token, order, expected) in [
+        ("of-ann", v1::ListOrder::Backlog, vec![jobs, copies, QUEUE]),
+        ("of-bob", v1::ListOrder::Backlog, vec![copies, QUEUE]),
+        ("of-cyd", v1::ListOrder::Age, vec![QUEUE]),
+    ] {
+        let list = v1::ListRequest {
+            order: order.into(),
+            ..Default::default()
+        };
+        assert_eq!(addresses(&listed(&node, token, list).await), expected);
+    }
+    let mut groups = GroupsClient::new(node.clients().await);
+    let mut list = v1::ListGroupsRequest {
+        order: v1::ListOrder::Backlog.into(),
+        page_size: 1,
+        ..Default::default()
+    };
+    let of_bob = groups.list(by("of-bob", list.clone())).await.unwrap();
+    assert_eq!(of_bob.into_inner().groups, []);
+    for name in ["planners", "readers"] {
+        let page = groups
+            .list(by("of-ann", list.clone()))
+            .await
+            .unwrap()
+            .into_inner();
+        assert_eq!(page.groups[0].name, name);
+        list.page_token = page.next_page_token;
+    }
+    assert_eq!(list.page_token, "");
+    list.page_token = "7/nothing".to_owned();
+    let refused = groups.list(by("of-ann", list)).await;
+    assert_refused(refused, Code::InvalidArgument, "INVALID_ARGUMENT");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_operator_decides_by_namespace_and_a_missing_decision_is_no_empty_overview() {
     let (node, key) = (two_namespaces().await, TestKey::elliptic("a"));
     using(&node, &accepting(&key, "decisions: Operator\n"));

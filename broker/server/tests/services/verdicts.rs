@@ -119,6 +119,28 @@ async fn a_backlog_is_found_after_a_restart_and_each_way_out_is_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_dropped_message_is_a_loss_once_unless_it_was_rejected() {
+    let mut node = declaring(vec![queue_with("orders", |spec| {
+        spec.delivery.as_mut().unwrap().max_deliveries = 1;
+        spec.dead_letter.get_or_insert_default().drop = true;
+    })])
+    .await;
+    let orders = named(QUEUE);
+    for failed in [3, 2] {
+        node.restart().await;
+        node.publish(QUEUE, vec![message("m"); 5]).await;
+        let taken = node.receive(QUEUE, 5).await;
+        settle(&node, Outcome::Reject, &taken[failed..]).await;
+        settle(&node, Outcome::Retry, &taken[..failed]).await;
+        let found = shown(&node, &orders, |it| {
+            is(it, Kind::Dropping, "failed too often")
+        })
+        .await;
+        assert_eq!(found.losses[0].messages, failed as u64);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_binding_stalls_without_its_topic_waits_for_room_and_misses_messages() {
     let node = declaring(vec![queue_with("orders", |spec| {
         spec.bindings.push(binding(TOPIC, "#"));
@@ -174,6 +196,10 @@ async fn an_exchange_counts_its_routes_and_alerts_change_the_verdict_of_its_queu
 
     let routed = |it: &v1::Activity| it.counters.map(|it| (it.received, it.unroutable));
     shown(&node, &named(X), |it| routed(it) == Some((3, 1))).await;
+    shown(&node, &named(X), |it| {
+        is(it, Kind::Dropping, "1 matched no binding")
+    })
+    .await;
     let behind = |it: &v1::Activity| is(it, Kind::FallsBehind, "alerts.backlog is 1.");
     let inflows = shown(&node, &named(QUEUE), behind).await.inflows;
     assert_eq!((inflows[0].topic.as_str(), inflows[0].copied), (X, 2));

@@ -169,12 +169,20 @@ async fn publish_once_to_each(served: &impl Served, count: u64) -> Result<()> {
     Ok(published.try_collect::<()>().await?)
 }
 
-/// Times and sizes of the overview and of a queue's page.
+/// Times and sizes of the overview, of a queue's page and of the sorted lists.
 async fn page_figures(viewer: &Viewer, views: u64, state: &str) -> Result<Vec<Figure>> {
     let assets = viewer.view(0, "/style.css").await? + viewer.view(0, "/script.js").await?;
     let mut pages = [
         ("overview", "/overview".to_owned(), Vec::new(), 0),
         ("queue", queue_page(0), Vec::new(), 0),
+        (
+            "by_backlog",
+            "/queues?sort=backlog".to_owned(),
+            Vec::new(),
+            0,
+        ),
+        ("by_age", "/queues?sort=age".to_owned(), Vec::new(), 0),
+        ("by_rate", "/queues?sort=rate".to_owned(), Vec::new(), 0),
     ];
     let mut pace = interval(VIEW_PAUSE);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -188,10 +196,11 @@ async fn page_figures(viewer: &Viewer, views: u64, state: &str) -> Result<Vec<Fi
     }
     let figures = pages.into_iter().flat_map(|(page, _, mut times, largest)| {
         times.sort_unstable();
+        let limit = if page.starts_with("by_") { 0.1 } else { 0.3 };
         let name = |what: &str| format!("{state}_{page}_{what}");
         [
             Figure::time(name("p50"), quantile(&times, 0.5)),
-            Figure::time(name("p99"), quantile(&times, 0.99)).at_most(0.3),
+            Figure::time(name("p99"), quantile(&times, 0.99)).at_most(limit),
             Figure::bytes(name("with_style_and_script"), largest + assets).at_most(100e3),
         ]
     });

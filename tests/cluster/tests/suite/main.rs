@@ -12,6 +12,7 @@ mod commit;
 mod conformance;
 mod crash;
 mod damage;
+mod everyday;
 mod founding;
 mod fronts;
 mod full_disk;

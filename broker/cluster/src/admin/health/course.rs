@@ -5,11 +5,16 @@ use millrace_node::{ConsumerExit, Counted};
 use millrace_types::Wall;
 
 use super::flows::Flows;
+use super::losses::RecentLosses;
 use super::observation::{BindingBlockage, ObjectRole, Observation, SampleTime};
+use super::queues::Lifetime;
+use super::rhythm::Rhythm;
 use super::timing::HOUR_MS;
 
 /// The arrivals of so long a time share an entry.
 const ARRIVALS_MS: u64 = 300_000;
+/// More messages in a queue without a consumer are not just late replies.
+const LEFTOVERS_MAX: u64 = 10;
 
 /// The recent past of one object, as far as this leader has seen it.
 #[derive(Clone, Debug, Default)]
@@ -33,6 +38,13 @@ pub(super) struct Course {
     pub(super) stalled_since: Option<Wall>,
     /// Leases that have lapsed in that time.
     pub(super) lapsed: u64,
+    /// Of settlements and commits, while there are consumers and messages.
+    pub(super) settling: Rhythm,
+    /// Of polls, and of consumers that come and go.
+    pub(super) visiting: Rhythm,
+    /// Messages that have come since a consumer or poller was last there.
+    unattended: u64,
+    pub(super) losses: RecentLosses,
     pub(super) failures: Option<FailureStreak>,
     /// Messages that were missed with less than an hour between them, and the time of the last.
     pub(super) missed: Option<(u64, Wall)>,
@@ -74,6 +86,7 @@ impl Course {
         let settled = flows.done + counts.sum(&[Counted::Retried, Counted::Rejected]);
         self.moved = when(flows != Flows::default()).or(self.moved);
         self.settled = when(settled > 0).or(self.settled);
+        self.add_visit(seen, flows, time);
         self.polled = self.polled.max(seen.audience.last_poll);
         self.refused = when(counts[Counted::Refused] > 0).or(self.refused);
         self.deferred = when(counts[Counted::Deferred] > 0).or(self.deferred);
@@ -84,6 +97,13 @@ impl Course {
         }
         let is_at_work = seen.consumers > 0 || timing.is_within(timing.quiet, self.polled, now);
         let has_work = seen.waiting() + seen.in_flight > 0 || (self.lapsed > 0 && seen.held() > 0);
+        match settled {
+            1.. => self.settling.add_sign(time),
+            0 if is_at_work && has_work && !seen.is_delivery_stopped() => {
+                self.settling.add_silence(time)
+            }
+            0 => self.settling.add_rest(),
+        }
         if !is_at_work || !has_work || seen.is_delivery_stopped() {
             (self.stalled_since, self.lapsed) = (None, 0);
         } else if settled > 0 {
@@ -98,6 +118,10 @@ impl Course {
             let before = self.missed.map_or(0, |(before, _)| before);
             self.missed = Some((before.saturating_add(missed), now));
         }
+        match self.is_leftover(seen) {
+            true => self.losses.add(&Observation::default(), time),
+            false => self.losses.add(seen, time),
+        }
         self.has_buried |= flows.dead > 0;
         self.add_arrivals(seen, time);
         self.add_failures(seen, flows, time);
@@ -107,6 +131,34 @@ impl Course {
             let before = self.generation.replace(seen.generation);
             (self.rebalances).retain(|at| !timing.has_passed(timing.growth, *at, now));
             (self.rebalances).extend(when(before.is_some_and(|it| it != seen.generation)));
+        }
+    }
+
+    /// True if the one client that it was made for has gone. Limits of its own say that it matters.
+    pub(super) fn is_leftover(&self, seen: &Observation) -> bool {
+        let is_left = seen.consumers == 0 && seen.audience.pollers == 0;
+        let is_wanted = seen.alerts.oldest_ms > 0 || seen.alerts.backlog > 0;
+        match seen.lifetime {
+            _ if !is_left || is_wanted => false,
+            Lifetime::Lasting => false,
+            Lifetime::Expiring | Lifetime::Attached => {
+                let messages = seen.held() + seen.dropped.iter().sum::<u64>();
+                self.unattended.max(messages) <= LEFTOVERS_MAX
+            }
+            Lifetime::Disposable => true,
+        }
+    }
+
+    fn add_visit(&mut self, seen: &Observation, flows: Flows, time: &SampleTime) {
+        let has_come = seen.audience.last_poll > self.polled || seen.audience.exit.is_some();
+        if has_come || seen.consumers > 0 || flows.done > 0 {
+            self.visiting.add_sign(time);
+            self.unattended = 0;
+            return;
+        }
+        self.unattended = self.unattended.saturating_add(flows.received);
+        if self.polled.or(self.settled).is_some() {
+            self.visiting.add_silence(time);
         }
     }
 

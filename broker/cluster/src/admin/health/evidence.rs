@@ -19,12 +19,19 @@ const FORECAST_SECONDS_MAX: f64 = 2_592_000.0;
 pub(super) fn of_cause(kind: Kind, it: &Situation<'_>) -> String {
     let sentences = match kind {
         Kind::Missed => [missed(it), unattended(it), None],
+        // Each node has a part of an exchange, and only the numbers add up.
+        Kind::Dropping if it.seen.role == ObjectRole::Topic => [Some(dropped(it)), None, None],
+        Kind::Dropping => [
+            Some(dropped(it)),
+            last_drop(it),
+            unattended(it).or(pace(it)),
+        ],
         Kind::Paused => [on_hold(it), paused(it), waiting(it)],
         Kind::Full => [Some(full(it)), behind(it), unattended(it)],
         Kind::BindingStalled => [stalled(it), behind(it), None],
         Kind::NobodyConsumes => [waiting(it).or(in_flight(it)), unattended(it), forecast(it)],
         Kind::WaitsForTransaction => [Some(transactions(it)), waiting(it), None],
-        Kind::ConsumersStuck => [Some(stuck(it)), lapsed(it), waiting(it)],
+        Kind::ConsumersStuck => [Some(stuck(it)), lapsed(it).or(usual_pause(it)), waiting(it)],
         Kind::Failing => [failures(it), parked(it), None],
         Kind::FallsBehind => [beyond_limit(it), pace(it), forecast(it)],
         Kind::Rebalancing => [Some(rebalances(it)), waiting(it), None],
@@ -36,8 +43,14 @@ pub(super) fn of_cause(kind: Kind, it: &Situation<'_>) -> String {
 /// The evidence of an object without a cause.
 pub(super) fn of_calm(it: &Situation<'_>) -> String {
     let seen = it.seen;
+    if seen.is_standby {
+        return "It stands by for a linked cluster, and needs no consumer here.".into();
+    }
     if seen.is_lag_unknown {
         return "Its lag is not known, because a partition that it reads does not answer.".into();
+    }
+    if let Some(reason) = reason_to_wait(it).filter(|_| seen.ready > 0) {
+        return join([waiting(it), Some(reason), None]);
     }
     if it.keeps_dead_letters() && seen.ready > 0 {
         let letters = counted(seen.ready, ["dead letter", "dead letters"]);
@@ -59,6 +72,36 @@ pub(super) fn of_calm(it: &Situation<'_>) -> String {
         backlog => backlog,
     };
     join([traffic, backlog, None])
+}
+
+/// Says why messages may wait without a consumer.
+fn reason_to_wait(it: &Situation<'_>) -> Option<String> {
+    if it.is_delay() {
+        return Some("It passes messages on when they expire, and needs no consumer.".into());
+    }
+    if it.course.is_leftover(it.seen) {
+        return Some("It is temporary, and has no consumer.".into());
+    }
+    let usual = it
+        .course
+        .visiting
+        .usual_ms()
+        .filter(|_| it.expects_visit())?;
+    Some(format!("Its clients come about every {}.", span(usual)))
+}
+
+fn usual_pause(it: &Situation<'_>) -> Option<String> {
+    let usual = span(it.course.settling.usual_ms()?);
+    Some(format!("That usually takes up to {usual}."))
+}
+
+fn dropped(it: &Situation<'_>) -> String {
+    super::losses::sentence(&it.course.losses.wire())
+}
+
+fn last_drop(it: &Situation<'_>) -> Option<String> {
+    let ago = since(it, it.course.losses.last?);
+    Some(format!("The last one went {ago} ago."))
 }
 
 fn join(sentences: [Option<String>; 3]) -> String {
@@ -104,7 +147,7 @@ fn unattended(it: &Situation<'_>) -> Option<String> {
     if it.is_unmatched() {
         return Some("Each consumer has a selector, and none matches the oldest message.".into());
     }
-    if it.seen.consumers > 0 || it.keeps_dead_letters() {
+    if it.seen.consumers > 0 || it.keeps_dead_letters() || it.is_delay() {
         return None;
     }
     let exit = course.exit.as_deref();
@@ -145,6 +188,7 @@ fn unattended(it: &Situation<'_>) -> Option<String> {
 fn missed(it: &Situation<'_>) -> Option<String> {
     let (count, last) = it.course.missed?;
     let reader = match it.seen.role {
+        ObjectRole::Group if it.seen.partitions == 0 => "the group had never committed",
         ObjectRole::Group => "the group had not read",
         _ => "a binding had not copied",
     };

@@ -41,7 +41,11 @@ impl HeldCauses {
         self.0 = next.collect();
         let first = situation.time.first;
         let raised = self.0.iter().filter(|it| it.is_raised);
-        if let Some(cause) = raised.min_by_key(|it| it.ended.is_some()) {
+        // An earlier loss must not hide a present fault for an hour, nor a pause the loss.
+        let (last, recent) = (situation.course.losses.last, situation.time.timing.recent);
+        let is_past = last.is_some() && !situation.is_within(recent, last);
+        let gives_way = |kind| is_past && matches!(kind, Kind::Dropping | Kind::Paused);
+        if let Some(cause) = raised.min_by_key(|it| (it.ended.is_some(), gives_way(it.kind))) {
             let evidence = match cause.ended {
                 None => evidence::of_cause(cause.kind, situation),
                 Some(_) => format!("The cause has just ended. {}", evidence::of_calm(situation)),
@@ -72,7 +76,7 @@ impl HeldCauses {
     fn next(&self, kind: Kind, situation: &Situation<'_>) -> Option<HeldCause> {
         let (now, timing) = (situation.time.now, situation.time.timing);
         // These are facts that no restart brings about.
-        let is_immediate = matches!(kind, Kind::Missed | Kind::Paused);
+        let is_immediate = matches!(kind, Kind::Missed | Kind::Dropping | Kind::Paused);
         let known = self.0.iter().copied().find(|it| it.kind == kind);
         if situation.fits(kind) {
             let since = known.map_or(now, |it| it.since);

@@ -8,18 +8,22 @@ use std::time::Duration;
 use futures::future::join_all;
 use millrace_engine::group::GroupName;
 use millrace_node::{
-    Broker, CatalogueView, CursorLag, CursorMove, EventCounts, LogSample, LogTally, Problem,
+    Broker, CatalogueView, Counted, CursorLag, CursorMove, DropTotals, EventCounts, LogSample,
+    LogTally, Problem,
 };
-use millrace_types::{Address, LogId, Offset, Refusal, ShardId};
+use millrace_types::{Address, LogId, Offset, Refusal, ShardId, Wall};
 use tokio::time::timeout;
 
 use super::groups::{FoundGroup, GroupMarks};
+use super::losses::increase;
 use super::object::WatchedName;
 use super::observation::{Observation, SampleTime};
 use super::queues::{self, FoundQueue};
 use super::shard::ShardTrackers;
 use super::timing::{HOUR_MS, Timing};
 use super::{WatchedShard, earlier, wall_now, words};
+use crate::admin::AdminLayer;
+use crate::base::system::lock;
 
 /// The lag in a partition is unknown if its shard does not answer within this time.
 const MEASURE_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -28,6 +32,7 @@ const OBJECTS_AT_ONCE: usize = 500;
 
 /// What the samples of all shards at one time have in common.
 pub(super) struct SampleRound<'a> {
+    pub(super) cluster: &'a AdminLayer,
     pub(super) broker: &'a Broker,
     pub(super) view: Arc<CatalogueView>,
     pub(super) timing: Timing,
@@ -44,6 +49,10 @@ pub(super) struct LedShard {
     /// The events that no sample has counted yet.
     tallies: BTreeMap<LogId, LogTally>,
     marks: BTreeMap<GroupName, GroupMarks>,
+    /// As of the last sample of each object.
+    dropped: DropTotals,
+    /// False if the totals at the beginning are not known, so that a missing entry does not mean 0.
+    knows_dropped: bool,
 }
 
 impl SampleRound<'_> {
@@ -111,7 +120,16 @@ impl LedShard {
             trackers: ShardTrackers::of_shard(wall_now()),
             tallies: BTreeMap::new(),
             marks: BTreeMap::new(),
+            dropped: DropTotals::default(),
+            knows_dropped: false,
         }
+    }
+
+    /// Forgets everything that has a time.
+    pub(super) fn begin_anew(&mut self, since: Wall) {
+        self.trackers = ShardTrackers::of_shard(since);
+        self.tallies.clear();
+        self.marks.clear();
     }
 
     /// # Errors
@@ -123,9 +141,11 @@ impl LedShard {
         let (broker, id) = (round.broker, self.id);
         let taken = broker.take_tallies(id).await?;
         if !taken.is_continued {
-            *self = Self::new(id);
-            self.trackers = ShardTrackers::of_shard(taken.led_since);
+            self.begin_anew(taken.led_since);
+            self.knows_dropped = taken.dropped_before.is_some();
+            self.dropped = taken.dropped_before.unwrap_or_default();
         }
+        self.count_inboxes(round, taken.inboxes);
         for (log, tally) in taken.logs {
             self.tallies.entry(log).or_default().merge(tally);
         }
@@ -146,12 +166,28 @@ impl LedShard {
         let mut marks = std::mem::take(&mut self.marks);
         let found = groups.into_iter().map(|(name, group)| {
             let before = marks.remove(&name).unwrap_or_default();
-            (name, FoundGroup::new(group, before, &round.view))
+            let found = FoundGroup::new(&name, group, before, &round.view);
+            (name, found)
         });
         let found: Vec<(GroupName, FoundGroup)> = found.collect();
         self.observe_groups(round, found, &time).await;
         self.tallies.clear();
         Ok(self.trackers.publish(&time, round.parts))
+    }
+
+    /// Hands the losses of inboxes to the next sample of their exchanges.
+    fn count_inboxes(&mut self, round: &SampleRound<'_>, totals: BTreeMap<Address, [u64; 2]>) {
+        let known = &mut self.dropped.inboxes;
+        known.retain(|exchange, _| totals.contains_key(exchange));
+        for (exchange, totals) in totals {
+            let [full, expired] = increase(known, exchange.clone(), totals);
+            if (full > 0 || expired > 0) && (self.knows_dropped || !self.trackers.is_new()) {
+                let mut all = lock(round.cluster.exchange_counts());
+                let counts = all.entry(exchange).or_default();
+                counts[Counted::InboxFull] += full;
+                counts[Counted::InboxExpired] += expired;
+            }
+        }
     }
 
     /// Also forgets the queues and topics that were removed.
@@ -199,6 +235,8 @@ impl LedShard {
                     moves.extend(queues::cursor_moves(&sample, &cursors, &round.view));
                 }
                 found.push((log, sample, first..moves.len()));
+            } else {
+                self.dropped.queues.remove(&log);
             }
         }
         let (lags, disk) = (round.measure(&moves).await, round.full_disk());
@@ -207,6 +245,9 @@ impl LedShard {
             let address = sample.address.clone();
             let quota = round.quotas.get(address.namespace());
             let begun = own.clone().filter(|at| moves[*at].to > Offset::default());
+            let is_known = self.knows_dropped || self.dropped.queues.contains_key(&log);
+            let totals = DropTotals::of_queue(&sample.stats.removed);
+            let dropped = increase(&mut self.dropped.queues, log, totals);
             let found = FoundQueue {
                 log,
                 sample,
@@ -217,7 +258,8 @@ impl LedShard {
                 lost: begun.filter_map(|at| Some(lags[at]?.lost)).sum(),
                 lags: own.map(|at| (moves[at].log, lags[at])).collect(),
             };
-            let seen = found.observation(&round.view);
+            let mut seen = found.observation(&round.view);
+            seen.dropped = if is_known { dropped } else { [0; 3] };
             (self.trackers).observe(WatchedName::Address(address), seen, time);
             pause(at).await;
         }

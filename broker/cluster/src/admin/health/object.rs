@@ -59,6 +59,10 @@ pub struct WatchedObject {
     pub consumers: u32,
     /// True if it was used within the last hour.
     pub is_recent: bool,
+    /// What it has dropped, until an hour after the last message.
+    pub losses: Vec<v1::Loss>,
+    /// The time of the oldest message of a queue, or of the oldest one that a group has not read.
+    pub(crate) oldest: Option<Wall>,
     pub(super) evidence: String,
     pub(super) since: Option<Wall>,
     /// The part of the received rate that clients have published here directly.
@@ -108,6 +112,8 @@ impl WatchedObject {
             lag: None,
             consumers: 0,
             is_recent: false,
+            losses: Vec::new(),
+            oldest: None,
             evidence: super::evidence::NO_TRAFFIC.to_owned(),
             since: None,
             published: 0.0,
@@ -140,6 +146,7 @@ impl WatchedObject {
             late_by: late_by.map(wire::duration),
             inflows: self.inflows.clone(),
             consumers: self.kinds.clone(),
+            losses: self.losses.clone(),
             last_departure: self.departure.as_deref().cloned(),
         }
     }

@@ -5,7 +5,9 @@ use millrace_node::{Audience, EventCounts};
 use millrace_proto::v1;
 use millrace_types::{LogId, Wall};
 
+use super::queues::Lifetime;
 use super::timing::Timing;
+use super::unrouted::Routing;
 
 /// Upper bound of the topics and exchanges that are shown for one queue or group.
 pub(crate) const INFLOWS_MAX: usize = 16;
@@ -60,6 +62,18 @@ pub(super) struct Observation {
     pub(super) recent_dead_letters: u64,
     /// True if the queue makes dead letters of its messages after a time to live.
     pub(super) expires: bool,
+    /// True if its messages expire into another queue than its own dead-letter queue.
+    pub(super) forwards_expired: bool,
+    /// Since the previous sample, in the order of `DropTotals::of_queue`.
+    pub(super) dropped: [u64; 3],
+    /// True if the queue has nowhere to send dead letters.
+    pub(super) drops_dead: bool,
+    pub(super) lifetime: Lifetime,
+    pub(super) routing: Routing,
+    /// True if its consumers are in another cluster, which is linked to this one.
+    pub(super) is_standby: bool,
+    /// When the oldest message of a queue was stored, even if it is delayed.
+    pub(super) first_stored: Option<Wall>,
     /// Since when the oldest message has been waiting.
     pub(super) oldest: Option<Wall>,
     /// Connected consumers, or members of a group.
@@ -118,9 +132,13 @@ impl Observation {
         }
     }
 
-    /// True if a pause or the hold stops its deliveries.
+    pub(super) const fn is_disabled(&self, verdict: v1::verdict::Kind) -> bool {
+        self.alerts.disabled & (1 << verdict as u32) != 0
+    }
+
+    /// True if a pause, the hold or a link stops its deliveries.
     pub(super) const fn is_delivery_stopped(&self) -> bool {
-        self.is_on_hold || self.paused.stops_delivery()
+        self.is_standby || self.is_on_hold || self.paused.stops_delivery()
     }
 
     /// Messages that only a consumer can move on.
@@ -144,6 +162,7 @@ impl Observation {
         self.held() > 0
             || self.role == ObjectRole::Group
             || self.dead_letters > 0
+            || self.dropped != [0; 3]
             || self.consumers > 0
             || self.audience.pollers > 0
             || self.paused != Paused::Nothing

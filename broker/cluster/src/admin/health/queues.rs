@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use millrace_engine::catalogue::Topology;
-use millrace_engine::spec::{BoundTopic, Overflow};
+use millrace_engine::spec::{BoundTopic, Overflow, QueueRules};
 use millrace_node::{
     Audience, CatalogueView, Counted, CursorLag, CursorMove, LogTally, Problem, QueueSample,
 };
@@ -17,6 +17,33 @@ use super::words;
 const PATTERNS_MAX: usize = 3;
 /// Upper bound of the bindings to exchanges that are looked at for one queue.
 const ROUTES_MAX: usize = 256;
+
+/// How long a queue or group is meant to be used.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Lifetime {
+    #[default]
+    Lasting,
+    /// It deletes itself when it is not used.
+    Expiring,
+    /// It deletes itself with its consumer or connection.
+    Attached,
+    /// It was made for one client, and is removed some time after it.
+    Disposable,
+}
+
+impl Lifetime {
+    pub(super) const fn of(rules: &QueueRules) -> Self {
+        match (
+            rules.auto_delete || rules.owner.is_some(),
+            rules.unused_ttl_ms,
+        ) {
+            (false, None) => Self::Lasting,
+            (false, Some(_)) => Self::Expiring,
+            (true, None) => Self::Attached,
+            (true, Some(_)) => Self::Disposable,
+        }
+    }
+}
 
 /// Everything that a sample has found about one queue.
 pub(super) struct FoundQueue {
@@ -75,6 +102,10 @@ impl FoundQueue {
         let (sample, mut seen) = (&self.sample, Observation::default());
         if let Ok(topology) = view.topology() {
             self.add_bindings(&mut seen, view, topology);
+            let rules = &sample.spec.rules;
+            seen.forwards_expired = rules.buries_expired
+                && (rules.ttl_ms.is_some() || sample.head_expires)
+                && topology.has_outside_dead_letter_target(&sample.address);
         }
         let (stats, spec) = (sample.stats, &sample.spec);
         let is_implicit = matches!(sample.address, Address::DeadLetter { .. });
@@ -95,6 +126,9 @@ impl FoundQueue {
             dead_letters: sample.dead_letters,
             recent_dead_letters: sample.recent_dead_letters,
             expires: spec.rules.ttl_ms.is_some() && spec.rules.buries_expired,
+            drops_dead: is_implicit || spec.rules.drops_dead,
+            lifetime: Lifetime::of(&spec.rules),
+            first_stored: stats.oldest,
             oldest: stats.waiting_since,
             consumers: stats.consumers,
             waits_for_matches: sample.waits_for_matches,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use millrace_node::Broker;
+use millrace_node::{Broker, Counted};
 use millrace_types::{RULES_LEVEL, ShardId, Wall};
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -16,6 +16,7 @@ use super::object::WatchedName;
 use super::observation::Observation;
 use super::shard::ShardTrackers;
 use super::timing::Timing;
+use super::unrouted::Routing;
 use super::{Watched, WatchedShard, earlier, wall_now, words};
 use crate::admin::AdminLayer;
 use crate::base::system::lock;
@@ -91,6 +92,7 @@ impl NodeSampler {
             self.shards.entry(*id).or_insert_with(|| LedShard::new(*id));
         }
         let round = SampleRound {
+            cluster: &cluster,
             broker,
             view: broker.catalogue().borrow().clone(),
             timing: self.timing,
@@ -137,7 +139,7 @@ impl NodeSampler {
         let passed = u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
         let expected = wall.plus_millis(passed).as_millis();
         if expected.abs_diff(now.as_millis()) > CLOCK_STEP_MS_MAX {
-            self.shards.clear();
+            self.shards.values_mut().for_each(|it| it.begin_anew(now));
             self.exchanges = ShardTrackers::of_exchanges(now);
         }
     }
@@ -155,6 +157,9 @@ impl NodeSampler {
 
     fn sample_exchanges(&mut self, round: &SampleRound<'_>, now: Wall) -> WatchedShard {
         let mut routed = std::mem::take(&mut *lock(self.cluster.exchange_counts()));
+        for (exchange, messages) in round.broker.take_due_unroutable() {
+            routed.entry(exchange).or_default()[Counted::DueUnroutable] += messages;
+        }
         let trackers = &mut self.exchanges;
         let time = trackers.time(self.timing, now);
         for exchange in trackers.due(now).1 {
@@ -163,10 +168,14 @@ impl NodeSampler {
         let mut removed = BTreeSet::new();
         for (exchange, counts) in routed {
             let is_removed = round.is_removed(&exchange);
+            let mut seen = Observation::of_topic(counts);
+            if let Ok(topology) = round.view.topology() {
+                seen.routing = Routing::of(&exchange, topology);
+            }
             let name = WatchedName::Address(exchange);
             match is_removed {
                 true => removed.extend([name]),
-                false => trackers.observe(name, Observation::of_topic(counts), &time),
+                false => trackers.observe(name, seen, &time),
             }
         }
         trackers.remove(|name, _| removed.contains(name));

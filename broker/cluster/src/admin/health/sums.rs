@@ -24,6 +24,19 @@ pub fn add_activity(sum: &mut v1::Activity, part: &v1::Activity) {
     if activity_rank(part) < activity_rank(sum) {
         sum.verdict.clone_from(&part.verdict);
     }
+    for loss in &part.losses {
+        match sum.losses.iter_mut().find(|it| it.cause == loss.cause) {
+            Some(known) => known.messages = known.messages.saturating_add(loss.messages),
+            None => sum.losses.push(loss.clone()),
+        }
+    }
+    if let Some(verdict) = sum
+        .verdict
+        .as_mut()
+        .filter(|it| it.kind() == Kind::Dropping)
+    {
+        verdict.evidence = super::losses::sentence(&sum.losses);
+    }
     sum.rates = add_rates(sum.rates, part.rates);
     let counters = sum.counters.zip(part.counters);
     sum.counters = counters.map(|(sum, part)| v1::Counters {

@@ -1,5 +1,6 @@
 //! Tests verdicts, the last hour and sums with scripted samples, at the real times.
 
+mod everyday;
 mod history;
 mod verdicts;
 

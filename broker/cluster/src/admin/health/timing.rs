@@ -19,9 +19,12 @@ pub(super) struct Timing {
     pub(super) hold: u64,
     /// 1 min: pollers are listed, and traffic keeps an object from being idle.
     pub(super) recent: u64,
+    /// 75 s: replaces `quiet` for clients that do not work steadily. Together with `hold` and two
+    /// samples, this is less than two minutes.
+    pub(super) patience: u64,
     /// 5 min: a backlog has to grow.
     pub(super) growth: u64,
-    /// 1 h: missed messages stay a verdict.
+    /// 1 h: missed and dropped messages stay a verdict.
     pub(super) missed: u64,
 }
 
@@ -34,6 +37,7 @@ impl Timing {
             quiet: hold * 2 / 3,
             hold,
             recent: hold * 2,
+            patience: hold * 5 / 2,
             growth: hold * 10,
             missed: hold * 120,
         }

@@ -73,7 +73,8 @@ impl ObjectTracker {
         let (now, timing) = (time.now, time.timing);
         let consumers = seen.consumers.saturating_add(seen.audience.pollers);
         let has_changed = time.step_ms > 0 && consumers != self.object.consumers;
-        if !seen.counts.is_empty() || seen.audience.exit.is_some() || has_changed {
+        let has_events = !seen.counts.is_empty() || seen.dropped != [0; 3];
+        if has_events || seen.audience.exit.is_some() || has_changed {
             (self.used, self.changed) = (Some(now), now);
         }
         let (rates, published) = self.take_step(&seen, time);
@@ -90,6 +91,9 @@ impl ObjectTracker {
         let lag = (is_group && !seen.is_lag_unknown).then_some(seen.ready);
         let is_current = lag == Some(0) && seen.partitions > 0;
         let late_by_ms = lag.and(situation.age_ms()).or(is_current.then_some(0));
+        let late_since = lag
+            .and(situation.age_ms())
+            .map(|it| super::earlier(now, it));
         let recent_dead_letters = match self.object.name {
             // These letters count at the queue in which they died.
             WatchedName::Address(Address::DeadLetter { .. }) => 0,
@@ -109,6 +113,8 @@ impl ObjectTracker {
             lag,
             consumers,
             is_recent: timing.is_within(HOUR_MS, self.used, now),
+            losses: self.course.losses.wire(),
+            oldest: seen.first_stored.or(late_since),
             evidence: judgement.evidence,
             since: judgement.since,
             published,
@@ -134,6 +140,8 @@ impl ObjectTracker {
         self.is_restless = self.causes.is_changing()
             || self.step != Flows::default()
             || seen.audience.pollers > 0
+            || self.course.settling.is_pausing(time)
+            || (seen.waiting() > 0 && self.course.visiting.is_pausing(time))
             || (is_good && seen.alerts.oldest_ms > 0 && seen.waiting() > 0)
             || !timing.has_passed(timing.quiet + timing.every, self.changed, now);
         let idle_at = self.course.moved.map(|at| at.plus_millis(timing.recent));
@@ -222,6 +230,7 @@ impl ObjectTracker {
 const fn event_of(kind: Kind) -> &'static str {
     match kind {
         Kind::Missed => "missed messages",
+        Kind::Dropping => "drops messages",
         Kind::Paused => "paused",
         Kind::Full => "full",
         Kind::BindingStalled => "binding stalled",

@@ -11,8 +11,9 @@ use super::observation::{BindingBlockage, ObjectRole, Observation, SampleTime};
 use super::timing::HOUR_MS;
 
 /// The verdicts that have a cause. Of several, the first one is shown.
-pub(super) const CAUSES: [Kind; 10] = [
+pub(super) const CAUSES: [Kind; 11] = [
     Kind::Missed,
+    Kind::Dropping,
     Kind::Paused,
     Kind::Full,
     Kind::BindingStalled,
@@ -43,14 +44,15 @@ impl Situation<'_> {
     /// True if the cause of a verdict holds now, and the object can have this verdict.
     pub(super) fn fits(&self, kind: Kind) -> bool {
         let (seen, course) = (self.seen, self.course);
-        if seen.alerts.disabled & (1 << kind as u32) != 0 {
+        if seen.is_disabled(kind) || (seen.is_standby && kind != Kind::Paused) {
             return false;
         }
         let blockage = course.blockage.as_ref().map(|(blockage, _)| blockage);
         let is_open = !seen.is_frozen && !seen.paused.stops_publishing();
         let delivers = !seen.is_frozen && !seen.is_delivery_stopped() && !seen.is_lag_unknown;
         match kind {
-            Kind::Missed => course.missed.is_some(),
+            Kind::Missed => course.missed.is_some() && !course.is_leftover(seen),
+            Kind::Dropping => course.losses.last.is_some(),
             Kind::Paused => seen.is_frozen || seen.is_on_hold || seen.paused != Paused::Nothing,
             Kind::Full => is_open && (self.is_at_limit() || self.shortage().is_some()),
             Kind::BindingStalled => matches!(blockage, Some(BindingBlockage::Stalled(_))),
@@ -90,11 +92,41 @@ impl Situation<'_> {
         self.seen.role == ObjectRole::DeadLetters && !self.course.is_fed
     }
 
+    /// True for a retry or delay queue: its messages wait for their time, not for a consumer.
+    pub(super) const fn is_delay(&self) -> bool {
+        self.seen.forwards_expired && self.seen.consumers == 0 && self.course.settled.is_none()
+    }
+
+    /// True if its clients come and go, and have not stayed away for longer than usual.
+    pub(super) fn expects_visit(&self) -> bool {
+        let (course, visiting) = (self.course, &self.course.visiting);
+        let exit = course
+            .exit
+            .as_ref()
+            .filter(|it| Some(it.at) > course.polled);
+        let has_crashed = exit.is_some_and(|it| it.is_lost) && visiting.usual_ms().is_none();
+        visiting.is_pausing(self.time) && !has_crashed && !visiting.is_steady(self.time.timing)
+    }
+
+    /// The time for which a backlog may grow, or lie in a buffer, before the hold begins.
+    fn long_patience_ms(&self) -> u64 {
+        let (timing, course) = (self.time.timing, self.course);
+        let patience = course
+            .settling
+            .patience_ms(timing)
+            .max(course.visiting.patience_ms(timing));
+        patience.max(timing.growth - timing.hold)
+    }
+
     /// The dead letters of the last hour in its own dead-letter queue. If that is empty, those of
     /// other queues that wait here for a person.
     pub(super) fn recent_dead_letters(&self) -> u64 {
         let seen = self.seen;
-        let is_passage = seen.expires || self.course.has_buried || self.has_consumers();
+        if seen.is_standby {
+            return 0;
+        }
+        let is_passage =
+            seen.expires || seen.forwards_expired || self.course.has_buried || self.has_consumers();
         if seen.dead_letters > 0 || !self.keeps_dead_letters() || is_passage {
             return seen.recent_dead_letters;
         }
@@ -156,9 +188,11 @@ impl Situation<'_> {
     /// The growth of the backlog, if it has lasted so long that holding it makes five minutes.
     pub(super) fn growth(&self) -> Option<BacklogGrowth> {
         let (timing, alerts) = (self.time.timing, self.seen.alerts);
-        let counts = alerts.oldest_ms == 0 && alerts.backlog == 0 && self.has_consumers();
+        let counts = alerts.oldest_ms == 0
+            && alerts.backlog == 0
+            && (self.has_consumers() || self.expects_visit());
         let growth = self.course.growth.filter(|_| counts)?;
-        let span = timing.growth - timing.hold;
+        let span = self.long_patience_ms();
         (timing.has_passed(span, growth.since, self.time.now)).then_some(growth)
     }
 
@@ -180,7 +214,13 @@ impl Situation<'_> {
         let left = left.map(|at| at.plus_millis(self.time.step_ms));
         let heard = self.course.settled.filter(|at| Some(*at) > left);
         let is_heard = self.is_within(self.time.timing.quiet, heard.max(self.course.polled));
-        has_messages && self.seen.consumers == 0 && !is_heard && !self.keeps_dead_letters()
+        let needs_none =
+            self.keeps_dead_letters() || self.is_delay() || self.course.is_leftover(self.seen);
+        has_messages
+            && self.seen.consumers == 0
+            && !is_heard
+            && !needs_none
+            && !self.expects_visit()
     }
 
     /// Long work is no cause as long as no message waits behind it, and no lease lapses. Messages
@@ -193,8 +233,12 @@ impl Situation<'_> {
         let is_held_up = self.course.lapsed > 0 || (seen.waiting() > 0 && could_move);
         let buffers =
             seen.consumers > 0 && seen.in_flight > AT_WORK_MAX * u64::from(seen.consumers);
-        (is_held_up && self.is_silent_for(timing.quiet))
-            || (buffers && self.is_silent_for(timing.growth - timing.hold))
+        let patience = match self.course.lapsed {
+            0 => self.course.settling.patience_ms(timing),
+            _ => timing.quiet,
+        };
+        (is_held_up && self.is_silent_for(patience))
+            || (buffers && self.is_silent_for(self.long_patience_ms()))
     }
 
     fn keeps_rebalancing(&self) -> bool {
@@ -205,7 +249,7 @@ impl Situation<'_> {
             || (all.len() >= REBALANCES_MIN[1] && recent > 0 && self.is_within(timing.hold, last))
     }
 
-    fn is_within(&self, span: u64, at: Option<Wall>) -> bool {
+    pub(super) fn is_within(&self, span: u64, at: Option<Wall>) -> bool {
         self.time.timing.is_within(span, at, self.time.now)
     }
 }

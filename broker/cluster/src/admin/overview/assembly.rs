@@ -177,7 +177,7 @@ impl<'a> Assembly<'a> {
         self.filled(Resource::Queues, found)
     }
 
-    /// The sources of the rows, then the busiest topics, then idle ones.
+    /// Exchanges that drop messages, the sources of the rows, the busiest topics, and idle ones.
     fn topic_addresses(&self, queues: &[v1::Summary], groups: &[v1::GroupSummary]) -> Vec<Address> {
         let activities = queues.iter().filter_map(|it| it.activity.as_ref());
         let inflows = activities.flat_map(|it| &it.inflows).map(|it| &it.topic);
@@ -192,7 +192,9 @@ impl<'a> Assembly<'a> {
             namespace: it.namespace.clone(),
             name: it.name.clone(),
         });
-        self.filled(Resource::Topics, sources.chain(busy).collect())
+        let dropping = self.report.topics.iter().filter(|it| it.is_dropping);
+        let first = busy.clone().take(dropping.count());
+        self.filled(Resource::Topics, first.chain(sources).chain(busy).collect())
     }
 
     /// Makes a list as long as it may be: without repetitions, and filled up from the catalogue.

@@ -81,7 +81,7 @@ impl ObjectFilter {
         queues.into_iter().chain(topics).collect()
     }
 
-    fn wants(&self, verdict: Kind) -> bool {
+    pub(super) fn wants(&self, verdict: Kind) -> bool {
         self.verdicts.is_empty() || self.verdicts.contains(&i32::from(verdict))
     }
 
@@ -184,7 +184,7 @@ impl Reporters<'_> {
                 ..filter.clone()
             };
             // A node that leads nothing knows only which exchanges are in use.
-            if !request.shards.is_empty() || filter.topics && filter.wants(Kind::KeepsUp) {
+            if !request.shards.is_empty() || filter.topics {
                 asked.push(self.ask::<SelectObjects>(*node, request));
             }
         }

@@ -18,7 +18,7 @@ use super::reporters::Reporters;
 use super::sight::Sight;
 use crate::admin::AdminLayer;
 use crate::admin::describe::encoded;
-use crate::admin::health::ActivityDetail;
+use crate::admin::health::{ActivityDetail, WatchedName};
 use crate::base::argument::{PAGE_SIZE, invalid, length};
 use crate::base::caller::Caller;
 
@@ -49,11 +49,10 @@ impl AdminLayer {
         }
         filter.sight = self.list_sight(caller, &request.namespace, &filter).await?;
         let reporters = Reporters::new(self);
-        let mut addresses = reporters.candidates(&filter).await?;
-        let has_more = addresses.len() == filter.count as usize;
-        addresses.truncate(filter.count as usize - 1);
+        let (addresses, next_page_token) = page(&reporters, &filter, request.order).await?;
         let mut items = self.rows(&reporters, &addresses, &request).await?;
         items.retain(|row| filter.keeps(row));
+        request.order().sort(&mut items);
         self.hide_inflows(caller, &mut items).await;
         let list = List {
             queues: filter.queues,
@@ -61,10 +60,9 @@ impl AdminLayer {
             namespace: Some(request.namespace).filter(|it| !it.is_empty()),
             ..List::default()
         };
-        let next = addresses.last().filter(|_| has_more);
         Ok(v1::ListResponse {
             items,
-            next_page_token: next.map(ToString::to_string).unwrap_or_default(),
+            next_page_token,
             filtered: self.filters_list(caller, &list).await,
         })
     }
@@ -158,6 +156,30 @@ impl AdminLayer {
     }
 }
 
+/// The addresses on a page, and the token of the next one.
+async fn page(
+    reporters: &Reporters<'_>,
+    filter: &ObjectFilter,
+    order: i32,
+) -> Result<(Vec<Address>, String), Refusal> {
+    if order != 0 {
+        let (names, next) = reporters.ranked(filter, order, None).await?;
+        let addresses = names.into_iter().filter_map(|name| match name {
+            WatchedName::Address(address) => Some(address),
+            WatchedName::Group(_) => None,
+        });
+        return Ok((addresses.collect(), next));
+    }
+    let mut addresses = reporters.candidates(filter).await?;
+    let has_more = addresses.len() == filter.count as usize;
+    addresses.truncate(filter.count as usize - 1);
+    let next = addresses
+        .last()
+        .filter(|_| has_more)
+        .map(ToString::to_string);
+    Ok((addresses, next.unwrap_or_default()))
+}
+
 /// Checks a request. The filter sees nothing yet, and asks for one address more than the page has,
 /// which shows whether another page follows.
 fn filter(request: &v1::ListRequest) -> Result<ObjectFilter, Refusal> {
@@ -166,7 +188,7 @@ fn filter(request: &v1::ListRequest) -> Result<ObjectFilter, Refusal> {
     let count = PAGE_SIZE.check(request.page_size)? + 1;
     // The token is the last address of the previous page. Clients must not rely on that.
     let after = request.page_token.clone();
-    if !after.is_empty() && after.parse::<Address>().is_err() {
+    if request.order == 0 && !after.is_empty() && after.parse::<Address>().is_err() {
         let text = "is none of ours; start again without it";
         return Err(invalid("page_token", text));
     }

@@ -93,6 +93,8 @@ pub(super) struct ReportedTopic {
     /// Messages in a second.
     #[prost(double, tag = "3")]
     pub(super) received: f64,
+    #[prost(bool, tag = "4")]
+    pub(super) is_dropping: bool,
 }
 
 /// The visible objects of the namespaces so far that may belong to a list.
@@ -254,24 +256,27 @@ impl<'a> Shortlists<'a> {
                 namespace: topic.name.namespace().to_owned(),
                 name: topic.name.name().to_owned(),
                 received: topic.rates.map_or(0.0, |rates| rates.received),
+                is_dropping: !topic.losses.is_empty(),
             });
         }
     }
 }
 
-/// Sums up the parts of each topic, and returns the first `count` by their rates.
+/// Sums up the parts of each topic, and returns the first `count` by losses and then by rates.
 pub(super) fn busiest(parts: Vec<ReportedTopic>, count: usize) -> Vec<ReportedTopic> {
-    let mut sums = BTreeMap::<_, f64>::new();
+    let mut sums = BTreeMap::<_, (bool, f64)>::new();
     for part in parts {
-        *sums.entry((part.namespace, part.name)).or_default() += part.received;
+        let sum = sums.entry((part.namespace, part.name)).or_default();
+        *sum = (sum.0 || part.is_dropping, sum.1 + part.received);
     }
-    let topic = |((namespace, name), received)| ReportedTopic {
+    let topic = |((namespace, name), (is_dropping, received))| ReportedTopic {
         namespace,
         name,
         received,
+        is_dropping,
     };
     let mut topics: Vec<ReportedTopic> = sums.into_iter().map(topic).collect();
-    topics.sort_by(|a, b| b.received.total_cmp(&a.received));
+    topics.sort_by_key(|it| Reverse((it.is_dropping, it.received.to_bits())));
     topics.truncate(count);
     topics
 }

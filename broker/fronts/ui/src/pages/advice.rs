@@ -80,6 +80,11 @@ const fn remedy(kind: Kind) -> &'static str {
             "The topic removed messages before they were read. Give it a longer retention, or \
              read faster. Only their publisher can send the missed ones again."
         }
+        Kind::Dropping => {
+            "Only their publisher can send them again. Mend the consumers or bindings, raise the \
+             limit, or add a dead-letter queue. If a queue drops on purpose, switch this health \
+             status off in its spec.alerts or by a QueuePolicy."
+        }
         Kind::Paused => "Resume the queue. If its declaration pauses it, remove spec.paused.",
         Kind::Full => "Add consumers, or raise the limit or quota that is named above.",
         Kind::BindingStalled => {
@@ -88,7 +93,7 @@ const fn remedy(kind: Kind) -> &'static str {
         }
         Kind::NobodyConsumes => {
             "Start the consumers, and read their logs: they may crash, or be refused. If messages \
-             are meant to wait here, switch this health status off in the queue's spec.alerts."
+             are meant to wait here, switch this health status off in spec.alerts or a QueuePolicy."
         }
         Kind::ConsumersStuck => {
             "Look at what the consumers wait for, or restart them. Their messages are then \

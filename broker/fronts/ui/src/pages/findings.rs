@@ -44,11 +44,12 @@ impl Findings {
         brokers: &[v1::BrokerState],
         mut cause: Option<String>,
     ) -> Self {
-        let queues = all.queues.iter().filter_map(|queue| {
-            let address: Address = queue.address.parse().ok()?;
+        let of_object = |object: &v1::Summary| {
+            let address: Address = object.address.parse().ok()?;
             let href = links::object(&address);
-            of_verdict(queue.activity.as_ref(), address.name(), href)
-        });
+            of_verdict(object.activity.as_ref(), address.name(), href)
+        };
+        let queues = all.queues.iter().filter_map(of_object);
         let groups = all.groups.iter().filter_map(|group| {
             let href = links::group(&group.namespace, &group.name);
             let name = format!("the group {}", group.name);
@@ -61,6 +62,8 @@ impl Findings {
         let mut listed: Vec<Finding> = of_cluster(all).into_iter().collect();
         listed.extend(brokers.iter().filter_map(of_disk));
         listed.extend(of_access(all));
+        listed.extend(all.links.iter().filter_map(of_link));
+        listed.extend(all.topics.iter().filter_map(of_object));
         listed.extend(objects);
         listed.extend(all.backups.iter().flat_map(of_backups));
         for queue in &all.dead_letters {
@@ -78,7 +81,8 @@ impl Findings {
         self.listed.len() as u64 + self.unlisted
     }
 
-    pub(super) fn headline(&self, all: &v1::OverviewResponse) -> String {
+    /// `namespace` is empty if the overview is of all.
+    pub(super) fn headline(&self, all: &v1::OverviewResponse, namespace: &str) -> String {
         if lacks_majority(all) {
             return "The cluster has no majority".to_owned();
         }
@@ -88,7 +92,7 @@ impl Findings {
         let is_unknown = |it: &v1::VerdictCount| {
             matches!(it.kind(), Kind::Unspecified | Kind::NoLeader) && it.queues + it.groups > 0
         };
-        match self.total() {
+        let headline = match self.total() {
             0 if all.verdicts.iter().any(is_unknown) => "Not all is known yet".to_owned(),
             0 if all.filtered && all.queue_count + all.topic_count == 0 => {
                 "You see no queue or topic: others need the permission to browse".to_owned()
@@ -102,6 +106,12 @@ impl Findings {
                 let number = word.map_or_else(|| count(total), |it| (*it).to_owned());
                 format!("{number} things need a look")
             }
+        };
+        match (namespace, all.filtered && !self.is_empty()) {
+            ("", false) => headline,
+            ("", true) => format!("{headline} in what you may browse"),
+            (_, false) => format!("{headline} in {namespace}"),
+            (_, true) => format!("{headline} in what you may browse of {namespace}"),
         }
     }
 
@@ -146,6 +156,7 @@ fn of_verdict(activity: Option<&v1::Activity>, name: &str, href: Href) -> Option
     let kind = Some(kind(activity)).filter(|it| is_finding(*it))?;
     let title = match kind {
         Kind::Missed => format!("{name} has missed messages"),
+        Kind::Dropping => format!("{name} has dropped messages"),
         Kind::Full => format!("{name} is full"),
         Kind::BindingStalled => format!("A binding of {name} is stalled"),
         Kind::NobodyConsumes => format!("Nobody consumes {name}"),
@@ -181,6 +192,16 @@ fn of_dead_letters(queue: &v1::Summary, cause: Option<String>) -> Option<Finding
         text: cause.unwrap_or_else(|| "They were dead-lettered within the last hour.".to_owned()),
         href: links::tab(&address, letters_tab(queue)),
         link: "Look at them",
+    })
+}
+
+fn of_link(link: &v1::LinkStatus) -> Option<Finding> {
+    Some(Finding {
+        tone: Tone::Bad,
+        title: format!("The link {} does not copy everything", link.name()),
+        text: link.trouble()?,
+        href: Href::to("brokers"),
+        link: "See the brokers",
     })
 }
 
@@ -284,7 +305,21 @@ mod tests {
             verdicts: verdicts.iter().map(counted).collect(),
             ..v1::OverviewResponse::default()
         };
-        Findings::of(&all, &[], None).headline(&all)
+        Findings::of(&all, &[], None).headline(&all, "")
+    }
+
+    #[test]
+    fn a_broken_link_needs_a_look_and_the_headline_says_what_it_covers() {
+        let mut all = v1::OverviewResponse::default();
+        all.links.push(v1::LinkStatus::default());
+        let said =
+            |all: &v1::OverviewResponse, scope| Findings::of(all, &[], None).headline(all, scope);
+        assert_eq!(said(&all, "shop"), "All is well in shop");
+        (all.links[0].problem, all.filtered) = ("the source is silent".to_owned(), true);
+        assert_eq!(
+            said(&all, ""),
+            "One thing needs a look in what you may browse"
+        );
     }
 
     #[test]

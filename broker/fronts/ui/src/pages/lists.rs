@@ -27,6 +27,13 @@ const GROUP_PAGES_MAX: usize = 20;
 /// Objects of each kind on the page `find`.
 const FOUND_MAX: u32 = 15;
 
+/// The values of `sort`, with their words and what such a list has.
+const ORDERS: [[&str; 3]; 3] = [
+    ["backlog", "Largest backlog", "Only those with a backlog"],
+    ["age", "Oldest message", "Only those with messages"],
+    ["rate", "Highest rate", "Only those with traffic"],
+];
+
 /// One page of a list, as a table.
 struct Listing {
     /// `None` without rows.
@@ -112,9 +119,10 @@ fn request(visit: &Visit<'_>, kind: ObjectKind, page_size: u32) -> v1::ListReque
 
 async fn objects(
     visit: &Visit<'_>,
-    request: v1::ListRequest,
+    mut request: v1::ListRequest,
     table: fn(&[v1::Summary], &str) -> Markup,
 ) -> Result<Listing, Fault> {
+    request.order = order(visit)?;
     let listed = visit.cluster.list_objects(&visit.caller, request).await?;
     let scope = visit.query.text("ns");
     Ok(Listing {
@@ -136,6 +144,7 @@ async fn matching_groups(visit: &Visit<'_>, wanted: u32) -> Result<Listing, Faul
             page_size: ROWS_MAX,
             page_token: next,
             with_topics: true,
+            order: order(visit)?,
             ..v1::ListGroupsRequest::default()
         };
         let page = visit.cluster.list_groups(&visit.caller, &shards, request);
@@ -156,6 +165,13 @@ async fn matching_groups(visit: &Visit<'_>, wanted: u32) -> Result<Listing, Faul
     })
 }
 
+fn order(visit: &Visit<'_>) -> Result<i32, Fault> {
+    let order = v1::ListOrder::named(visit.query.text("sort"));
+    order
+        .map(i32::from)
+        .map_err(|why| Fault::field("sort", why))
+}
+
 /// The verdicts that the query asks for; empty for all.
 fn verdicts(visit: &Visit<'_>) -> Result<Vec<Kind>, Fault> {
     let alarming = Kind::ALL
@@ -173,7 +189,8 @@ fn verdicts(visit: &Visit<'_>) -> Result<Vec<Kind>, Fault> {
 
 fn framed(visit: &Visit<'_>, page: &'static str, title: &str, listing: &Listing) -> Page {
     let chosen = visit.query.text("verdict");
-    let has_filter = !chosen.is_empty() || !visit.query.text("q").is_empty();
+    let sorted = ORDERS.iter().find(|it| it[0] == visit.query.text("sort"));
+    let has_filter = !chosen.is_empty() || sorted.is_some() || !visit.query.text("q").is_empty();
     let none = match (has_filter, listing.next.is_empty()) {
         (_, false) => "None so far. The next page goes on.",
         (true, true) => "None fits the filter.",
@@ -195,7 +212,16 @@ fn framed(visit: &Visit<'_>, page: &'static str, title: &str, listing: &Listing)
                         }
                     } }
                 }
+                @if page != "dead-letters" {
+                    label { "Sort by" select name="sort" {
+                        option value="" { "Name" }
+                        @for it in ORDERS.iter().filter(|it| page != "topics" || it[0] == "rate") {
+                            option value=(it[0]) selected[sorted == Some(it)] { (it[1]) }
+                        }
+                    } }
+                }
                 button { "Filter" }
+                @if let Some(order) = sorted { (aside(order[2])) }
                 @if listing.is_filtered_by_rights { (aside("Only what you may browse")) }
             }
             @if let Some(table) = &listing.table { (table) } @else { (nothing(none)) }

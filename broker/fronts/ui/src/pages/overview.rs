@@ -66,7 +66,7 @@ pub(super) async fn page(visit: &Visit<'_>) -> (Page, Option<v1::OverviewRespons
     let namespace = visit.query.text("ns");
     let is_empty = all.queue_count + all.topic_count + all.group_count.unwrap_or(0) == 0;
     let is_new = is_empty && findings.is_empty();
-    let headline = findings.headline(&all);
+    let headline = findings.headline(&all, namespace);
     let content = html! {
         header { div { h1 { (headline) } small { (summary(&all)) } } }
         (findings.boxes(namespace))

@@ -37,8 +37,8 @@ struct Routes<'a> {
     lanes: BTreeMap<LaneTarget, Vec<u16>>,
     /// The number and the record of each message that has to wait in a delayed exchange.
     delayed: Vec<(&'a Address, u64, Bytes)>,
-    /// Number of due messages without a route.
-    dropped: u64,
+    /// The exchange of each due message without a route.
+    dropped: Vec<&'a Address>,
     now: Wall,
     copies: usize,
     /// One past the number of the last message.
@@ -92,7 +92,12 @@ pub(super) async fn step(node: &Arc<Node>, shard: ShardId) -> Result<(), PumpEnd
     let share = |(target, positions)| LaneShare { target, positions };
     let (end, shares) = (routes.end, routes.lanes.into_iter().map(share).collect());
     confirm(node, shard, OutboxChange::Routed { first, end, shares }).await?;
-    node.figures.delayed_dropped.add(routes.dropped);
+    node.figures
+        .delayed_dropped
+        .add(routes.dropped.len() as u64);
+    for exchange in routes.dropped {
+        node.figures.due_unroutable.add(exchange.clone(), 1);
+    }
     Ok(())
 }
 
@@ -120,7 +125,7 @@ impl<'a> Routes<'a> {
         let exchange = &entry.exchange;
         if !view.require(exchange).is_ok_and(|it| it.is_exchange()) {
             // It was removed, and its bindings and last values with it.
-            self.dropped += u64::from(entry.was_delayed());
+            self.dropped.extend(entry.was_delayed().then_some(exchange));
             return Ok(());
         }
         if let Some(way) = entry.committed() {
@@ -149,7 +154,8 @@ impl<'a> Routes<'a> {
             )?,
         };
         let is_unroutable = routes.targets.is_empty() && routes.listened.is_empty();
-        self.dropped += u64::from(entry.was_delayed() && is_unroutable);
+        self.dropped
+            .extend((entry.was_delayed() && is_unroutable).then_some(exchange));
         for target in routes.targets.iter().filter(|it| view.is_exchange(it)) {
             self.delayed
                 .push((target, number, delayed_record(&decoded, &[])));

@@ -17,7 +17,7 @@ impl DataShard {
     /// Sends the events since the last call, if this replica leads. Unsent events stay.
     pub(crate) fn send_tallies(&mut self, to: oneshot::Sender<ShardTallies>) {
         if self.log.leads()
-            && let Err(unsent) = to.send(self.work.tallies.take())
+            && let Err(unsent) = to.send(self.work.tallies.take(&self.state.shard))
         {
             self.work.tallies = unsent;
         }

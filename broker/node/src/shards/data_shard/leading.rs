@@ -19,7 +19,7 @@ impl DataShard {
     /// Starts everything that only a leader has.
     pub(super) fn begin_leading(&mut self, now: Instant) {
         let time = self.node.time_of_day();
-        self.work.tallies = ShardTallies::new(time.wall());
+        self.work.tallies = ShardTallies::new(time.wall(), self.shard());
         let ahead_seconds = self.clock.ahead_ms(time) / 1000;
         if ahead_seconds > 0 {
             tracing::warn!(shard = %self.id, ahead_seconds,

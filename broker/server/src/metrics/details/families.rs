@@ -20,12 +20,14 @@ const fn gauge(name: &'static str, help: &'static str) -> Family {
     Family { name, help, kind }
 }
 
-pub(super) const FAMILIES: [&Family; 22] = [
+pub(super) const FAMILIES: [&Family; 24] = [
     &QUEUES,
     &LEADERLESS,
     &QUEUE_VERDICT,
     &GROUPS,
     &GROUP_VERDICT,
+    &LOST,
+    &RECENT_DEAD,
     &RECEIVED,
     &DELIVERED,
     &REDELIVERED,
@@ -61,6 +63,14 @@ pub(super) const GROUPS: Family = gauge(
 pub(super) const GROUP_VERDICT: Family = gauge(
     "group_verdict",
     "1 for the verdict of a consumer group, unless that is KeepsUp or Idle",
+);
+pub(super) const LOST: Family = gauge(
+    "lost_messages",
+    "Confirmed messages that the queue or exchange has dropped, until an hour after the last one",
+);
+pub(super) const RECENT_DEAD: Family = gauge(
+    "queue_recent_dead_letters",
+    "Dead letters of the last hour that still wait for a person",
 );
 pub(super) const RECEIVED: Family = counter(
     "queue_received_messages",

@@ -7,7 +7,9 @@ use millrace_front::OTHER_NAMESPACES;
 use millrace_node::SeriesClaim;
 use millrace_proto::v1::verdict::{Kind, Severity};
 
-use super::families::{Family, GROUP_VERDICT, GROUPS, LEADERLESS, QUEUE_VERDICT, QUEUES};
+use super::families::{
+    Family, GROUP_VERDICT, GROUPS, LEADERLESS, LOST, QUEUE_VERDICT, QUEUES, RECENT_DEAD,
+};
 use super::{Details, ObjectList, Series, Sources, address, groups, named, objects};
 
 /// Upper bound for the counts of one metric that name their namespace.
@@ -28,6 +30,8 @@ pub(super) fn add(details: &mut Details, sources: Sources<'_>) {
     let leaderless = stats.leaderless_queues.values().sum();
     details.add(Series::new(&LEADERLESS, &[], leaderless));
 
+    add_findings(details, sources);
+
     let groups = troubled(sources, |namespace| &namespace.groups);
     let taken = details.fill(8, groups.iter().map(|group| verdict(group)));
     details.omit("group_verdicts", groups.len(), taken);
@@ -43,6 +47,27 @@ pub(super) fn add(details: &mut Details, sources: Sources<'_>) {
     let led = queues.iter().map(|queue| verdict(queue));
     let taken = details.fill(3, led.chain(leaderless));
     details.omit("queue_verdicts", queues.len(), taken);
+}
+
+/// Losses and new dead letters, which can stand beside another verdict.
+fn add_findings(details: &mut Details, sources: Sources<'_>) {
+    let parts = sources.sampled.watched.namespaces();
+    let all = parts.flat_map(|(_, it)| it.queues.iter().chain(&it.topics));
+    let found = all.filter(|it| !it.losses.is_empty() || it.recent_dead_letters > 0);
+    let mut found = Vec::from_iter(found.filter_map(|it| Some((address(it)?, it))));
+    found.retain(|it| sources.sampled.claim(it.0) != SeriesClaim::Never);
+    found.sort_by_key(|it| (it.1.losses.is_empty(), it.0));
+    let series = found.iter().map(|(address, object)| {
+        let (labels, letters) = (named(address), object.recent_dead_letters);
+        let mut all =
+            Vec::from_iter((letters > 0).then(|| Series::new(&RECENT_DEAD, &labels, letters)));
+        for loss in &object.losses {
+            all.push(Series::new(&LOST, &labels, loss.messages).with("cause", &loss.cause));
+        }
+        all
+    });
+    let taken = details.fill(8, series);
+    details.omit("losses", found.len(), taken);
 }
 
 /// A queue that is in no sample is idle. The verdicts of a shard without a sample are unknown.

@@ -1,0 +1,136 @@
+//! Decides which messages without a route are lost. Many exchanges get subjects that nobody has
+//! asked for, so with patterns only a change is a sign of a fault. Pure.
+
+use millrace_engine::catalogue::Topology;
+use millrace_engine::exchange::ExchangeType;
+use millrace_node::Counted;
+use millrace_types::{Address, Wall};
+
+use super::observation::{Observation, SampleTime};
+use super::queues::Lifetime;
+
+/// Upper bound of the bindings of an exchange that are looked at.
+const BINDINGS_MAX: usize = 64;
+/// So many samples are more than an accident.
+const SAMPLES_MIN: u64 = 3;
+
+/// What the bindings of an exchange say about a message that matches none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Routing {
+    /// Its subscribers come and go, or it has none.
+    #[default]
+    Broadcast,
+    /// Lasting queues select messages by patterns.
+    Patterns,
+    /// The key names a lasting queue.
+    Direct,
+}
+
+/// How the bindings of one exchange have matched on this node.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct RouteHistory {
+    /// Samples with messages since the last one with an unroutable message.
+    clean: u64,
+    matched: Option<Wall>,
+    /// When unroutable messages were last taken to be normal.
+    tolerated: Option<Wall>,
+    change: Option<RouteChange>,
+}
+
+/// Unroutable messages at an exchange that had none.
+#[derive(Clone, Copy, Debug)]
+struct RouteChange {
+    since: Wall,
+    clean_before: u64,
+    samples: u64,
+    /// Messages that do not count as lost yet.
+    doubtful: u64,
+}
+
+impl Routing {
+    pub(super) fn of(address: &Address, topology: &Topology) -> Self {
+        // An alternate exchange says what is to become of the rest.
+        let exchange = topology
+            .exchange(address)
+            .filter(|it| it.alternate.is_none());
+        let bindings = || topology.exchange_bindings().of(address).take(BINDINGS_MAX);
+        let lasts = |it: &Address| {
+            topology
+                .rules(it)
+                .is_none_or(|it| Lifetime::of(it) <= Lifetime::Expiring)
+        };
+        let is_subscribed = bindings().next().is_some()
+            && bindings().all(|it| lasts(&it.destination))
+            && topology.listeners(address).next().is_none();
+        match exchange.filter(|_| is_subscribed).map(|it| it.kind) {
+            // In a fanout, only selectors leave messages out.
+            None | Some(ExchangeType::Fanout) => Self::Broadcast,
+            Some(ExchangeType::Direct | ExchangeType::ConsistentHash) => Self::Direct,
+            Some(ExchangeType::Topic | ExchangeType::Headers) => Self::Patterns,
+        }
+    }
+}
+
+impl RouteHistory {
+    /// Takes in a sample, and returns the number of messages that it shows to be lost.
+    pub(super) fn add(&mut self, seen: &Observation, time: &SampleTime) -> u64 {
+        let (counts, due) = (&seen.counts, seen.counts[Counted::DueUnroutable]);
+        let unrouted = counts[Counted::Unroutable].saturating_sub(counts[Counted::Refused]);
+        match seen.routing {
+            Routing::Broadcast => {
+                *self = Self::default();
+                0
+            }
+            Routing::Direct => unrouted + due,
+            Routing::Patterns => {
+                if counts[Counted::Published] > counts[Counted::Unroutable] {
+                    self.add_match(time);
+                }
+                due + self.add_unrouted(unrouted, time)
+            }
+        }
+    }
+
+    fn add_match(&mut self, time: &SampleTime) {
+        let (now, timing, clean) = (time.now, time.timing, self.clean);
+        (self.matched, self.clean) = (Some(now), clean + 1);
+        let is_over = |it: &mut RouteChange| {
+            timing.has_passed(timing.growth, it.since, now)
+                || (it.doubtful == 0 && clean >= SAMPLES_MIN)
+        };
+        if self
+            .change
+            .take_if(is_over)
+            .is_some_and(|it| it.doubtful > 0)
+        {
+            self.tolerated = Some(now);
+        }
+    }
+
+    fn add_unrouted(&mut self, messages: u64, time: &SampleTime) -> u64 {
+        if messages == 0 {
+            return 0;
+        }
+        let (now, timing, clean) = (time.now, time.timing, std::mem::take(&mut self.clean));
+        let is_usual = clean < SAMPLES_MIN || timing.is_within(timing.missed, self.tolerated, now);
+        if is_usual && self.change.is_none() {
+            self.tolerated = Some(now);
+            return 0;
+        }
+        let change = self.change.get_or_insert(RouteChange {
+            since: now,
+            clean_before: clean,
+            samples: 0,
+            doubtful: 0,
+        });
+        change.samples += 1;
+        change.doubtful += messages;
+        // While other messages still match, it takes a longer past to call this a change.
+        let is_clear = change.clean_before * timing.every >= timing.growth
+            || !timing.is_within(timing.hold, self.matched, now);
+        match is_clear && change.samples >= SAMPLES_MIN {
+            true => std::mem::take(&mut change.doubtful),
+            false => 0,
+        }
+    }
+}
