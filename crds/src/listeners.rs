@@ -212,6 +212,16 @@ pub enum ListenerOption {
     Topic,
     /// The web pages that may open a WebSocket, separated by commas.
     AllowedOrigins,
+    /// Longest time for which a persistent session outlasts its connection.
+    MaxSessionExpiry,
+    /// Upper bound for the messages that wait for an absent client.
+    MaxInboxMessages,
+    /// The same in bytes.
+    MaxInboxBytes,
+    /// Upper bound for the subscriptions of a persistent session.
+    MaxSubscriptions,
+    /// Pairs `VHOST=NAMESPACE`, separated by commas.
+    VirtualHosts,
 }
 
 impl ListenerKind {
@@ -262,6 +272,11 @@ impl ListenerKind {
             ListenerOption::Anonymous => "anonymous",
             ListenerOption::Topic => "topic",
             ListenerOption::AllowedOrigins => "allowed-origins",
+            ListenerOption::MaxSessionExpiry => "max-session-expiry",
+            ListenerOption::MaxInboxMessages => "max-inbox-messages",
+            ListenerOption::MaxInboxBytes => "max-inbox-bytes",
+            ListenerOption::MaxSubscriptions => "max-subscriptions",
+            ListenerOption::VirtualHosts => "virtual-hosts",
         };
         format!("{}-{word}", self.name)
     }

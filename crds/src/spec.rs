@@ -15,6 +15,7 @@ use crate::{
 use millrace_proto::v1;
 use millrace_proto::v1::{queue_rules, queue_spec};
 use millrace_types::Address;
+use millrace_types::rabbitmq::STREAM_LABEL;
 
 pub use resource::resource_yaml;
 
@@ -120,6 +121,11 @@ pub fn topic(wire: &v1::TopicSpec) -> TopicSpec {
     TopicSpec {
         cluster_ref: None,
         name: None,
+        amqp_stream: wire
+            .labels
+            .iter()
+            .any(|it| (&*it.name, &*it.value) == STREAM_LABEL)
+            .then_some(true),
         partitioner: match wire.partitioner() {
             v1::Partitioner::Fnv => None,
             v1::Partitioner::Murmur2 => Some(Partitioner::Murmur2),

@@ -78,6 +78,7 @@ const SUBSCRIBER_PATTERN: &str = "^([*]|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$";
 #[x_kube(validation = exchange::only_for_logs())]
 #[x_kube(validation = exchange::without_subscribers())]
 #[x_kube(validation = exchange::not_compacted())]
+#[x_kube(validation = exchange::no_stream())]
 #[x_kube(validation = subjects::only_for_topic_exchanges())]
 pub struct TopicSpec {
     /// The BrokerCluster that holds the topic. Default: the only one in the namespace. Cannot be
@@ -144,6 +145,10 @@ pub struct TopicSpec {
     /// key has one partition in all protocols. A change moves keys. Default: Fnv.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitioner: Option<Partitioner>,
+    /// Whether clients of RabbitMQ see this stored topic as a queue of type `stream`. Default:
+    /// false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub amqp_stream: Option<bool>,
     /// How long each partition keeps messages. When a limit is exceeded, the oldest messages are
     /// deleted. Default: messages are kept for ever.
     #[serde(default)]

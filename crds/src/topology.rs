@@ -3,6 +3,7 @@
 //! resolve; the brokers report that, and the missing resource may be created later.
 
 use millrace_proto::v1::{self, queue_spec, topic_spec, topology_object::Spec};
+use millrace_types::rabbitmq::STREAM_LABEL;
 use millrace_types::{Address, FILE_UID_PREFIX};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -123,7 +124,10 @@ pub fn compile_topic(topic: &Topic) -> Result<v1::TopologyObject, CompileError> 
             Some(Partitioner::Murmur2) => v1::Partitioner::Murmur2,
             Some(Partitioner::Crc32) => v1::Partitioner::Crc32,
         }),
-        labels: Vec::new(),
+        labels: Vec::from_iter((spec.amqp_stream == Some(true)).then(|| v1::Label {
+            name: STREAM_LABEL.0.to_owned(),
+            value: STREAM_LABEL.1.to_owned(),
+        })),
     };
     let spec = match spec.exchange {
         None => spec,

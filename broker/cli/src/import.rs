@@ -16,6 +16,7 @@ mod users;
 use std::path::PathBuf;
 
 use clap::ValueEnum;
+use millrace_types::rabbitmq::host_mapping;
 use serde_json::{Value, json};
 
 use self::definitions::Definitions;
@@ -60,7 +61,7 @@ pub struct Args {
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// The namespace for a virtual host, such as /=shop. Default: its name, and `default` for /
-    #[arg(long, value_name = "VHOST=NAMESPACE", value_parser = names::mapping)]
+    #[arg(long, value_name = "VHOST=NAMESPACE", value_parser = host_mapping)]
     vhost: Vec<(String, String)>,
     /// The BrokerCluster of all resources. Default: the only one in each namespace
     #[arg(long, value_name = "[NAMESPACE/]NAME", value_parser = cluster_ref)]
@@ -104,6 +105,7 @@ fn topology(
     for binding in &definitions.bindings {
         bindings::add(binding, &mut resources, findings);
     }
+    resources.add_hosts(findings);
     definitions.report_rest(findings);
     resources.checked(findings)
 }

@@ -7,9 +7,11 @@ pub(crate) mod lookup;
 pub(crate) mod memory_queue;
 pub(crate) mod owner;
 pub(crate) mod routing;
+pub(crate) mod streams;
 pub(crate) mod survey;
 pub(crate) mod trim;
 pub(crate) mod usage;
+pub(crate) mod virtual_hosts;
 
 use crate::auth::AuthLayer;
 use crate::forward::layer::layer;

@@ -5,10 +5,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use millrace_bucket::BucketSettings;
+pub use millrace_cluster::VirtualHosts;
 pub use millrace_cluster::{ClientQuotas, QuotasError};
 use millrace_crds::listeners::{GRPC, ListenerKind};
 use millrace_front::Mount;
 pub use millrace_front::{CONNECTIONS_DEFAULT, ListenerSettings, MqttSettings, PageSettings};
+pub use millrace_types::SessionLimits;
+pub use millrace_types::rabbitmq::host_mapping;
 pub use millrace_types::{REPLICATION_DEFAULT, SHARDS_DEFAULT};
 
 pub use crate::access_file::AccessSource;

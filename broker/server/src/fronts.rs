@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millrace_cluster::Kind;
-use millrace_front::{Acceptor, Front, Listener, ListenerSettings, Mount, Services};
+use millrace_cluster::{Cluster, Kind};
+use millrace_front::{
+    Acceptor, Budget, Counters, Front, Listener, ListenerSettings, Mount, OpenPort, Services,
+};
 use tokio::net::TcpListener;
 
 use crate::config::Config;
+use crate::metrics::Metrics;
 use crate::start_error::StartError;
 use crate::tls::Tls;
 
@@ -37,6 +40,14 @@ pub(crate) struct BoundPort {
 }
 
 impl BoundPort {
+    fn described(&self) -> OpenPort {
+        OpenPort {
+            number: self.socket.local_addr().map_or(0, |it| it.port()),
+            settings: self.settings.clone(),
+            tls: Arc::clone(&self.tls) as Arc<_>,
+        }
+    }
+
     /// Has a front serve the port until the node drains.
     pub(crate) fn serve(self, front: &dyn Front, services: &Services) {
         let (tasks, name) = (services.cluster.tasks(), self.settings.kind.name);
@@ -44,6 +55,23 @@ impl BoundPort {
         let listener = Listener::new(acceptor, self.settings, services);
         tasks.spawn(Kind::Vital, name, front.serve(listener));
     }
+}
+
+pub(crate) fn services(
+    cluster: &Cluster,
+    metrics: &Metrics,
+    memory_bytes: u64,
+    ports: &[BoundPort],
+) -> Services {
+    let services = Services {
+        cluster: cluster.clone(),
+        budget: Budget::new(memory_bytes),
+        counters: Counters::default(),
+        ports: ports.iter().map(BoundPort::described).collect(),
+    };
+    cluster.keep_memory_queues(&services.budget);
+    metrics.watch_clients(&services);
+    services
 }
 
 /// Checks that each listener has a name of its own, and a front.

@@ -23,7 +23,7 @@ use std::time::Duration;
 use futures::Stream;
 use millrace_access::Access;
 use millrace_cluster::{Cluster, Kind, Stop, Tasks};
-use millrace_front::{Acceptor, Budget, Counters, Services};
+use millrace_front::{Acceptor, Budget, Services};
 use millrace_grpc::{Front, Ports};
 use millrace_proto::v1;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -42,7 +42,7 @@ use crate::connections::{self, AmongNodes};
 use crate::founding::asking::Asking;
 use crate::founding::seat::Seat;
 use crate::founding::settings::listener_addresses;
-use crate::fronts;
+use crate::fronts::{self, services};
 use crate::http::{self, Pages};
 use crate::listeners;
 use crate::mesh::Mesh;
@@ -157,7 +157,7 @@ impl Server {
         follow(watch, &cluster, &pages, seat.clone());
         crate::state_memory::start(&broker, config.memory_limit, &pages);
         certificates.follow(&pages);
-        let services = services(&cluster, &metrics, &config);
+        let services = services(&cluster, &metrics, memory_limit(&config), &listeners.others);
         let front = Front::new(&services);
         calls.open(&front, ports);
         let place = (&broker, &guard, seat.as_ref());
@@ -370,17 +370,6 @@ fn cluster(broker: &Broker, guard: &Arc<Guard>, access: Access, config: &Config)
     cluster.watch_majority();
     cluster.start_sampling(config.verdict_hold);
     cluster
-}
-
-fn services(cluster: &Cluster, metrics: &Metrics, config: &Config) -> Services {
-    let services = Services {
-        cluster: cluster.clone(),
-        budget: Budget::new(memory_limit(config)),
-        counters: Counters::default(),
-    };
-    cluster.keep_memory_queues(&services.budget);
-    metrics.watch_clients(&services);
-    services
 }
 
 /// Everything that exists before the broker runs.

@@ -8,7 +8,7 @@ mod handshakes;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use millrace_access::{Access, ClientCertificate};
 use millrace_front::Encryption;
@@ -160,6 +160,16 @@ impl Tls {
 }
 
 impl Encryption for Tls {
+    fn expires_at(&self) -> Option<SystemTime> {
+        match &self.certificate {
+            PortCertificate::Files(it) => {
+                let chain = certificates(&it.files.certificate).ok()?;
+                millrace_peers::expires_at(chain.first()?).ok()
+            }
+            PortCertificate::Node(it) => Some(it.tls.certificate()?.expires_at()),
+        }
+    }
+
     fn client_certificate(&self, shown: &[CertificateDer<'_>]) -> Option<ClientCertificate> {
         let own = self.nodes.certificate();
         let authorities = own.as_ref().map(|own| own.authorities());

@@ -12,7 +12,7 @@ use millrace_crds::listeners::{
 };
 use millrace_server::config::{
     CONNECTIONS_DEFAULT, ListenerConfig, ListenerSettings, MqttSettings, PageSettings,
-    memory_limit_default,
+    SessionLimits, VirtualHosts, host_mapping, memory_limit_default,
 };
 
 use super::{descriptors, dev};
@@ -46,6 +46,8 @@ impl clap::Args for ListenerOptions {
             own.chain(create_queues(kind))
                 .chain(page_options(kind))
                 .chain(mqtt_options(kind))
+                .chain(session_options(kind))
+                .chain(virtual_hosts(kind))
         });
         let all = limits(&GRPC).into_iter().chain(others);
         command.args(all.map(|arg| arg.help_heading("Listeners")))
@@ -170,6 +172,56 @@ fn mqtt_options(kind: &ListenerKind) -> Vec<Arg> {
     ]
 }
 
+fn session_options(kind: &ListenerKind) -> Vec<Arg> {
+    const MAX: SessionLimits = SessionLimits::MAX;
+    if !kind.is_for_mqtt() {
+        return Vec::new();
+    }
+    let expiry = |text: &str| match u64::try_from(millrace_cli::duration(text)?.as_millis()) {
+        Ok(millis) if (1_000..=MAX.expiry_ms).contains(&millis) => Ok(millis),
+        _ => Err("must be 1s to 87600h".to_owned()),
+    };
+    let bytes = |text: &str| match super::size(text)? {
+        bytes if (1 << 10..=MAX.inbox_bytes).contains(&bytes) => Ok(bytes),
+        _ => Err("must be 1Ki to 1Gi".to_owned()),
+    };
+    vec![
+        option(kind, ListenerOption::MaxSessionExpiry, "DURATION")
+            .value_parser(expiry)
+            .help("Longest time that a persistent session waits for its client [default: 168h]"),
+        option(kind, ListenerOption::MaxInboxMessages, "N")
+            .value_parser(value_parser!(u32).range(1..=i64::from(MAX.inbox_messages)))
+            .help("Most messages that wait for an absent client [default: 1000]"),
+        option(kind, ListenerOption::MaxInboxBytes, "SIZE")
+            .value_parser(bytes)
+            .help("Most bytes that wait for an absent client [default: 16Mi]"),
+        option(kind, ListenerOption::MaxSubscriptions, "N")
+            .value_parser(value_parser!(u32).range(1..=i64::from(MAX.subscriptions)))
+            .help("Most subscriptions of a persistent session [default: 10000]"),
+    ]
+}
+
+fn session_limits(matches: &ArgMatches, kind: &ListenerKind) -> SessionLimits {
+    use ListenerOption::{MaxInboxBytes, MaxInboxMessages, MaxSessionExpiry, MaxSubscriptions};
+    let usual = SessionLimits::default();
+    SessionLimits {
+        expiry_ms: given(matches, kind, MaxSessionExpiry).unwrap_or(usual.expiry_ms),
+        inbox_messages: given(matches, kind, MaxInboxMessages).unwrap_or(usual.inbox_messages),
+        inbox_bytes: given(matches, kind, MaxInboxBytes).unwrap_or(usual.inbox_bytes),
+        subscriptions: given(matches, kind, MaxSubscriptions).unwrap_or(usual.subscriptions),
+    }
+}
+
+fn virtual_hosts(kind: &ListenerKind) -> Option<Arg> {
+    kind.is_for_amqp().then(|| {
+        option(kind, ListenerOption::VirtualHosts, "VHOST=NAMESPACE,...")
+            .value_parser(host_mapping)
+            .value_delimiter(',')
+            .action(clap::ArgAction::Append)
+            .help("Namespaces of virtual hosts, also in the HTTP API [default: by their names]")
+    })
+}
+
 fn origin(text: &str) -> Result<String, &'static str> {
     let is_made_of = |part: &str, others: &[u8]| {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || others.contains(&byte);
@@ -248,7 +300,9 @@ fn settings(matches: &ArgMatches, kind: &'static ListenerKind) -> ListenerSettin
         mqtt: MqttSettings {
             topic: given(matches, kind, ListenerOption::Topic),
             origins: all_given(matches, kind, ListenerOption::AllowedOrigins),
+            sessions: session_limits(matches, kind),
         },
+        virtual_hosts: VirtualHosts(all_given(matches, kind, ListenerOption::VirtualHosts)),
         namespace: given(matches, kind, ListenerOption::Namespace).unwrap_or(usual.namespace),
         tls: given(matches, kind, ListenerOption::Tls).unwrap_or(usual.tls),
         connections_max: connections_max
@@ -401,6 +455,7 @@ mod tests {
         let expected = MqttSettings {
             topic: Some("fleet".to_owned()),
             origins: origins.map(str::to_owned).into(),
+            sessions: SessionLimits::default(),
         };
         assert_eq!(mqtt(line).unwrap(), expected);
         for wrong in ["a.b", "https://a.b/", "https://*.b", "null", "://a"] {

@@ -56,6 +56,8 @@ fn policies_are_folded_in_and_the_rest_is_listed() {
         ("Shop.Mail", "/delivery/maxDeliveries", json!(0)),
         ("Shop.Mail", "/delivery/priorities", json!(10)),
         ("log", "/retention/age", json!("168h")),
+        ("log", "/amqpStream", json!(true)),
+        ("vhost:Billing_EU", "/internal", json!(true)),
         ("scratch", "", Value::Null),
     ] {
         let found = spec(&resources, name).pointer(field).cloned();

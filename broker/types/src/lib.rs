@@ -14,6 +14,7 @@ mod incarnation;
 mod limits;
 mod live;
 pub mod mutant;
+pub mod rabbitmq;
 mod subject;
 mod time;
 
@@ -30,6 +31,6 @@ pub use id::{
 };
 pub use incarnation::Incarnation;
 pub use limits::*;
-pub use live::{LiveSource, Qos, SubjectSubscription};
+pub use live::{LiveSource, Qos, SessionLimits, SubjectSubscription};
 pub use subject::{SUBJECT_WORD_BYTES_MAX, is_subject_word, never_matches};
 pub use time::{Elapsed, Stamp, Wall};

@@ -43,6 +43,8 @@ pub const GROUPS_LEVEL: u32 = 4;
 pub const EXCHANGES_LEVEL: u32 = 4;
 /// Feature level from which on exchanges have watchers, last values and sessions of clients.
 pub const LIVE_LEVEL: u32 = 4;
+/// Feature level from which a persistent session has limits of its own.
+pub const SESSION_LIMITS_LEVEL: u32 = 5;
 /// From this level on, a cluster makes backups.
 pub const BACKUP_LEVEL: u32 = 4;
 /// Highest priority that queues tell apart. Ten levels, as in JMS and Celery.

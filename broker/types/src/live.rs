@@ -5,6 +5,45 @@ use serde::{Deserialize, Serialize};
 use crate::filter::SubjectFilter;
 use crate::id::{NodeId, ShardId};
 
+/// The limits of a persistent session, which it gets from the listener at each connect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SessionLimits {
+    /// Longest time for which the session outlasts its connection.
+    pub expiry_ms: u64,
+    /// Number of messages beyond which the inbox of an absent client does not grow.
+    pub inbox_messages: u32,
+    /// The same in bytes.
+    pub inbox_bytes: u64,
+    /// Shared subscriptions count too.
+    pub subscriptions: u32,
+}
+
+impl SessionLimits {
+    /// The limits of a session that has none of its own. Stored entries depend on these values.
+    pub const FIXED: Self = Self {
+        expiry_ms: 7 * 24 * 3_600_000,
+        inbox_messages: 1_000,
+        inbox_bytes: 16 << 20,
+        subscriptions: 100,
+    };
+    /// The highest settings. One entry may have to search or release a whole inbox.
+    pub const MAX: Self = Self {
+        expiry_ms: 87_600 * 3_600_000,
+        inbox_messages: 100_000,
+        inbox_bytes: 1 << 30,
+        subscriptions: 10_000,
+    };
+}
+
+impl Default for SessionLimits {
+    fn default() -> Self {
+        Self {
+            subscriptions: Self::MAX.subscriptions,
+            ..Self::FIXED
+        }
+    }
+}
+
 /// How often a message is delivered, as in MQTT. A higher one promises more.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,

@@ -16,9 +16,13 @@ use serde_json::{Map, Value};
 use super::service::RANGE_FORM;
 use super::{ClientService, HOST_PATTERN, annotations};
 use crate::listeners::{Addressing, AnonymousAccess, LISTENERS, ListenerKind, TlsMode};
+use crate::rules::{between, bytes_between};
+use crate::{Size, Span};
 
 /// The name of a Kubernetes object.
 const TOPIC_PATTERN: &str = "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$";
+/// `VHOST=NAMESPACE`.
+const VIRTUAL_HOST_PATTERN: &str = "^[^,]+=[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$";
 /// `*`, or a scheme and a host with an optional port, as browsers write them.
 const ORIGIN_PATTERN: &str = r"^(\*|[a-z][-a-z0-9+.]*://[-a-zA-Z0-9._:\[\]]+)$";
 
@@ -102,6 +106,31 @@ pub struct Listener {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(max = 300), regex(pattern = ORIGIN_PATTERN)))]
     pub allowed_origins: Vec<String>,
+    /// Longest time for which a persistent session outlasts its connection. The brokers restart
+    /// when it changes. 1s to 10 years. Default: 168h.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = between("1s", "87600h"))]
+    pub max_session_expiry: Option<Span>,
+    /// Most messages that wait for an absent client; older ones are dropped. The brokers restart
+    /// when it changes. 1 to 100000. Default: 1000.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 100_000))]
+    pub max_inbox_messages: Option<u32>,
+    /// Most bytes that wait for an absent client, as a quantity. The brokers restart when it
+    /// changes. 1Ki to 1Gi. Default: 16Mi.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = bytes_between("1Ki", "1Gi"))]
+    pub max_inbox_bytes: Option<Size>,
+    /// Most subscriptions of a persistent session. The brokers restart when it changes. 1 to 10000.
+    /// Default: 10000.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 10_000))]
+    pub max_subscriptions: Option<u32>,
+    /// Namespaces of virtual hosts, such as `my_app=shop`; also for the HTTP API. The brokers
+    /// restart when it changes. At most 256. Default: the namespace follows from the host's name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 256), inner(length(max = 319), regex(pattern = VIRTUAL_HOST_PATTERN)))]
+    pub virtual_hosts: Vec<String>,
 }
 
 /// Settings for the Service and the address of one broker.
@@ -203,11 +232,12 @@ fn narrowed(mut schema: Value, kind: &ListenerKind) -> Value {
     if let Some(fields) = schema["properties"].as_object_mut() {
         fields.retain(|name, _| match name.as_str() {
             "createTopics" => kind.is_for_kafka(),
-            "createQueues" => kind.is_for_amqp(),
+            "createQueues" | "virtualHosts" => kind.is_for_amqp(),
             "advertisedHost" | "advertisedPort" => is_single,
             "service" | "brokers" => has_services,
             "payloads" | "hosts" | "anonymous" => kind.is_for_page(),
-            "topic" | "allowedOrigins" => kind.is_for_mqtt(),
+            "topic" | "allowedOrigins" | "maxSessionExpiry" | "maxInboxMessages"
+            | "maxInboxBytes" | "maxSubscriptions" => kind.is_for_mqtt(),
             "tlsPort" => !has_services,
             _ => true,
         });

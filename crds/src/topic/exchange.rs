@@ -65,6 +65,13 @@ pub(super) fn only_for_exchanges() -> Rule {
     .field_path(".storage")
 }
 
+/// Rule: an exchange has no messages to read again.
+pub(super) fn no_stream() -> Rule {
+    Rule::new("!has(self.storage) || self.storage == 'Log' || !has(self.amqpStream)")
+        .message("must be Log with amqpStream")
+        .field_path(".storage")
+}
+
 /// Rule: an exchange has no messages to compact.
 pub(super) fn not_compacted() -> Rule {
     Rule::new("!has(self.storage) || self.storage == 'Log' || !has(self.compaction)")

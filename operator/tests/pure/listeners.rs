@@ -114,6 +114,7 @@ fn the_listener_for_mqtt_gets_its_topic_its_origins_and_a_port_for_tls() {
     let origins = ["https://a.example", "http://b.example:3000"];
     let mqtt = json!({
         "port": 1883, "tlsPort": 8883, "topic": "fleet", "allowedOrigins": origins,
+        "maxSessionExpiry": "1h", "maxInboxMessages": 5, "maxInboxBytes": "1Ki",
     });
     let spec = json!({ "listeners": { "mqtt": mqtt }, "networkPolicy": { "mode": "Managed" } });
     let desired = validated(&with_spec(spec), claimless());
@@ -129,6 +130,9 @@ fn the_listener_for_mqtt_gets_its_topic_its_origins_and_a_port_for_tls() {
     for (name, value) in [
         ("LISTEN", "0.0.0.0:1883"),
         ("TOPIC", "fleet"),
+        ("MAX_SESSION_EXPIRY", "3600000ms"),
+        ("MAX_INBOX_MESSAGES", "5"),
+        ("MAX_INBOX_BYTES", "1024"),
         ("ALLOWED_ORIGINS", &origins.join(",")),
     ] {
         let variable = format!(r#""name":"MILLRACE_MQTT_{name}","value":"{value}""#);
@@ -158,24 +162,11 @@ fn a_row_of_the_table_is_all_that_pods_services_and_policy_need() {
     };
     let spec = json!({ "networkPolicy": { "mode": "Managed" } });
     let mut desired = validated(&with_spec(spec), claimless());
-    let listener = Listener {
-        port: 79,
-        tls_port: Some(80),
-        tls: Some(TlsMode::Required),
-        max_connections: Some(9),
-        proxy_protocol_from: vec!["10.1.0.0/16".to_owned()],
-        create_topics: None,
-        create_queues: None,
-        advertised_host: None,
-        advertised_port: None,
-        service: None,
-        brokers: Vec::new(),
-        payloads: None,
-        hosts: Vec::new(),
-        anonymous: None,
-        topic: None,
-        allowed_origins: Vec::new(),
-    };
+    let listener = json!({
+        "port": 79, "tlsPort": 80, "tls": "Required", "maxConnections": 9,
+        "proxyProtocolFrom": ["10.1.0.0/16"],
+    });
+    let listener: Listener = serde_json::from_value(listener).unwrap();
     desired.listeners.0.push((&LINE, listener));
 
     let named = |name: &str, port| (name.to_owned(), port);

@@ -557,8 +557,13 @@ def fails(function: Callable[[], None]) -> bool:
     return False
 
 
-if __name__ == "__main__":
-    chosen = [it for it in CASES if it.__name__ in sys.argv[2:] or not sys.argv[2:]]
+def main() -> None:
+    own = [it for it in CASES if it.__module__ == "__main__"]
+    chosen = [it for it in own if it.__name__ in sys.argv[2:] or not sys.argv[2:]]
     failed = sum(ThreadPoolExecutor(3).map(fails, chosen))
     print(f"{failed} of {len(chosen)} have failed" if failed else "all good")
     sys.exit(bool(failed))
+
+
+if __name__ == "__main__":
+    main()

@@ -50,5 +50,5 @@ assert next(channel.consume(own))[2] == b"delayed" and time.monotonic() - began 
 assert refusal(lambda it: it.queue_delete("orders")) == 405
 assert refusal(lambda it: it.queue_delete("orders--dead")) == 405
 assert refusal(lambda it: it.queue_declare("orders", arguments={"x-max-length": 1})) == 406
-assert refusal(lambda it: it.queue_declare("new", arguments={"x-queue-type": "stream"})) == 540
+assert refusal(lambda it: it.queue_declare("new", arguments={"x-max-length": 0})) == 540
 print("all good")

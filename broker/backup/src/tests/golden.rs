@@ -169,6 +169,7 @@ async fn inbox(broker: &Broker, count: usize) -> Vec<String> {
         expiry: HOUR,
         will: None,
         receive_max: 10,
+        limits: millrace_types::SessionLimits::FIXED,
     };
     let mut session = broker.connect_client("", connect).await.unwrap();
     let mut found = Vec::new();

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use millrace_types::NAME_BYTES_MAX;
+pub(super) use millrace_types::rabbitmq::is_label;
+use millrace_types::rabbitmq::{HOST_PREFIX, LABEL_BYTES_MAX, stem};
+
 use super::definitions::Definitions;
 use super::findings::Findings;
 use crate::exit::Failure;
 
-const LABEL_BYTES_MAX: usize = 63;
 /// The part of a label that is left for the name beside its hash.
 const STEM_BYTES_MAX: usize = 54;
 
@@ -42,11 +45,20 @@ impl Namespaces {
                 )));
             }
             if host != "/" && namespace != bare {
-                let text = format!("is the namespace {namespace}, which clients have to name");
+                let mut text = format!("is the namespace {namespace}");
+                if !may_claim(host, namespace) {
+                    text.push_str(": tell the brokers, by --amqp-virtual-hosts or virtualHosts");
+                }
                 findings.note(&format!("vhost {host:?}"), text);
             }
         }
         Ok(Self(namespaces))
+    }
+
+    /// The hosts that their namespaces have to claim.
+    pub(super) fn claimed(&self) -> impl Iterator<Item = &str> {
+        let claimed = self.0.iter().filter(|(host, to)| may_claim(host, to));
+        claimed.map(|(host, _)| host.as_str())
     }
 
     pub(super) fn of(&self, host: &str) -> &str {
@@ -54,21 +66,12 @@ impl Namespaces {
     }
 }
 
-/// Parses a value of `--vhost`.
-pub(super) fn mapping(text: &str) -> Result<(String, String), String> {
-    match text.rsplit_once('=') {
-        Some((host, namespace)) if is_label(namespace) => Ok((host.into(), namespace.into())),
-        Some(_) => Err("a namespace has up to 63 characters [a-z0-9-]".to_owned()),
-        None => Err("expected VHOST=NAMESPACE, such as /=shop".to_owned()),
-    }
-}
-
-/// True for a DNS label.
-pub(super) fn is_label(name: &str) -> bool {
-    let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
-    (1..=LABEL_BYTES_MAX).contains(&name.len())
-        && name.bytes().all(is_allowed)
-        && name.trim_matches('-') == name
+/// True if a Topic in the namespace can tell the brokers that the host belongs there.
+fn may_claim(host: &str, namespace: &str) -> bool {
+    let bare = host.strip_prefix('/').unwrap_or(host);
+    bare != namespace
+        && stem(bare, LABEL_BYTES_MAX) == namespace
+        && HOST_PREFIX.len() + host.len() <= NAME_BYTES_MAX
 }
 
 /// The name itself if it is a DNS label. Others get their FNV-1a hash appended, so that `a.b` and
@@ -81,15 +84,6 @@ pub(super) fn label(name: &str) -> String {
     let hash = name.bytes().fold(0x811c_9dc5, step);
     let label = format!("{}-{hash:08x}", stem(name, STEM_BYTES_MAX));
     label.trim_start_matches('-').to_owned()
-}
-
-fn stem(name: &str, bytes_max: usize) -> String {
-    let plain = |letter: char| match letter.is_ascii_alphanumeric() {
-        true => letter.to_ascii_lowercase(),
-        false => '-',
-    };
-    let stem: String = name.chars().take(bytes_max).map(plain).collect();
-    stem.trim_matches('-').to_owned()
 }
 
 #[cfg(test)]

@@ -155,34 +155,16 @@ fn limits(settings: &mut ObjectSettings<'_>, displaced: &'static str) -> Value {
 }
 
 fn stream(settings: &mut ObjectSettings<'_>) -> Value {
-    settings.note(
-        "is a stream, and becomes a stored topic. Clients of gRPC and Kafka read it; for AMQP it \
-         is an exchange of type topic",
-    );
     let mut retention = json!({});
-    if let Some(millis) = settings.take("max-age", |value| age(value.as_str()?)) {
+    if let Some(millis) = settings.take("max-age", |value| {
+        millrace_types::rabbitmq::age_ms(value.as_str()?)
+    }) {
         retention["age"] = duration(millis).into();
     }
     if let Some(bytes) = settings.positive("max-length-bytes") {
         retention["bytes"] = bytes.to_string().into();
     }
-    json!({"retention": retention, "limits": {"maxMessageBytes": MESSAGE_SIZE}})
-}
-
-/// The milliseconds of an age such as `7D`.
-fn age(text: &str) -> Option<u64> {
-    const DAY: u64 = 86_400;
-    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    let seconds = match unit {
-        "Y" => 365 * DAY,
-        "M" => 30 * DAY,
-        "D" => DAY,
-        "h" => 3_600,
-        "m" => 60,
-        "s" => 1,
-        _ => return None,
-    };
-    number.parse::<u64>().ok()?.checked_mul(seconds * 1_000)
+    json!({"amqpStream": true, "retention": retention, "limits": {"maxMessageBytes": MESSAGE_SIZE}})
 }
 
 /// A duration in the largest unit that divides it.

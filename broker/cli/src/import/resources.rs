@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_crds::{Checker, GROUP, Problem, VERSION};
+use millrace_types::rabbitmq::{HOST_PREFIX, STREAM_SUFFIX};
 use serde_json::{Value, json};
 
 use super::definitions::named;
@@ -85,6 +86,14 @@ impl<'a> Resources<'a> {
         self.insert("Topic", key, spec, findings);
     }
 
+    /// Adds the exchanges by which namespaces claim virtual hosts of other names.
+    pub(super) fn add_hosts(&mut self, findings: &mut Findings) {
+        for host in self.namespaces.claimed() {
+            let key = ResourceKey::exchange(host, &format!("{HOST_PREFIX}{host}"));
+            self.add(key, json!({"storage": "None", "internal": true}), findings);
+        }
+    }
+
     pub(super) fn leave_to_clients(&mut self, key: ResourceKey) {
         self.temporary.insert(key);
     }
@@ -155,14 +164,19 @@ impl<'a> Resources<'a> {
         settings: Value,
         findings: &mut Findings,
     ) {
-        let (namespace, name) = (self.namespaces.of(&key.vhost), label(&key.name));
+        let exchange = ResourceKey::exchange(&key.vhost, &key.name);
+        let mut full = key.name.clone();
+        if kind == "Topic" && key != exchange && self.drafts.contains_key(&exchange) {
+            full.push_str(STREAM_SUFFIX);
+        }
+        let (namespace, name) = (self.namespaces.of(&key.vhost), label(&full));
         if !self.taken.insert((kind, namespace, name.clone())) {
             let why = format!("another {kind} has the name {name}");
             return findings.lose(&key.subject(), why);
         }
         let mut spec = serde_json::Map::new();
-        if name != key.name {
-            spec.insert("name".to_owned(), key.name.clone().into());
+        if name != full {
+            spec.insert("name".to_owned(), full.into());
         }
         spec.extend(self.cluster.clone().map(|it| ("clusterRef".to_owned(), it)));
         if let Value::Object(settings) = settings {

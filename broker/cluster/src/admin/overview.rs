@@ -9,6 +9,7 @@ mod activities;
 mod assembly;
 mod brokers;
 mod census;
+mod checks;
 mod filter;
 mod list;
 mod ranking;

@@ -36,7 +36,7 @@ pub(crate) use round::PublishToMemory;
 use state::MemoryState;
 
 /// Beginning of a name, as RabbitMQ has it. The node and a random part follow, in hexadecimal.
-const PREFIX: &str = "amq.gen-";
+pub(super) const PREFIX: &str = "amq.gen-";
 const NODE_DIGITS: usize = 16;
 const RANDOM_DIGITS: usize = 32;
 /// Approximate memory of an empty queue.

@@ -12,7 +12,7 @@ use millrace_node::{Broker, Isolation, PackedAnswer, Position, Read, ReadAnswer}
 use millrace_proto::v1;
 use millrace_types::{Address, Offset, Refusal, TRANSACTIONS_LEVEL, Wall};
 
-use crate::auth::authorize::READING;
+use crate::auth::authorize::{READING, VERBS};
 use crate::base::caller::Caller;
 use crate::base::wire;
 use crate::consume::ConsumeLayer;
@@ -222,6 +222,28 @@ impl ConsumeLayer {
             Ok(grown) => grown,
             Err(_) => Ok(()),
         }
+    }
+
+    /// The number of offsets that a topic holds, for a caller with any right to it.
+    ///
+    /// # Errors
+    /// The refusal.
+    #[crate::boxed]
+    pub async fn topic_length(&self, caller: &Caller, topic: &Address) -> Result<u64, Refusal> {
+        let caller = &self.admit_by(caller, &VERBS, topic).await?;
+        let mut length = 0;
+        for (partition, _) in (0..).zip(self.layout(caller, topic).await?.partitions) {
+            let read = Read {
+                address: topic.clone(),
+                partition,
+                from: Position::Latest,
+                messages_max: 1,
+                bytes_max: 1,
+            };
+            let held = self.read(caller, read).await?.available;
+            length += held.start.until(held.end);
+        }
+        Ok(length)
     }
 
     /// The offset of the first message at a position; the partition's end if there is none.

@@ -161,6 +161,26 @@ impl Subscription {
         Ok(start)
     }
 
+    /// Moves back in a partition that has not been read yet, or whose last read had messages.
+    pub fn rewind(&mut self, partition: u32, to: Offset) {
+        self.places.insert(partition, Position::Offset(to));
+    }
+
+    /// Goes on with a new credential of the reader.
+    ///
+    /// # Errors
+    /// If that may not read the topic.
+    #[crate::boxed]
+    pub async fn renew(&mut self, caller: &Caller) -> Result<(), Refusal> {
+        let (cluster, address) = (self.cluster.clone(), Address::clone(&self.address));
+        self.caller = cluster
+            .admit_by(caller, &READING, &address)
+            .await?
+            .into_owned();
+        self.lapse = cluster.lapse(&self.caller, Some((&READING, address)));
+        Ok(())
+    }
+
     /// Whether a partition may have unread messages, so that `read` should be called.
     #[must_use]
     pub fn is_due(&self) -> bool {

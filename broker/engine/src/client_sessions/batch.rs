@@ -7,14 +7,14 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    Address, Elapsed, ErrorCode, FilterIndex, Offset, Refusal, SubjectFilter, SubjectSubscription,
+    Address, Elapsed, ErrorCode, FilterIndex, Offset, Refusal, SessionLimits, SubjectFilter,
+    SubjectSubscription,
 };
 
 use super::index::{ClientUsage, Subscriber};
 use super::limits::{
-    CLIENT_BATCH_WEIGHT_MAX, CLIENT_EXPIRY_MS_MAX, CLIENT_SUBSCRIPTIONS_MAX,
-    NAMESPACE_REFERENCES_MAX, NAMESPACE_SUBSCRIPTIONS_MAX, REFERENCES_ASSURED,
-    SHARED_TEXT_BYTES_MAX,
+    CLIENT_BATCH_WEIGHT_MAX, NAMESPACE_REFERENCES_MAX, NAMESPACE_SUBSCRIPTIONS_MAX,
+    REFERENCES_ASSURED, SHARED_TEXT_BYTES_MAX, subscription_memory_bytes,
 };
 use super::stored::{LastBatch, forgettable};
 use super::table::namespace_full;
@@ -100,8 +100,12 @@ impl ClientTable {
         body: Offset,
         work: &mut Work<'_>,
     ) -> Result<ClientAnswer, Refusal> {
-        if let ClientChange::Connect(connect) = change {
-            return self.connect(host, connect, body, work);
+        if let Some(connect) = change.connect() {
+            let limits = match change {
+                ClientChange::ConnectWithin(_, limits) => *limits,
+                _ => SessionLimits::FIXED,
+            };
+            return self.connect(host, connect, limits, body, work);
         }
         let session = change.epoch().and_then(|epoch| self.connection(epoch));
         let session = session.filter(|it| it.link().is_some_and(|link| link.host == host));
@@ -124,7 +128,8 @@ impl ClientTable {
             } => (self.publish_once(number, *packet_id, body, *bytes, work))
                 .map(ClientAnswer::Changed),
             _ => {
-                let answer = self.edit(number, |session| settle(session, change, work));
+                let limits = self.limits_of(number);
+                let answer = self.edit(number, |session| settle(session, change, limits, work));
                 if matches!(change, ClientChange::Disconnect { .. }) {
                     self.on_time(number, work);
                 }
@@ -141,7 +146,12 @@ impl ClientTable {
         }
         self.edit(number, |session| {
             let at = session.find(&new.filter).unwrap_or_else(|at| at);
-            session.subscriptions.reserve_exact(1);
+            if session.subscriptions.len() == session.subscriptions.capacity() {
+                // Most devices have few subscriptions, and doubling would waste memory.
+                let more = 1 + session.subscriptions.len() / 8;
+                session.subscriptions.reserve_exact(more);
+            }
+            session.subscription_bytes += subscription_memory_bytes(&new.filter);
             session.subscriptions.insert(at, new.clone());
         });
         if let Some(filters) = self.filters_of(number) {
@@ -155,7 +165,10 @@ impl ClientTable {
         let Some(at) = self.get(number).and_then(|it| it.find(filter).ok()) else {
             return false;
         };
-        let old = self.edit(number, |session| session.subscriptions.remove(at));
+        let old = self.edit(number, |session| {
+            session.subscription_bytes -= subscription_memory_bytes(filter);
+            session.subscriptions.remove(at)
+        });
         if let (Some(old), Some(filters)) = (old, self.filters_of(number)) {
             filters.remove(filter, &Subscriber::new(number, &old));
         }
@@ -170,7 +183,11 @@ impl ClientTable {
     ) -> Result<bool, Refusal> {
         let exchange = self.with_exchange(number)?.0.exchange;
         let Some(subscription) = subscription else {
-            let removed = self.edit(number, |session| session.shared.remove(text));
+            let removed = self.edit(number, |session| {
+                let old = session.shared.remove(text)?;
+                session.subscription_bytes -= subscription_memory_bytes(&old.filter);
+                Some(old)
+            });
             let is_removed = removed.flatten().is_some();
             if is_removed {
                 self.index.remove_shared(exchange, text);
@@ -189,8 +206,10 @@ impl ClientTable {
             self.index.add_shared(exchange, text);
         }
         self.edit(number, |it| {
-            it.shared.insert(text.into(), subscription.clone());
-            it.weigh_subscriptions();
+            it.subscription_bytes += subscription_memory_bytes(&subscription.filter);
+            if let Some(old) = it.shared.insert(text.into(), subscription.clone()) {
+                it.subscription_bytes -= subscription_memory_bytes(&old.filter);
+            }
         });
         Ok(is_new)
     }
@@ -201,8 +220,9 @@ impl ClientTable {
         if !session.is_lasting() {
             return Err(invalid("only a lasting session stores subscriptions"));
         }
-        if session.subscriptions_len() >= CLIENT_SUBSCRIPTIONS_MAX {
-            let limit = CLIENT_SUBSCRIPTIONS_MAX.to_string();
+        let limit = self.limits_of(number).subscriptions;
+        if session.subscriptions_len() >= limit as usize {
+            let limit = limit.to_string();
             let text = format!("a lasting session has at most {limit} subscriptions");
             return Err(Refusal::new(ErrorCode::LimitReached, text).with("limit", limit));
         }
@@ -261,7 +281,12 @@ impl ClientTable {
 }
 
 /// Makes a change that concerns only the session itself, and that has no limit.
-fn settle(session: &mut StoredSession, change: &ClientChange, work: &mut Work<'_>) -> ClientAnswer {
+fn settle(
+    session: &mut StoredSession,
+    change: &ClientChange,
+    limits: SessionLimits,
+    work: &mut Work<'_>,
+) -> ClientAnswer {
     match change {
         ClientChange::Disconnect {
             farewell,
@@ -270,7 +295,7 @@ fn settle(session: &mut StoredSession, change: &ClientChange, work: &mut Work<'_
             ..
         } => {
             if let Some(expiry_ms) = expiry_ms.filter(|_| session.expiry_ms > 0) {
-                session.expiry_ms = expiry_ms.min(CLIENT_EXPIRY_MS_MAX);
+                session.expiry_ms = expiry_ms.min(limits.expiry_ms);
             }
             session.leave(*farewell, *sent_end, work);
             ClientAnswer::Done

@@ -4,7 +4,9 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use millrace_types::{Address, LiveSource, NodeId, Qos, SubjectFilter, SubjectSubscription, Wall};
+use millrace_types::{
+    Address, LiveSource, NodeId, Qos, SessionLimits, SubjectFilter, SubjectSubscription, Wall,
+};
 use serde::{Deserialize, Serialize};
 
 use super::limits::SESSION_WORK;
@@ -146,6 +148,8 @@ pub enum ClientChange {
         /// The id that the client has chosen.
         packet_id: u16,
     },
+    /// As `Connect`, with other limits than the fixed ones. Needs `SESSION_LIMITS_LEVEL`.
+    ConnectWithin(Box<ClientConnect>, SessionLimits),
 }
 
 /// A new connection of a client.
@@ -164,7 +168,7 @@ pub struct ClientConnect {
     pub start: SessionStart,
     /// What becomes of an existing connection.
     pub takeover: Takeover,
-    /// How long the session outlasts the connection; cut to `CLIENT_EXPIRY_MS_MAX`.
+    /// How long the session outlasts the connection; cut to the session's limit.
     pub expiry_ms: u64,
     /// Number of messages that the client takes without acknowledging one.
     pub receive_max: u16,
@@ -245,11 +249,22 @@ impl ClientCommand {
 }
 
 impl ClientChange {
+    /// The new connection, if the change makes one.
+    #[must_use]
+    pub fn connect(&self) -> Option<&ClientConnect> {
+        match self {
+            Self::Connect(connect) | Self::ConnectWithin(connect, _) => Some(connect),
+            _ => None,
+        }
+    }
+
     /// Size of the record that belongs to the change, if it has one.
     #[must_use]
     pub fn record_bytes(&self) -> Option<u32> {
         match self {
-            Self::Connect(connect) => connect.will.map(|will| will.bytes),
+            Self::Connect(connect) | Self::ConnectWithin(connect, _) => {
+                connect.will.map(|will| will.bytes)
+            }
             Self::PublishOnce { bytes, .. } => Some(*bytes),
             _ => None,
         }
@@ -259,7 +274,7 @@ impl ClientChange {
     #[must_use]
     pub fn weight(&self) -> usize {
         match self {
-            Self::Connect(_) | Self::Disconnect { .. } => SESSION_WORK,
+            Self::Connect(_) | Self::ConnectWithin(..) | Self::Disconnect { .. } => SESSION_WORK,
             Self::Subscribe { subscriptions, .. } => 1 + 4 * subscriptions.len(),
             Self::Unsubscribe { filters, .. } => 1 + 4 * filters.len(),
             Self::Acknowledge { numbers, .. } => 1 + numbers.len(),
@@ -272,7 +287,7 @@ impl ClientChange {
     #[must_use]
     pub const fn epoch(&self) -> Option<u64> {
         match self {
-            Self::Connect(_) => None,
+            Self::Connect(_) | Self::ConnectWithin(..) => None,
             Self::Disconnect { epoch, .. }
             | Self::Subscribe { epoch, .. }
             | Self::Unsubscribe { epoch, .. }

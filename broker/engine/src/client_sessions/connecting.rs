@@ -6,10 +6,10 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use millrace_types::mutant;
-use millrace_types::{Elapsed, ErrorCode, Offset, Refusal, Wall};
+use millrace_types::{Elapsed, ErrorCode, Offset, Refusal, SessionLimits, Wall};
 
 use super::inbox::Inbox;
-use super::limits::{CLIENT_EXPIRY_MS_MAX, CLIENT_ID_BYTES_MAX, NAMESPACE_CLIENTS_MAX};
+use super::limits::{CLIENT_ID_BYTES_MAX, NAMESPACE_CLIENTS_MAX};
 use super::session::{Presence, Will};
 use super::stored::StoredExchange;
 use super::table::namespace_full;
@@ -25,6 +25,7 @@ impl ClientTable {
         &mut self,
         host: ClientHost,
         connect: &ClientConnect,
+        limits: SessionLimits,
         body: Offset,
         work: &mut Work<'_>,
     ) -> Result<ClientAnswer, Refusal> {
@@ -52,7 +53,12 @@ impl ClientTable {
         };
         let exchange = self.enter_exchange(connect);
         let number = resumed.unwrap_or_else(|| self.begin_session(exchange, connect));
-        let expiry_ms = connect.expiry_ms.min(CLIENT_EXPIRY_MS_MAX);
+        let expiry_ms = connect.expiry_ms.min(limits.expiry_ms);
+        if limits != SessionLimits::FIXED && (expiry_ms > 0 || resumed.is_some()) {
+            self.limits.insert(number, limits);
+        } else {
+            self.limits.remove(&number);
+        }
         self.edit(number, |session| {
             session.presence = Presence::Connected(link);
             if session.user.is_empty() {

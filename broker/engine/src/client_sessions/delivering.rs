@@ -110,10 +110,11 @@ impl ClientTable {
                 expires: (offer.expires).map_or(Wall::default(), |at| at.max(Wall::from_millis(1))),
                 subscription_ids: (!ids.is_empty()).then(|| Arc::new(ids)),
             };
+            let limits = self.limits_of(best.session);
             self.edit(best.session, |session| {
-                let mut capacity = session.capacity();
+                let mut capacity = session.capacity(limits);
                 if is_crowded {
-                    capacity.messages = REFERENCES_ASSURED;
+                    capacity.messages = capacity.messages.min(REFERENCES_ASSURED);
                 }
                 session.inbox.push(message, capacity, work);
                 session.fill_window(work);

@@ -191,6 +191,7 @@ impl ClientTable {
         let Some(session) = self.stored.sessions.remove(&number) else {
             return;
         };
+        self.limits.remove(&number);
         let deleted = ConnectionEnd::Deleted;
         let ended = session.link().map(|it| (it.host.node, it.epoch, deleted));
         work.news.ended.extend(ended);

@@ -1,28 +1,31 @@
 //! The limits of client sessions. Those of a namespace hold in each shard.
 
-use millrace_types::SubjectFilter;
+use millrace_types::{SessionLimits, SubjectFilter};
 
 /// Upper bound of a client id. MQTT requires 23 bytes; libraries use UUIDs and host names.
 pub const CLIENT_ID_BYTES_MAX: usize = 255;
 /// Upper bound of the text of a shared subscription: a prefix, a name and a filter.
 pub const SHARED_TEXT_BYTES_MAX: usize = 1_024;
-/// Longest time for which a session outlasts its connection: seven days.
-pub const CLIENT_EXPIRY_MS_MAX: u64 = 7 * 24 * 3_600_000;
 /// How much longer a will waits if the broker has ended the connection to restart, so that an
 /// upgrade does not report a whole fleet as offline.
 pub const DRAIN_GRACE_MS: u64 = 10_000;
-/// Upper bound of the subscriptions of a lasting session, shared ones included.
-pub const CLIENT_SUBSCRIPTIONS_MAX: usize = 100;
 
-/// Number of messages beyond which the inbox of an absent client does not grow.
-pub const INBOX_MESSAGES_MAX: usize = 1_000;
-/// Bytes beyond which the inbox of an absent client does not grow.
-pub const INBOX_BYTES_MAX: u64 = 16 << 20;
-/// As `INBOX_MESSAGES_MAX` while the client is connected. It is higher, so that a client which
+/// The inbox of a connected client has room for at least this many messages, so that a client which
 /// keeps up loses nothing to a burst.
-pub const CONNECTED_INBOX_MESSAGES_MAX: usize = 20_000;
-/// As `INBOX_BYTES_MAX` while the client is connected.
+pub const CONNECTED_INBOX_MESSAGES_MAX: u32 = 20_000;
+/// The same in bytes.
 pub const CONNECTED_INBOX_BYTES_MAX: u64 = 64 << 20;
+
+/// The limits of a session while its client is connected.
+#[must_use]
+pub fn while_connected(limits: SessionLimits) -> SessionLimits {
+    SessionLimits {
+        inbox_messages: limits.inbox_messages.max(CONNECTED_INBOX_MESSAGES_MAX),
+        inbox_bytes: limits.inbox_bytes.max(CONNECTED_INBOX_BYTES_MAX),
+        ..limits
+    }
+}
+
 /// Number of messages, and of open packet ids, that a session may have even if its namespace or
 /// shard has reached the limit of references.
 pub const REFERENCES_ASSURED: usize = 16;
@@ -37,7 +40,7 @@ pub const WINDOW_MESSAGES_MIN: usize = 32;
 /// Upper bound of the messages in a window. It leaves half of an inbox for the newest messages.
 pub const WINDOW_MESSAGES_MAX: usize = 512;
 /// Upper bound of the bytes in a window; a single message may exceed it.
-pub const WINDOW_BYTES_MAX: u64 = INBOX_BYTES_MAX / 2;
+pub const WINDOW_BYTES_MAX: u64 = SessionLimits::FIXED.inbox_bytes / 2;
 
 /// Upper bound of the sessions of a namespace, about 200 MB with one subscription each.
 pub const NAMESPACE_CLIENTS_MAX: u64 = 250_000;

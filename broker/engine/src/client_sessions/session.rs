@@ -5,14 +5,13 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use millrace_types::{Elapsed, Offset, SubjectFilter, SubjectSubscription, Wall};
+use millrace_types::{Elapsed, Offset, SessionLimits, SubjectFilter, SubjectSubscription, Wall};
 use serde::{Deserialize, Serialize};
 
 use super::inbox::{Inbox, InboxCapacity};
 use super::limits::{
-    CONNECTED_INBOX_BYTES_MAX, CONNECTED_INBOX_MESSAGES_MAX, DRAIN_GRACE_MS, INBOX_BYTES_MAX,
-    INBOX_MESSAGES_MAX, WINDOW_FACTOR, WINDOW_MESSAGES_MAX, WINDOW_MESSAGES_MIN,
-    subscription_memory_bytes,
+    DRAIN_GRACE_MS, WINDOW_FACTOR, WINDOW_MESSAGES_MAX, WINDOW_MESSAGES_MIN,
+    subscription_memory_bytes, while_connected,
 };
 use super::{ClientHost, Farewell, InboxEntry, Work};
 
@@ -148,6 +147,12 @@ impl StoredSession {
         &self.subscriptions
     }
 
+    /// True if one of them has this filter.
+    #[must_use]
+    pub fn has_subscription(&self, filter: &SubjectFilter) -> bool {
+        self.find(filter).is_ok()
+    }
+
     /// Its shared subscriptions, by the text that the client has written.
     #[must_use]
     pub const fn shared(&self) -> &BTreeMap<String, SubjectSubscription> {
@@ -224,12 +229,12 @@ impl StoredSession {
         all.into_iter().flatten().min()
     }
 
-    pub(super) const fn capacity(&self) -> InboxCapacity {
-        let (messages, bytes) = match self.presence {
-            Presence::Connected(_) => (CONNECTED_INBOX_MESSAGES_MAX, CONNECTED_INBOX_BYTES_MAX),
-            Presence::Absent(_) => (INBOX_MESSAGES_MAX, INBOX_BYTES_MAX),
-        };
-        InboxCapacity { messages, bytes }
+    pub(super) fn capacity(&self, limits: SessionLimits) -> InboxCapacity {
+        let limits = self.link().map_or(limits, |_| while_connected(limits));
+        InboxCapacity {
+            messages: limits.inbox_messages as usize,
+            bytes: limits.inbox_bytes,
+        }
     }
 
     /// Fills the window if the client is connected, and notes the news.

@@ -4,10 +4,11 @@ use alloc::format;
 use alloc::string::ToString as _;
 use alloc::sync::Arc;
 
-use millrace_types::{Address, Elapsed, ErrorCode, Refusal};
+use millrace_types::{Address, Elapsed, ErrorCode, Refusal, SessionLimits};
 
 use super::index::{Footprint, Index};
 use super::{ClientCommand, ClientOutcome, StoredClients, StoredSession, Work};
+use crate::chunks::Chunks;
 use crate::codec::DecodeError;
 use crate::held::HeldBodies;
 use crate::limits::APPOINTMENT_LOOK_MS;
@@ -18,6 +19,8 @@ use crate::restored::HoldStage;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientTable {
     pub(super) stored: StoredClients,
+    /// By session number, unless they are the fixed ones. A field of its own in a snapshot.
+    pub(crate) limits: Chunks<u64, SessionLimits>,
     /// Computed, not stored.
     pub(super) index: Index,
     /// When `expire` has something to do. Computed, not stored: every entry of the shard reads it.
@@ -110,6 +113,7 @@ impl ClientTable {
             && stored.exchanges.last_key().is_none_or(|key| key <= latest);
         let mut table = Self {
             stored,
+            limits: Chunks::new(),
             index,
             due: None,
             is_on_hold: false,
@@ -149,11 +153,7 @@ impl ClientTable {
     ) -> Option<T> {
         let session = Arc::make_mut(self.stored.sessions.get_mut(&number)?);
         let old = Footprint::of(session);
-        let subscriptions = session.subscriptions_len();
         let result = change(session);
-        if session.subscriptions_len() != subscriptions {
-            session.weigh_subscriptions();
-        }
         self.index.update(session, &old, &Footprint::of(session));
         Some(result)
     }

@@ -2,7 +2,7 @@
 
 use core::ops::Bound;
 
-use millrace_types::{Address, Offset};
+use millrace_types::{Address, Offset, SessionLimits};
 
 use super::{ClientCounts, ClientHost, ClientTable, ClientUsage, StoredSession};
 
@@ -34,6 +34,12 @@ impl ClientTable {
     #[must_use]
     pub fn connection(&self, epoch: u64) -> Option<&StoredSession> {
         self.get(*self.index.epochs.get(&epoch)?)
+    }
+
+    /// The limits of the session with a number.
+    #[must_use]
+    pub fn limits_of(&self, number: u64) -> SessionLimits {
+        *self.limits.get(&number).unwrap_or(&SessionLimits::FIXED)
     }
 
     /// The epoch of the latest connection, which may be over.

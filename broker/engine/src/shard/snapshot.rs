@@ -9,11 +9,13 @@ use alloc::vec::Vec;
 
 use millrace_types::{
     BACKUP_LEVEL, EMPTY_SHARD_LEVEL, GROUPS_LEVEL, LIVE_LEVEL, LogId, LogIndex, Offset,
-    RULES_LEVEL, STREAMS_LEVEL, SessionId, ShardId, Stamp, TRANSACTIONS_LEVEL,
+    RULES_LEVEL, SESSION_LIMITS_LEVEL, STREAMS_LEVEL, SessionId, SessionLimits, ShardId, Stamp,
+    TRANSACTIONS_LEVEL,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{Logs, Shard};
+use crate::chunks::Chunks;
 use crate::client_sessions::{ClientTable, StoredClients};
 use crate::codec::fields::numbered;
 use crate::codec::{self, DecodeError};
@@ -74,6 +76,8 @@ pub struct FrozenShard {
     #[serde(skip)]
     pub(super) clients: StoredClients,
     #[serde(skip)]
+    pub(super) client_limits: Chunks<u64, SessionLimits>,
+    #[serde(skip)]
     pub(super) cuts: Vec<u64>,
     #[serde(skip)]
     pub(super) hold: HoldStage,
@@ -93,6 +97,7 @@ numbered! { struct FrozenShard {
     230: held since LIVE_LEVEL,
     231: last_values since LIVE_LEVEL,
     235: clients since LIVE_LEVEL,
+    236: client_limits since SESSION_LIMITS_LEVEL,
     240: outbox since LIVE_LEVEL,
     260: cuts since BACKUP_LEVEL,
     270: hold since BACKUP_LEVEL,
@@ -151,6 +156,7 @@ impl FrozenShard {
         shard.held = self.held.thaw()?;
         shard.last_values = self.last_values.thaw(&shard.held)?;
         shard.clients = ClientTable::thaw(self.clients, &shard.held)?;
+        shard.clients.limits = self.client_limits;
         shard.hold = self.hold;
         shard.clients.set_hold(self.hold);
         let mut partitions = self.partitions;

@@ -186,6 +186,7 @@ impl Shard {
             transactions: self.transactions.freeze(),
             participations: self.participations.freeze(),
             clients: self.clients.freeze(),
+            client_limits: self.clients.limits.clone(),
             outbox: self.outbox.clone(),
             commits: self.commits.clone(),
             delays: self.delays.clone(),

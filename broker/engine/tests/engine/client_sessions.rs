@@ -18,8 +18,8 @@ use millrace_engine::command::{Command, Entry};
 use millrace_engine::outcome::{BodyChange, Effect, Outcome};
 use millrace_engine::{HELD_LOG, Shard};
 use millrace_types::{
-    Address, Elapsed, LiveSource, LogIndex, NodeId, Offset, Qos, Refusal, ShardId, Stamp,
-    SubjectFilter, SubjectSubscription, Wall,
+    Address, Elapsed, LiveSource, LogIndex, NodeId, Offset, Qos, Refusal, SessionLimits, ShardId,
+    Stamp, SubjectFilter, SubjectSubscription, Wall,
 };
 
 use crate::support::{EPOCH, address};

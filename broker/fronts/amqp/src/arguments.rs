@@ -2,6 +2,7 @@
 //! that RabbitMQ knows and that would have no effect here is refused. Pure.
 
 mod queue;
+pub(crate) mod stream;
 
 use std::fmt::Display;
 use std::time::Duration;

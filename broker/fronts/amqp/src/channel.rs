@@ -10,6 +10,8 @@ mod outgoing;
 mod publishes;
 mod queues;
 mod replies;
+mod stream_consumer;
+mod streams;
 mod subscription;
 mod transaction;
 

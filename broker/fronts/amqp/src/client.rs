@@ -20,7 +20,8 @@ use crate::pacer::Pacer;
 use crate::wire::Reply;
 
 /// Clients of AMQP repeat no method, so a call waits this long for a leader.
-const LEADER_WAIT: RetryPolicy = RetryPolicy::up_to(Duration::from_secs(60)).at_least_once();
+pub(crate) const LEADER_WAIT: RetryPolicy =
+    RetryPolicy::up_to(Duration::from_secs(60)).at_least_once();
 
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -147,7 +148,7 @@ impl Client {
 
     /// A queue or exchange as RabbitMQ names it in errors.
     pub(crate) fn describe(&self, address: &Address) -> String {
-        let kind = if address.is_queue() {
+        let kind = if address.is_queue() || self.cluster.knows_stream(address) {
             "queue"
         } else {
             "exchange"

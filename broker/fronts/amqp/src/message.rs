@@ -32,7 +32,7 @@ pub(crate) const TRACEPARENT: &str = "traceparent";
 /// A stored message on its way to a consumer.
 #[derive(Debug)]
 pub(crate) struct Outbound {
-    exchange: String,
+    pub(crate) exchange: String,
     routing_key: String,
     pub(crate) content: Content,
 }

@@ -12,13 +12,6 @@ pub(crate) const DEAD_SUFFIX: &str = "--dead";
 
 const REPLY_PREFIX: &str = "reply/";
 
-/// The namespace that a virtual host names, with or without a slash before it.
-pub(crate) fn namespace(virtual_host: &str) -> Option<String> {
-    let namespace = virtual_host.strip_prefix('/').unwrap_or(virtual_host);
-    let address: Address = format!("topic/{namespace}/any").parse().ok()?;
-    (address.namespace() == namespace).then(|| namespace.to_owned())
-}
-
 /// `None` if no queue can have the name.
 pub(crate) fn queue(namespace: &str, name: &str) -> Option<Address> {
     is_name(name).then(|| Address::Queue {

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use crate::fault::HttpFault;
 use crate::server::HttpFront;
 use crate::target::Target;
-use crate::{connections, exchanges, listing, queues};
+use crate::{connections, exchanges, health, listing, queues};
 
 /// KEDA gives a request three seconds.
 const LEADER_WAIT: RetryPolicy = RetryPolicy::up_to(Duration::from_secs(2));
@@ -67,11 +67,20 @@ pub(crate) async fn run(
         unread.ready().await?;
     }
     let path: Vec<&str> = target.segments.iter().map(String::as_str).collect();
+    if let ["api", kind, host, ..] = path[..]
+        && kind != "connections"
+    {
+        front.cluster.learn_host(&call.caller, host).await?;
+    }
     match (&head.method, &path[..]) {
         (&Method::GET | &Method::HEAD, ["api", rest @ ..]) => call.get(rest).await.map(Some),
         (&Method::DELETE, ["api", "connections", id]) => {
             let reason = head.headers.get("x-reason").and_then(|it| it.to_str().ok());
             connections::close(&call, id, reason).await.map(|()| None)
+        }
+        // Every virtual host exists, and none has settings.
+        (&Method::PUT, ["api", "vhosts", host]) if has_no_settings(head) => {
+            call.namespace(host).map(|_| None)
         }
         (&Method::GET | &Method::HEAD, _) => Err(not_served()),
         _ => Err(HttpFault::new(
@@ -85,6 +94,12 @@ impl Call<'_> {
     async fn get(&self, path: &[&str]) -> Result<Value, HttpFault> {
         let object = match *path {
             ["whoami"] => json!({"name": self.user, "tags": []}),
+            ["health", "checks", ref check @ ..] => health::check(self, check).await?,
+            ["aliveness-test", _] | ["healthchecks", "node"] => health::aliveness(self).await?,
+            ["feature-flags"] => return Ok(health::feature_flags()),
+            ["vhosts", host] => self
+                .namespace(host)
+                .map(|it| json!({"name": host, "namespace": it}))?,
             ["queues", host, name] => queues::one(self, host, name).await?,
             ["exchanges", host, name] => exchanges::one(self, host, name).await?,
             _ => return self.list(path).await,
@@ -108,6 +123,10 @@ impl Call<'_> {
             ["exchanges", host, name, "bindings", "source"] => {
                 exchanges::of_source(self, host, name).await
             }
+            ["exchanges", host, name, "bindings", "destination"] => {
+                exchanges::of_destination(self, host, name).await
+            }
+            ["vhosts"] => exchanges::hosts(self).await,
             ["bindings"] => exchanges::bindings(self, None).await,
             ["bindings", host] => exchanges::bindings(self, Some(host)).await,
             ["connections"] => connections::all(self).await,
@@ -118,22 +137,19 @@ impl Call<'_> {
 
     /// The namespace of a virtual host, as over AMQP.
     pub(crate) fn namespace(&self, host: &str) -> Result<String, HttpFault> {
-        let namespace = match host {
-            "/" => &self.home,
-            _ => host.strip_prefix('/').unwrap_or(host),
-        };
-        match format!("topic/{namespace}/any").parse::<Address>() {
-            Ok(address) if address.namespace() == namespace => Ok(namespace.to_owned()),
-            _ => Err(HttpFault::not_found(
-                "a virtual host is / or a namespace, of up to 63 characters [a-z0-9-]",
-            )),
-        }
+        let text = "a virtual host has up to 255 bytes, and no control characters";
+        let found = self.front.hosts.namespace(self.cluster, host, &self.home);
+        found.ok_or_else(|| HttpFault::not_found(text))
     }
 
     /// The virtual host of an object: as the request has named it, if it has.
-    pub(crate) fn host<'a>(&self, named: Option<&'a str>, address: &'a Address) -> &'a str {
-        let own = Some(address.namespace()).filter(|it| *it != self.home);
-        named.or(own).unwrap_or("/")
+    pub(crate) fn host(&self, named: Option<&str>, address: &Address) -> String {
+        let own = || {
+            self.front
+                .hosts
+                .host(self.cluster, address.namespace(), &self.home)
+        };
+        named.map_or_else(own, str::to_owned)
     }
 
     /// The objects of a virtual host, or of all, that the caller may browse.
@@ -165,8 +181,16 @@ fn credentials(head: &Parts) -> Result<(String, Vec<u8>), HttpFault> {
     parse().ok_or_else(|| HttpFault::new(StatusCode::UNAUTHORIZED, text))
 }
 
+/// True if the body is no longer than `{}`.
+fn has_no_settings(head: &Parts) -> bool {
+    let length = head.headers.get("content-length");
+    !head.headers.contains_key("transfer-encoding")
+        && length.is_none_or(|it| it == "0" || it == "2")
+}
+
 fn not_served() -> HttpFault {
     HttpFault::not_found(
-        "below /api, Millrace serves overview, whoami, queues, exchanges, bindings and connections",
+        "below /api, Millrace serves overview, whoami, health/checks, feature-flags, vhosts, \
+         queues, exchanges, bindings and connections",
     )
 }

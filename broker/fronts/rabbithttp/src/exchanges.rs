@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 use crate::call::Call;
 use crate::fault::HttpFault;
 use crate::listing::{self, Selection};
-use crate::queues;
+use crate::{queues, streams};
 
 /// The exchanges that every namespace has.
 const BUILT_IN: [&str; 5] = [
@@ -37,7 +37,7 @@ pub(crate) async fn all(call: &Call<'_>, host: Option<&str>) -> Result<Value, Ht
     let mut objects = Vec::new();
     for address in &selection.items {
         let found = unless_hidden(call.cluster.exchange(&call.caller, address).await)?;
-        objects.extend(found.map(|it| object(call.host(host, address), &it)));
+        objects.extend(found.map(|it| object(&call.host(host, address), &it)));
     }
     Ok(selection.reply(call.target, objects))
 }
@@ -47,7 +47,7 @@ pub(crate) async fn bindings(call: &Call<'_>, host: Option<&str>) -> Result<Valu
     if queues.len() > BINDINGS_MAX {
         return Err(too_many());
     }
-    let implicit = |queue| of_default_exchange(call.host(host, queue), queue);
+    let implicit = |queue| of_default_exchange(&call.host(host, queue), queue);
     let mut objects: Vec<Value> = queues.iter().map(implicit).collect();
     objects.extend(collect(call, host, visible(call, host).await?, None).await?);
     listing::of_objects(call.target, objects, "destination").await
@@ -71,6 +71,25 @@ pub(crate) async fn of_source(call: &Call<'_>, host: &str, name: &str) -> Result
     listing::of_objects(call.target, objects, "destination").await
 }
 
+pub(crate) async fn of_destination(
+    call: &Call<'_>,
+    host: &str,
+    name: &str,
+) -> Result<Value, HttpFault> {
+    let destination = find(call, host, name).await?.address;
+    let sources = visible(call, Some(host)).await?;
+    let objects = collect(call, Some(host), sources, Some(&destination)).await?;
+    listing::of_objects(call.target, objects, "source").await
+}
+
+/// The caller's own virtual host, and those in which it may browse something.
+pub(crate) async fn hosts(call: &Call<'_>) -> Result<Value, HttpFault> {
+    let mut addresses = visible(call, None).await?;
+    addresses.dedup_by(|a, b| a.namespace() == b.namespace());
+    let object = |it: &Address| json!({"name": call.host(None, it), "namespace": it.namespace()});
+    listing::of_objects(call.target, addresses.iter().map(object).collect(), "name").await
+}
+
 async fn find(call: &Call<'_>, host: &str, name: &str) -> Result<ExchangeDeclaration, HttpFault> {
     let address = topic(&call.namespace(host)?, name);
     if address.to_string().parse::<Address>().is_err() {
@@ -89,7 +108,7 @@ async fn visible(call: &Call<'_>, host: Option<&str>) -> Result<Vec<Address>, Ht
     let mut addresses = call.survey(host, kinds).await?;
     let mut namespaces = BTreeSet::from([call.namespace(host.unwrap_or("/"))?]);
     namespaces.extend(addresses.iter().map(|it| it.namespace().to_owned()));
-    addresses.retain(|address| !address.is_queue());
+    addresses.retain(|it| !it.is_queue() && !call.cluster.knows_stream(it));
     for namespace in &namespaces {
         addresses.extend(BUILT_IN.map(|name| topic(namespace, name)));
     }
@@ -120,13 +139,15 @@ async fn collect(
             };
             // For a stored topic, the cluster lists the bindings that lead to it.
             if binding.topic == source.to_string() && destination.is_none_or(|it| *it == bound) {
+                let is_queue = bound.is_queue() || call.cluster.knows_stream(&bound);
                 objects.push(json!({
                     "source": source.name(),
                     "vhost": call.host(host, source),
-                    "destination": bound.name(),
-                    "destination_type": if bound.is_queue() { "queue" } else { "exchange" },
+                    "destination": if is_queue { streams::name(&bound) } else { bound.name() },
+                    "destination_type": if is_queue { "queue" } else { "exchange" },
                     "routing_key": binding.pattern,
                     "arguments": arguments(&binding),
+                    "properties_key": properties_key(&binding.pattern),
                 }));
             }
         }
@@ -169,11 +190,26 @@ fn of_default_exchange(host: &str, queue: &Address) -> Value {
     json!({
         "source": "",
         "vhost": host,
-        "destination": queue.name(),
+        "destination": streams::name(queue),
         "destination_type": "queue",
-        "routing_key": queue.name(),
+        "routing_key": streams::name(queue),
+        "properties_key": properties_key(streams::name(queue)),
         "arguments": {},
     })
+}
+
+/// A routing key as RabbitMQ writes it in the URL of a binding without arguments.
+fn properties_key(key: &str) -> String {
+    let escaped = key.bytes().map(|byte| match byte {
+        b' ' => "+".to_owned(),
+        _ if byte.is_ascii_alphanumeric() || b".-_".contains(&byte) => char::from(byte).into(),
+        _ => format!("%{byte:02X}"),
+    });
+    if key.is_empty() {
+        "~".to_owned()
+    } else {
+        escaped.collect()
+    }
 }
 
 /// A value that JSON has no type for is null.

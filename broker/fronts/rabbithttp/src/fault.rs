@@ -10,6 +10,8 @@ pub(crate) struct HttpFault {
     /// The reason in metrics.
     pub(crate) code: ErrorCode,
     reason: String,
+    /// The fields of a health check that has failed.
+    check: Option<Box<Value>>,
 }
 
 impl HttpFault {
@@ -24,6 +26,7 @@ impl HttpFault {
             status,
             code,
             reason,
+            check: None,
         }
     }
 
@@ -39,7 +42,20 @@ impl HttpFault {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, reason)
     }
 
+    /// A health check that has failed. `details` is an object.
+    pub(crate) fn unhealthy(reason: &str, mut details: Value) -> Self {
+        details["status"] = "failed".into();
+        details["reason"] = reason.into();
+        Self {
+            check: Some(Box::new(details)),
+            ..Self::unavailable(reason)
+        }
+    }
+
     pub(crate) fn body(&self) -> Value {
+        if let Some(check) = &self.check {
+            return Value::clone(check);
+        }
         let error = match self.status {
             StatusCode::BAD_REQUEST => "bad_request",
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => "not_authorized",
@@ -66,6 +82,7 @@ impl From<Refusal> for HttpFault {
             status,
             code: refusal.code,
             reason: refusal.message,
+            check: None,
         }
     }
 }

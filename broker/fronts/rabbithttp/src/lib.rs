@@ -4,14 +4,17 @@
 //! A figure that the cluster does not have is left out. A list that would be incomplete is an
 //! error, because an autoscaler takes a missing queue for an empty one.
 
+mod arguments;
 mod call;
 mod connections;
 mod exchanges;
 mod fault;
+mod health;
 mod listing;
 mod queues;
 mod rates;
 mod server;
+mod streams;
 mod target;
 
 pub use server::MOUNT;

@@ -14,6 +14,7 @@ use crate::call::Call;
 use crate::fault::HttpFault;
 use crate::listing::Selection;
 use crate::rates::{Reading, SPAN_MIN};
+use crate::{arguments, streams};
 
 /// Appended to the name of a queue, this names its own dead-letter queue, as over AMQP.
 const DEAD_SUFFIX: &str = "--dead";
@@ -27,27 +28,31 @@ struct QueueState {
     facts: QueueFacts,
     auto_delete: bool,
     is_exclusive: bool,
+    /// The fields that show the type and the arguments.
+    declared: Value,
     reading: Reading,
 }
 
 pub(crate) async fn one(call: &Call<'_>, host: &str, name: &str) -> Result<Value, HttpFault> {
     let address = find(call, host, name).await?;
-    let found = objects(call, Some(host), std::slice::from_ref(&address)).await?;
+    let found = with_streams(call, Some(host), std::slice::from_ref(&address)).await?;
     let gone = || HttpFault::not_found(format!("{address} was deleted"));
     found.into_iter().next().ok_or_else(gone)
 }
 
 pub(crate) async fn all(call: &Call<'_>, host: Option<&str>) -> Result<Value, HttpFault> {
     let addresses = visible(call, host).await?;
-    let selection = Selection::new(call.target, addresses, Address::name).await?;
-    let objects = objects(call, host, &selection.items).await?;
+    let selection = Selection::new(call.target, addresses, streams::name).await?;
+    let objects = with_streams(call, host, &selection.items).await?;
     Ok(selection.reply(call.target, objects))
 }
 
 /// The totals are those of the queues that the caller may browse.
 pub(crate) async fn overview(call: &Call<'_>) -> Result<Value, HttpFault> {
     let (mut queues, mut ready, mut in_flight, mut consumers) = (0_u64, 0, 0, 0);
-    for addresses in visible(call, None).await?.chunks(FETCHED_AT_ONCE) {
+    let mut addresses = visible(call, None).await?;
+    addresses.retain(Address::is_queue);
+    for addresses in addresses.chunks(FETCHED_AT_ONCE) {
         for QueueState { facts, .. } in states(call, addresses).await? {
             queues += 1;
             ready += facts.stats.ready;
@@ -58,6 +63,10 @@ pub(crate) async fn overview(call: &Call<'_>) -> Result<Value, HttpFault> {
     Ok(json!({
         "product_name": "Millrace",
         "product_version": env!("CARGO_PKG_VERSION"),
+        "rabbitmq_version": millrace_types::rabbitmq::VERSION,
+        "management_version": millrace_types::rabbitmq::VERSION,
+        "cluster_name": "millrace",
+        "disable_stats": false,
         "object_totals": {"queues": queues, "consumers": consumers},
         "queue_totals": {
             "messages": ready + in_flight,
@@ -77,6 +86,9 @@ pub(crate) async fn find(call: &Call<'_>, host: &str, name: &str) -> Result<Addr
     if queue(name).to_string().parse::<Address>().is_err() {
         return Err(HttpFault::not_found("no queue can have this name"));
     }
+    if let Some(topic) = call.cluster.find_stream(&call.caller, &queue(name)).await? {
+        return Ok(call.cluster.exchange(&call.caller, &topic).await?.address);
+    }
     let parent = name.strip_suffix(DEAD_SUFFIX).filter(|it| !it.is_empty());
     let mut addresses = vec![queue(name)];
     addresses.extend(parent.and_then(|parent| queue(parent).dead_letter()));
@@ -92,9 +104,31 @@ pub(crate) async fn visible(
 ) -> Result<Vec<Address>, HttpFault> {
     let kinds = List {
         queues: true,
+        topics: true,
         ..List::default()
     };
-    call.survey(host, kinds).await
+    let mut addresses = call.survey(host, kinds).await?;
+    addresses.retain(|it| it.is_queue() || call.cluster.knows_stream(it));
+    Ok(addresses)
+}
+
+/// Queues and streams in the order of their addresses.
+async fn with_streams(
+    call: &Call<'_>,
+    host: Option<&str>,
+    addresses: &[Address],
+) -> Result<Vec<Value>, HttpFault> {
+    let (queues, topics): (Vec<_>, Vec<_>) = addresses.iter().cloned().partition(Address::is_queue);
+    let mut queues = objects(call, host, &queues).await?.into_iter();
+    let mut topics = streams::objects(call, host, &topics).await?.into_iter();
+    let next = |it: &Address| {
+        if it.is_queue() {
+            queues.next()
+        } else {
+            topics.next()
+        }
+    };
+    Ok(addresses.iter().filter_map(next).collect())
 }
 
 /// The queues as RabbitMQ shows them. Without an earlier reading for each, this takes a second.
@@ -121,7 +155,7 @@ async fn objects(
         }
     }
     let object = |state: &QueueState| {
-        let mut object = state.object(call.host(host, &state.address));
+        let mut object = state.object(&call.host(host, &state.address));
         let base = bases.get(&state.address);
         if let Some(stats) = base.and_then(|base| state.reading.since(*base)) {
             object["message_stats"] = stats;
@@ -165,6 +199,7 @@ impl QueueState {
             facts,
             auto_delete: spec.auto_delete,
             is_exclusive: spec.owner.is_some(),
+            declared: arguments::of_queue(&spec),
             reading,
         })
     }
@@ -175,7 +210,7 @@ impl QueueState {
             Address::DeadLetter { name, .. } => format!("{name}{DEAD_SUFFIX}"),
             address => address.name().to_owned(),
         };
-        json!({
+        let mut object = json!({
             "name": name,
             "vhost": host,
             "durable": !self.is_exclusive,
@@ -186,6 +221,10 @@ impl QueueState {
             "messages_ready": stats.ready,
             "messages_unacknowledged": stats.in_flight,
             "messages_delayed": stats.delayed,
-        })
+        });
+        for (field, value) in self.declared.as_object().into_iter().flatten() {
+            object[field] = value.clone();
+        }
+        object
     }
 }

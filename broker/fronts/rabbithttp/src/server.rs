@@ -15,8 +15,8 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use millrace_cluster::{Cluster, WhenCutOff};
-use millrace_front::{Connection, Front, Link, Listener, Mount, Portion};
+use millrace_cluster::{Cluster, VirtualHosts, WhenCutOff};
+use millrace_front::{Connection, Front, Link, Listener, Mount, OpenPort, Portion};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -36,7 +36,16 @@ const LISTS_MAX: usize = 16;
 pub const MOUNT: Mount = Mount {
     protocol: "rabbithttp",
     front: |services| {
+        let amqp = services
+            .ports
+            .iter()
+            .find(|it| it.settings.kind.is_for_amqp());
         Box::new(HttpFront {
+            hosts: Arc::new(
+                amqp.map(|it| it.settings.virtual_hosts.clone())
+                    .unwrap_or_default(),
+            ),
+            ports: Arc::clone(&services.ports),
             cluster: services.cluster.clone(),
             samples: Arc::default(),
             lists: Arc::new(Semaphore::new(LISTS_MAX)),
@@ -48,6 +57,8 @@ pub const MOUNT: Mount = Mount {
 #[derive(Clone, Debug)]
 pub(crate) struct HttpFront {
     pub(crate) cluster: Cluster,
+    pub(crate) hosts: Arc<VirtualHosts>,
+    pub(crate) ports: Arc<[OpenPort]>,
     pub(crate) samples: Arc<Samples>,
     pub(crate) lists: Arc<Semaphore>,
 }

@@ -21,7 +21,7 @@ pub use counters::{Counters, ProtocolCounts, Refusals};
 pub use http_client::{HttpClient, HttpError};
 pub use link::{Link, Purpose};
 pub use listener::{
-    Front, Listener, ListenerSettings, Mount, MqttSettings, PageSettings, Services,
+    Front, Listener, ListenerSettings, Mount, MqttSettings, OpenPort, PageSettings, Services,
 };
 pub use memory::{Backlog, Charge};
 pub use meter::{Meter, MeterReading};

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
-use millrace_cluster::{Cluster, Kind, WhenCutOff};
+use millrace_cluster::{Cluster, Kind, VirtualHosts, WhenCutOff};
 use millrace_crds::listeners::{AnonymousAccess, ListenerKind, TlsMode};
+use millrace_types::SessionLimits;
 
 use crate::Budget;
-use crate::acceptor::Acceptor;
+use crate::acceptor::{Acceptor, Encryption};
 use crate::connection::Connection;
 use crate::counters::Counters;
 
@@ -40,6 +41,19 @@ pub struct Services {
     pub budget: Budget,
     /// Counts connections, requests and refusals.
     pub counters: Counters,
+    /// The ports of this node for protocols other than gRPC.
+    pub ports: Arc<[OpenPort]>,
+}
+
+/// What a front may know about the listeners of others.
+#[derive(Debug)]
+pub struct OpenPort {
+    /// The TCP port that is bound.
+    pub number: u16,
+    /// How the listener treats its clients.
+    pub settings: ListenerSettings,
+    /// Has the certificate.
+    pub tls: Arc<dyn Encryption>,
 }
 
 /// How a listener treats its clients.
@@ -66,6 +80,8 @@ pub struct ListenerSettings {
     pub page: PageSettings,
     /// Only the listener for MQTT reads these.
     pub mqtt: MqttSettings,
+    /// Only the listener for AMQP has any.
+    pub virtual_hosts: VirtualHosts,
 }
 
 /// Where the topics of MQTT are, and which web pages may connect.
@@ -75,6 +91,8 @@ pub struct MqttSettings {
     pub topic: Option<String>,
     /// Values of `Origin` that may open a WebSocket; `*` stands for all.
     pub origins: Vec<String>,
+    /// What a persistent session gets when its client connects.
+    pub sessions: SessionLimits,
 }
 
 /// What the web page shows, and under which names.
@@ -111,6 +129,7 @@ impl ListenerSettings {
             advertised: None,
             page: PageSettings::default(),
             mqtt: MqttSettings::default(),
+            virtual_hosts: VirtualHosts::default(),
         }
     }
 }

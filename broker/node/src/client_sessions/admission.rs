@@ -37,7 +37,7 @@ impl Node {
             ClientChange::Subscribe { subscriptions, .. } => subscriptions.len(),
             _ => 0,
         }));
-        let lasts = |it: &ClientChange| matches!(it, ClientChange::Connect(it) if it.expiry_ms > 0);
+        let lasts = |it: &ClientChange| it.connect().is_some_and(|it| it.expiry_ms > 0);
         if asked.iter().any(|it| *it > 0) || changes.iter().any(lasts) {
             let admitted = self.ask(shard, move |it| admit(it.clients(), changes, limit));
             changes = admitted.await?;
@@ -90,7 +90,9 @@ fn admit(table: &ClientTable, mut changes: Vec<ClientChange>, limit: u64) -> Vec
     };
     for change in &mut changes {
         match change {
-            ClientChange::Connect(connect) if connect.expiry_ms > 0 => {
+            ClientChange::Connect(connect) | ClientChange::ConnectWithin(connect, _)
+                if connect.expiry_ms > 0 =>
+            {
                 let is_new = table
                     .session(&connect.exchange, &connect.client_id)
                     .is_none();
@@ -107,10 +109,7 @@ fn admit(table: &ClientTable, mut changes: Vec<ClientChange>, limit: u64) -> Vec
                 };
                 let namespace = table.namespace_of(session);
                 let fitting = subscriptions.iter().take_while(|new| {
-                    session
-                        .subscriptions()
-                        .iter()
-                        .any(|old| old.filter == new.filter)
+                    session.has_subscription(&new.filter)
                         || fits(namespace, subscription_memory_bytes(&new.filter))
                 });
                 let count = fitting.count();

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use millrace_engine::client_sessions::SessionStart;
-use millrace_types::{Address, Refusal};
+use millrace_types::{Address, Refusal, SessionLimits};
 use tokio::sync::oneshot;
 
 use crate::live::delivery::LiveDelivery;
@@ -28,6 +28,8 @@ pub struct ConnectClient {
     pub will: Option<ClientWill>,
     /// Upper bound of the stored messages that the client has not acknowledged.
     pub receive_max: u16,
+    /// Below `SESSION_LIMITS_LEVEL` the session gets the fixed ones instead.
+    pub limits: SessionLimits,
 }
 
 /// The message that is published for a client that has lost its connection.

@@ -40,7 +40,7 @@ impl MarkQuestion {
         let (mut positions, mut clients, mut publishes) = (Vec::new(), Vec::new(), false);
         for (position, change) in changes.iter().enumerate() {
             publishes |= matches!(change, ClientChange::PublishOnce { .. });
-            if let ClientChange::Connect(connect) = change {
+            if let Some(connect) = change.connect() {
                 positions.push(position);
                 clients.push((connect.exchange.clone(), connect.client_id.clone()));
             }

@@ -10,7 +10,7 @@ use millrace_engine::client_sessions::{
 };
 use millrace_engine::command::Command;
 use millrace_engine::outcome::Outcome;
-use millrace_types::{Address, Offset, Refusal, ShardId, SubjectSubscription};
+use millrace_types::{Address, Offset, Refusal, SessionLimits, ShardId, SubjectSubscription};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::behind::{MarkQuestion, OutboxMarks};
@@ -61,6 +61,8 @@ pub(crate) enum SessionReply {
     MarkedBatch(ClientOutcome, Vec<ClientHost>, OutboxMarks),
     /// The outbox has routed all messages below this number.
     RoutedEnd(u64),
+    /// As `Details`, for a session with limits of its own, from feature level 5 on.
+    LimitedDetails(SessionLimits, Box<ClientDetails>),
 }
 
 /// Asks for news of a node's connections.
@@ -183,7 +185,12 @@ impl Node {
             }
             SessionCall::Describe(exchange, client_id) => {
                 let details = self.describe_here(shard, exchange, client_id).await?;
-                SessionReply::Details(details.map(Box::new))
+                match details.map(Box::new) {
+                    Some(it) if it.limits != SessionLimits::FIXED => {
+                        SessionReply::LimitedDetails(it.limits, it)
+                    }
+                    details => SessionReply::Details(details),
+                }
             }
             SessionCall::Delete(exchange, client_id, upto) => {
                 let delete = ClientCommand::Delete {

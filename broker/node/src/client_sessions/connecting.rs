@@ -13,7 +13,7 @@ use millrace_engine::client_sessions::{
     CLIENT_ID_BYTES_MAX, ClientChange, ClientConnect, Farewell, NewWill, Takeover,
 };
 use millrace_storage::records::RECORD_BYTES_MAX;
-use millrace_types::{ErrorCode, Refusal};
+use millrace_types::{ErrorCode, Refusal, SESSION_LIMITS_LEVEL};
 use tokio::sync::oneshot;
 
 use super::NEEDS;
@@ -151,7 +151,11 @@ async fn open(
     let record = record.map(|(_, record)| record);
     let (mut pause, mut waited) = (TAKEOVER_PAUSE, Duration::ZERO);
     let (attachment, granted) = loop {
-        match try_claim(link, claim.clone(), record.clone()).await? {
+        let change = match node.has_level(SESSION_LIMITS_LEVEL) {
+            true => ClientChange::ConnectWithin(Box::new(claim.clone()), connect.limits),
+            false => ClientChange::Connect(Box::new(claim.clone())),
+        };
+        match try_claim(link, change, record.clone()).await? {
             ConnectStep::Connected {
                 attachment,
                 is_resumed,
@@ -180,13 +184,13 @@ async fn open(
 
 async fn try_claim(
     link: &HomeLink,
-    claim: ClientConnect,
+    change: ClientChange,
     record: Option<Bytes>,
 ) -> Result<ConnectStep, Refusal> {
     let permit = link.reserve(record.as_ref().map_or(0, Bytes::len)).await;
     let (reply, step) = oneshot::channel();
     link.order(SessionOrder {
-        change: ClientChange::Connect(Box::new(claim)),
+        change,
         record,
         reply: OrderReply::Connect(reply),
         permit,

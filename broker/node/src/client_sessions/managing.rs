@@ -9,7 +9,8 @@ use futures::future::join_all;
 use millrace_engine::Shard;
 use millrace_engine::client_sessions::StoredSession;
 use millrace_types::{
-    Address, Elapsed, ErrorCode, NodeId, Offset, Refusal, ShardId, SubjectSubscription, Wall,
+    Address, Elapsed, ErrorCode, NodeId, Offset, Refusal, SessionLimits, ShardId,
+    SubjectSubscription, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -125,6 +126,9 @@ pub struct ClientDetails {
     pub will_delay_ms: Option<u64>,
     /// When the will is sent unless the client returns.
     pub will_at: Option<Wall>,
+    /// From the last connect.
+    #[serde(skip)]
+    pub limits: SessionLimits,
     will: Option<WholeBytes>,
     /// Tells this session from a later one with its client id.
     number: u64,
@@ -193,7 +197,13 @@ impl Broker {
         let shard = self.node.home_shard(exchange, client_id);
         let call = SessionCall::Describe(exchange.clone(), client_id.to_owned());
         match self.node.call_leader(shard, &call).await? {
-            SessionReply::Details(Some(details)) => Ok(*details),
+            SessionReply::Details(Some(details)) => Ok(ClientDetails {
+                limits: SessionLimits::FIXED,
+                ..*details
+            }),
+            SessionReply::LimitedDetails(limits, details) => {
+                Ok(ClientDetails { limits, ..*details })
+            }
             SessionReply::Details(None) => {
                 let text = format!("{exchange} has no session with the client id {client_id:?}");
                 let refusal = Refusal::new(ErrorCode::NoSuchSession, text);
@@ -290,6 +300,7 @@ impl Node {
                 oldest_at: None,
                 will_delay_ms: session.will_delay_ms(),
                 will_at: session.will_due().map(|due| wall_at(state, due)),
+                limits: state.clients().limits_of(session.number()),
                 will: None,
                 number: session.number(),
             };

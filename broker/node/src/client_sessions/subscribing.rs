@@ -6,9 +6,7 @@
 
 use std::time::Duration;
 
-use millrace_engine::client_sessions::{
-    CLIENT_SUBSCRIPTIONS_MAX, ClientAnswer, ClientChange, SHARED_TEXT_BYTES_MAX,
-};
+use millrace_engine::client_sessions::{ClientAnswer, ClientChange, SHARED_TEXT_BYTES_MAX};
 use millrace_types::{ErrorCode, Refusal, SubjectFilter, SubjectSubscription};
 use tokio::sync::oneshot;
 
@@ -22,7 +20,9 @@ use crate::node::unanswered;
 /// different times, and is missed only if these are further apart than this and a commit.
 const OVERLAP_TIME: Duration = Duration::from_millis(100);
 /// Upper bound of the subscriptions or filters in one change; a longer call takes several.
-const STEP_MAX: usize = CLIENT_SUBSCRIPTIONS_MAX;
+const STEP_MAX: usize = 100;
+/// Upper bound of the shared subscriptions of a session that stores none.
+const SHARED_MAX: usize = 100;
 
 type Subscribed = Result<bool, Refusal>;
 
@@ -81,21 +81,25 @@ impl ClientSession {
     /// # Errors
     /// If the connection has ended.
     pub async fn unsubscribe(&mut self, filters: Vec<SubjectFilter>) -> Result<Vec<bool>, Refusal> {
-        let before = self.is_lasting().then(|| self.subscriptions());
-        let had: Vec<bool> = (filters.iter().map(|it| self.watcher.unsubscribe(it))).collect();
-        let removed = filters.into_iter().zip(&had).filter(|(_, had)| **had);
-        let filters: Vec<SubjectFilter> = removed.map(|(filter, _)| filter).collect();
-        let Some(before) = before.filter(|_| !filters.is_empty()) else {
-            return Ok(had);
-        };
-        let left = self.subscriptions();
-        let mut stored = before.iter().filter(|it| Path::of(it) == Path::Inbox);
-        if stored.any(|it| filters.contains(&it.filter) && meets(&left, Path::Watcher, it)) {
-            self.overlap().await;
+        let mut had = Vec::with_capacity(filters.len());
+        for step in filters.chunks(STEP_MAX) {
+            let old = Vec::from_iter(step.iter().filter_map(|it| self.watcher.subscription(it)));
+            had.extend(step.iter().map(|it| self.watcher.unsubscribe(it)));
+            if old.is_empty() || !self.is_lasting() {
+                continue;
+            }
+            if old
+                .iter()
+                .any(|it| Path::of(it) == Path::Inbox && self.watches(it))
+            {
+                self.overlap().await;
+            }
+            let epoch = self.attachment.epoch;
+            let filters = old.into_iter().map(|it| it.filter).collect();
+            self.commit(ClientChange::Unsubscribe { epoch, filters })
+                .await?;
         }
-        let epoch = self.attachment.epoch;
-        let change = ClientChange::Unsubscribe { epoch, filters };
-        self.commit(change).await.map(|_| had)
+        Ok(had)
     }
 
     /// Stores a shared subscription under the client's text for it, or with `None` forgets it.
@@ -121,9 +125,8 @@ impl ClientSession {
                 subscription: subscription.clone(),
             };
             self.commit(change).await?;
-        } else if self.shared.len() >= CLIENT_SUBSCRIPTIONS_MAX && !self.shared.contains_key(&text)
-        {
-            let limit = CLIENT_SUBSCRIPTIONS_MAX.to_string();
+        } else if self.shared.len() >= SHARED_MAX && !self.shared.contains_key(&text) {
+            let limit = SHARED_MAX.to_string();
             let text = format!("a session has at most {limit} shared subscriptions");
             return Err(Refusal::new(ErrorCode::LimitReached, text).with("limit", limit));
         }
@@ -144,7 +147,10 @@ impl ClientSession {
     }
 
     async fn subscribe_step(&mut self, step: Vec<SubjectSubscription>) -> Vec<Subscribed> {
-        let (before, count) = (self.subscriptions(), step.len());
+        let before = step
+            .iter()
+            .filter_map(|it| self.watcher.subscription(&it.filter));
+        let (before, count) = (Vec::from_iter(before), step.len());
         let results = match step.first().map(Path::of) {
             Some(Path::Watcher) => self.watch_then_store(step, &before).await,
             Some(Path::Inbox) => self.store_then_watch(step, &before).await,
@@ -163,8 +169,13 @@ impl ClientSession {
         step: Vec<SubjectSubscription>,
         before: &[SubjectSubscription],
     ) -> Result<Vec<Subscribed>, Refusal> {
+        let watcher_limit = crate::WATCHER_SUBSCRIPTIONS_MAX.to_string();
         for subscription in &step {
-            self.watcher.subscribe(subscription.clone()).await?;
+            match self.watcher.subscribe(subscription.clone()).await {
+                // The session is full, so the shard refuses this one too.
+                Err(it) if it.metadata.get("limit") == Some(&watcher_limit) => {}
+                result => result?,
+            }
         }
         let mut old = step.iter().filter_map(|it| replaced(before, it));
         if old.any(|old| Path::of(old) == Path::Inbox) {
@@ -189,7 +200,7 @@ impl ClientSession {
         self.attachment.node.note_sessions(&self.exchange).await?;
         let results = self.store(step.clone()).await?;
         let is_stored = |it| replaced(before, it).is_some_and(|old| Path::of(old) == Path::Inbox);
-        let moves = |it| !is_stored(it) && meets(before, Path::Watcher, it);
+        let moves = |it| !is_stored(it) && self.watches(it);
         if step.iter().any(moves) {
             self.overlap().await;
         }
@@ -222,6 +233,12 @@ impl ClientSession {
         answer.await.unwrap_or_else(|_| Err(unanswered()))
     }
 
+    /// True if the watcher takes some of the subjects of `one`.
+    fn watches(&self, one: &SubjectSubscription) -> bool {
+        self.watcher
+            .has_any(|it| Path::of(it) == Path::Watcher && intersect(&it.filter, &one.filter))
+    }
+
     async fn overlap(&mut self) {
         let host = &self.attachment.node.host;
         host.sleep(OVERLAP_TIME).await;
@@ -237,9 +254,4 @@ fn replaced<'a>(
     new: &SubjectSubscription,
 ) -> Option<&'a SubjectSubscription> {
     before.iter().find(|old| old.filter == new.filter)
-}
-
-/// True if one of `all` has this path and shares subjects with `one`.
-fn meets(all: &[SubjectSubscription], path: Path, one: &SubjectSubscription) -> bool {
-    (all.iter()).any(|it| Path::of(it) == path && intersect(&it.filter, &one.filter))
 }

@@ -129,9 +129,13 @@ impl WatcherIndex {
         true
     }
 
-    pub(super) fn has_subscription(&self, slot: usize, filter: &SubjectFilter) -> bool {
-        let watcher = self.slots[slot].as_ref();
-        watcher.is_some_and(|watcher| watcher.rank(filter).is_ok())
+    pub(super) fn subscription(
+        &self,
+        slot: usize,
+        filter: &SubjectFilter,
+    ) -> Option<&SubjectSubscription> {
+        let watcher = self.slots[slot].as_ref()?;
+        Some(&watcher.subscriptions[watcher.sorted[watcher.rank(filter).ok()?]])
     }
 
     pub(super) fn subscriptions(&self, slot: usize) -> &[SubjectSubscription] {

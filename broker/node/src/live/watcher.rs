@@ -105,7 +105,22 @@ impl Watcher {
     /// True if there is a subscription with this filter.
     #[must_use]
     pub fn has_subscription(&self, filter: &SubjectFilter) -> bool {
-        self.hub.watchers().has_subscription(self.slot, filter)
+        self.hub
+            .watchers()
+            .subscription(self.slot, filter)
+            .is_some()
+    }
+
+    pub(crate) fn subscription(&self, filter: &SubjectFilter) -> Option<SubjectSubscription> {
+        self.hub.watchers().subscription(self.slot, filter).cloned()
+    }
+
+    pub(crate) fn has_any(&self, is_wanted: impl Fn(&SubjectSubscription) -> bool) -> bool {
+        self.hub
+            .watchers()
+            .subscriptions(self.slot)
+            .iter()
+            .any(is_wanted)
     }
 
     /// Waits for the next message that has not expired. Cancel-safe.

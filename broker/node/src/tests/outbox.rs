@@ -50,6 +50,7 @@ impl Running {
                 delay: Duration::ZERO,
             }),
             receive_max: 1,
+            limits: Default::default(),
         };
         self.broker.connect_client("", connect).await.unwrap()
     }

@@ -124,6 +124,7 @@ pub(crate) async fn device(node: &Node, client_id: &str) -> ClientSession {
             delay: Duration::from_secs(600),
         }),
         receive_max: 10,
+        limits: Default::default(),
     };
     let (cluster, anyone) = (node.running().cluster(), Caller::anyone());
     let mut session = cluster.connect_client(&anyone, connect).await.unwrap();

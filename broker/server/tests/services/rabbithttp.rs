@@ -101,7 +101,7 @@ async fn a_wrong_request_gets_its_reason() {
         ("GET /api/queues?name=(&use_regex=true", 400, "expression"),
         ("GET /api/queues?sort=messages", 400, "by name"),
         ("GET /api/queues/%ff", 400, "UTF-8"),
-        ("GET /api/queues/No_Namespace", 404, "virtual host"),
+        ("GET /api/queues/a%0Ab", 404, "virtual host"),
         ("GET /api/queues/test/%0A", 404, "this name"),
         ("GET /api/nodes", 404, "serves overview"),
         ("PUT /api/queues/test/new", 405, "over AMQP"),

@@ -65,11 +65,40 @@ pub(super) fn variables(desired: &Desired) -> Vec<EnvVar> {
             (ListenerOption::Anonymous, anonymous),
             (ListenerOption::Topic, listener.topic.clone()),
             (ListenerOption::AllowedOrigins, origins),
-        ] {
+        ]
+        .into_iter()
+        .chain(sessions_and_hosts(listener))
+        {
             variables.extend(value.map(|value| pod::variable(&kind.variable(option), value)));
         }
     }
     variables
+}
+
+fn sessions_and_hosts(listener: &Listener) -> [(ListenerOption, Option<String>); 5] {
+    let text = |count: Option<u32>| count.map(|it| it.to_string());
+    let expiry = listener.max_session_expiry.as_ref();
+    let expiry = expiry.and_then(|it| Some(format!("{}ms", it.duration().ok()?.as_millis())));
+    let bytes = listener.max_inbox_bytes.as_ref();
+    let bytes = bytes.and_then(|it| Some(it.bytes().ok()?.to_string()));
+    // Kubernetes would expand `$(NAME)`.
+    let hosts = Some(listener.virtual_hosts.join(",").replace('$', "$$"));
+    [
+        (ListenerOption::MaxSessionExpiry, expiry),
+        (
+            ListenerOption::MaxInboxMessages,
+            text(listener.max_inbox_messages),
+        ),
+        (ListenerOption::MaxInboxBytes, bytes),
+        (
+            ListenerOption::MaxSubscriptions,
+            text(listener.max_subscriptions),
+        ),
+        (
+            ListenerOption::VirtualHosts,
+            hosts.filter(|it| !it.is_empty()),
+        ),
+    ]
 }
 
 /// The names under which the web page answers. `NAME.NAMESPACE` is left out, because it can be a

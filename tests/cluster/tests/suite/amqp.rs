@@ -58,6 +58,7 @@ async fn pika_finds_what_it_expects_of_rabbitmq_at_any_of_three_nodes() -> Resul
     nodes.start_all().await?;
     nodes.whole().await?;
     passes("amqp_cases.py", &addresses).await?;
+    passes("amqp_streams.py", &addresses).await?;
     nodes.all_run()
 }
 
@@ -91,4 +92,16 @@ async fn messages_pass_between_pika_and_grpc_with_their_properties() -> Result<(
     assert_eq!(taken.produced_at.map(|time| time.seconds), Some(1000));
     assert!(matches!(taken.headers[0].value, Some(Value::List(_))));
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn frameworks_and_monitors_find_their_virtual_hosts_and_checks() -> Result<()> {
+    let topology = include_str!("../../python/amqp_surroundings.yaml");
+    let addresses = [ports::free()?, ports::free()?];
+    let mut node = Node::new(topology)?.with(["--client-objects", "1000"]);
+    node.set(["--amqp-listen", &addresses[0].to_string()]);
+    node.set(["--rabbithttp-listen", &addresses[1].to_string()]);
+    node.set(["--amqp-virtual-hosts", "Old Shop=shop"]);
+    let _broker = node.start().await?;
+    passes("amqp_surroundings.py", &addresses).await
 }

@@ -28,7 +28,7 @@ pub(crate) struct ReportVitals;
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct NodeVitals {
     #[prost(message, required, tag = "1")]
-    figures: v1::broker_state::Figures,
+    pub(super) figures: v1::broker_state::Figures,
     /// The catalogue does not know these, since a group is not declared.
     #[prost(string, repeated, tag = "2")]
     group_namespaces: Vec<String>,

@@ -6,10 +6,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use millrace_access::Verb;
-use millrace_engine::client_sessions::{
-    CLIENT_ID_BYTES_MAX, CONNECTED_INBOX_BYTES_MAX, CONNECTED_INBOX_MESSAGES_MAX, INBOX_BYTES_MAX,
-    INBOX_MESSAGES_MAX,
-};
+use millrace_engine::client_sessions::{CLIENT_ID_BYTES_MAX, while_connected};
 use millrace_node::{ClientDetails, ClientSearch, ClientSummary, ClientTotals, List};
 use millrace_proto::v1;
 use millrace_proto::v1::list_client_sessions_request::State;
@@ -255,15 +252,15 @@ fn shared_subscription(text: &str, stored: &SubjectSubscription) -> v1::ClientSu
 
 fn inbox(details: &ClientDetails) -> v1::ClientInbox {
     let session = &details.summary;
-    let (messages_max, bytes_max) = match session.node {
-        Some(_) => (CONNECTED_INBOX_MESSAGES_MAX, CONNECTED_INBOX_BYTES_MAX),
-        None => (INBOX_MESSAGES_MAX, INBOX_BYTES_MAX),
+    let limits = match session.node {
+        Some(_) => while_connected(details.limits),
+        None => details.limits,
     };
     v1::ClientInbox {
         messages: session.inbox_messages,
         bytes: session.inbox_bytes,
-        messages_max: messages_max as u64,
-        bytes_max,
+        messages_max: limits.inbox_messages.into(),
+        bytes_max: limits.inbox_bytes,
         oldest_at: details.oldest_at.map(timestamp),
         dropped_full: session.dropped,
         dropped_expired: session.expired,

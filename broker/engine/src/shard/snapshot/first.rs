@@ -49,6 +49,7 @@ pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenShard, &[u8])> {
         links: None,
         last_values: Default::default(),
         clients: Default::default(),
+        client_limits: Default::default(),
         outbox: Default::default(),
         delays: Default::default(),
         commits: Default::default(),

@@ -3,8 +3,7 @@
 use std::time::Instant;
 
 use millrace_engine::client_sessions::{
-    CLIENT_BATCH_WEIGHT_MAX, CLIENT_ID_BYTES_MAX, CLIENT_SUBSCRIPTIONS_MAX, CLIENT_WORK_MAX,
-    OFFERS_MAX,
+    CLIENT_BATCH_WEIGHT_MAX, CLIENT_ID_BYTES_MAX, CLIENT_WORK_MAX, OFFERS_MAX,
 };
 use millrace_types::ErrorCode;
 
@@ -24,7 +23,7 @@ fn remember(epoch: u64, text: &str) -> ClientChange {
 fn a_session_at_its_limit_of_subscriptions_can_still_replace_one() {
     let mut fleet = Fleet::new();
     let numbered = |n: usize| subscription(&n.to_string(), Qos::AtLeastOnce);
-    let epoch = fleet.subscriber("c", (1..CLIENT_SUBSCRIPTIONS_MAX).map(numbered).collect());
+    let epoch = fleet.subscriber("c", (1..100).map(numbered).collect());
     for is_new in [true, false] {
         let answer = fleet.change(remember(epoch, "$share/g/a"));
         assert_eq!(answer, Ok(ClientAnswer::Changed(is_new)));

@@ -1,6 +1,6 @@
 //! Takeovers, wills, the end of sessions, and commands that are repeated or late.
 
-use millrace_engine::client_sessions::{CLIENT_EXPIRY_MS_MAX, ConnectionEnd, DRAIN_GRACE_MS};
+use millrace_engine::client_sessions::{ConnectionEnd, DRAIN_GRACE_MS};
 use millrace_types::ErrorCode;
 
 use super::*;
@@ -153,7 +153,10 @@ fn a_session_lasts_a_week_at_most_and_the_shard_notes_the_time_each_minute() {
     let mut fleet = Fleet::new();
     let epoch = fleet.connect(expiring(u64::MAX));
     fleet.disconnect(epoch, Farewell::Normal, None);
-    assert_eq!(fleet.pass(CLIENT_EXPIRY_MS_MAX - 1), 7 * 24 * 60 - 1);
+    assert_eq!(
+        fleet.pass(SessionLimits::FIXED.expiry_ms - 1),
+        7 * 24 * 60 - 1
+    );
     assert!(fleet.session("c").is_some());
     fleet.pass(1);
     assert!(fleet.session("c").is_none());

@@ -61,7 +61,7 @@ fn bytes_are_limited_too_and_the_newest_message_always_stays() {
 #[test]
 fn a_connected_client_has_room_for_a_burst_and_keeps_it_while_it_is_away() {
     let (mut fleet, epoch) = subscribed();
-    let limit = u32::try_from(CONNECTED_INBOX_MESSAGES_MAX).unwrap();
+    let limit = CONNECTED_INBOX_MESSAGES_MAX;
     for _ in 0..limit / 4_000 {
         fleet.deliver_sizes([1; 4_000]);
     }
@@ -165,4 +165,36 @@ fn a_repeat_with_other_bounds_adds_only_the_new_messages_and_sources_count_apart
     fleet.order(deliver(SOURCE, &[10]));
     fleet.check();
     assert_eq!(fleet.take(epoch), [10, 20, 30, 5]);
+}
+
+#[test]
+fn a_session_keeps_the_limits_of_its_last_connect() {
+    let (mut fleet, _) = subscribed();
+    let limits = SessionLimits {
+        expiry_ms: 200 * HOUR_MS,
+        inbox_messages: 1_200,
+        ..SessionLimits::default()
+    };
+    let forever = ClientConnect {
+        expiry_ms: u64::MAX,
+        ..lasting("c")
+    };
+    fleet
+        .change(ClientChange::ConnectWithin(forever.into(), limits))
+        .unwrap();
+    let epoch = fleet.shard.clients().latest_epoch();
+    fleet.disconnect(epoch, Farewell::Normal, None);
+    fleet.deliver_sizes(1..=1_500);
+    fleet.check();
+
+    fleet.pass(limits.expiry_ms - 1);
+    let session = fleet.session("c").unwrap();
+    assert_eq!((session.inbox_len(), session.dropped()), (1_200, 300));
+    let number = session.number();
+    fleet.pass(1);
+    assert!(fleet.session("c").is_none());
+    assert_eq!(
+        fleet.shard.clients().limits_of(number),
+        SessionLimits::FIXED
+    );
 }

@@ -16,12 +16,12 @@ use crate::message::{TTL_MS_MAX, duration};
 use crate::names;
 use crate::wire::{DeclareQueue, Fields, Table, Value};
 
-const QUEUE_TYPE: &str = "x-queue-type";
+pub(super) const QUEUE_TYPE: &str = "x-queue-type";
 const DEAD_EXCHANGE: &str = "x-dead-letter-exchange";
 const DEAD_KEY: &str = "x-dead-letter-routing-key";
 const FLAGS: [&str; 2] = ["durable", "auto_delete"];
 /// The arguments that are kept and compared.
-const KEPT: [&str; 12] = [
+pub(super) const KEPT: [&str; 12] = [
     "x-expires",
     "x-message-ttl",
     DEAD_EXCHANGE,

@@ -11,6 +11,7 @@ use millrace_types::{ErrorCode, IN_FLIGHT_MAX, TEXT_BYTES_MAX};
 use tokio::sync::oneshot;
 
 use super::holder::{Delivery, HolderId, Notice, Order, settlement};
+use super::stream_consumer::StreamConsumer;
 use super::subscription::{SESSION_TTL, Subscription, Wishes};
 use super::{Channel, leases, replies};
 use crate::arguments::{self, ConsumerArguments};
@@ -83,6 +84,16 @@ impl Channel {
     }
 
     async fn consume_queue(&mut self, consume: Consume) -> Result<HolderId, Fault> {
+        let (client, name) = (&self.client, self.queue_name(&consume.queue)?);
+        if let Some(topic) = client.stream_to_read(&name, &consume.arguments).await? {
+            let opening = StreamConsumer::open(client, topic, &consume, self.consumers.prefetch);
+            let consumer = opening.await?;
+            let memory = client.keep("a consumer", CONSUMER_BYTES + consumer.arguments.bytes())?;
+            self.reply_unless(consume.no_wait, Reply::ConsumeOk(&consume.tag));
+            return Ok(self
+                .holders
+                .start(|post| consumer.run(post).map(|()| drop(memory))));
+        }
         let callers = self.client.callers.subscribe();
         let queue = self.find_queue(&consume.queue).await?;
         let memory = self.client.keep("a consumer", CONSUMER_BYTES)?;
@@ -159,6 +170,8 @@ impl Channel {
     }
 
     pub(super) async fn get(&mut self, get: Get) -> Result<(), Fault> {
+        let name = self.queue_name(&get.queue)?;
+        self.client.refuse_stream(&name, "basic.get").await?;
         let queue = self.find_queue(&get.queue).await?;
         let (client, caller) = (&self.client, self.client.caller());
         client.outbox.roomy(Traffic::Deliveries).await;

@@ -56,26 +56,27 @@ impl Channel {
     }
 
     pub(super) async fn bind_queue(&mut self, mut bind: Bind) -> Result<(), Fault> {
-        let destination = self.bound_queue(&mut bind)?;
+        let destination = self.bound_queue(&mut bind).await?;
         self.client.bind(&bind, destination).await?;
         self.reply_unless(bind.no_wait, Reply::BindQueueOk);
         Ok(())
     }
 
     pub(super) async fn unbind_queue(&mut self, mut bind: Bind) -> Result<(), Fault> {
-        let destination = self.bound_queue(&mut bind)?;
+        let destination = self.bound_queue(&mut bind).await?;
         self.client.unbind(&bind, destination).await?;
         self.reply(Reply::UnbindQueueOk);
         Ok(())
     }
 
     /// Without a queue and a routing key, both are the name of the queue that was declared last.
-    fn bound_queue(&self, bind: &mut Bind) -> Result<Address, Fault> {
+    async fn bound_queue(&mut self, bind: &mut Bind) -> Result<Address, Fault> {
         let name = self.queue_name(&bind.destination)?;
         if bind.destination.is_empty() && bind.routing_key.is_empty() {
             bind.routing_key.clone_from(&name);
         }
-        self.client.queue(&name)
+        let stream = self.client.find_stream(&name).await?;
+        stream.map_or_else(|| self.client.queue(&name), Ok)
     }
 }
 

@@ -110,6 +110,9 @@ impl Outgoing {
                 }
             },
         };
+        if let Err(refusal) = self.target.find_streams(&client).await {
+            return (self, ready(Err(refusal.into())).boxed());
+        }
         let copies = match &self.target {
             Target::Queue(queue) => to_queue(&client, queue, message).await,
             Target::Exchange(exchange, keys) if !self.missing.is_empty() => {
@@ -174,6 +177,24 @@ impl Target {
         keys.dedup();
         let queues = keys.iter().filter_map(|key| names::queue(namespace, key));
         Self::Queues(queues.collect())
+    }
+
+    /// Replaces the queues that are streams by their topics.
+    pub(super) async fn find_streams(&mut self, client: &Client) -> Result<(), Refusal> {
+        let queues = match self {
+            Self::Queue(queue) => std::slice::from_mut(queue),
+            Self::Queues(queues) => &mut queues[..],
+            Self::Exchange(..) | Self::Inbox(_) => return Ok(()),
+        };
+        for queue in queues {
+            if queue.is_queue() && !client.cluster.knows_queue(queue) {
+                let found = client.cluster.find_stream(&client.caller(), queue).await?;
+                if let Some(topic) = found {
+                    *queue = topic;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The queue or exchange that a refusal is about.

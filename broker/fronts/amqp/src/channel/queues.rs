@@ -22,11 +22,14 @@ const REPEAT_AFTER: Duration = Duration::from_millis(100);
 
 impl Channel {
     pub(super) async fn declare_queue(&mut self, mut declare: DeclareQueue) -> Result<(), Fault> {
-        let is_unnamed = declare.name.trim_matches(['\r', '\n']).is_empty();
-        if declare.passive && is_unnamed {
+        declare.name = declare.name.replace(['\r', '\n'], "");
+        if declare.passive && declare.name.is_empty() {
             declare.name = self.queue_name("")?;
         }
-        let (name, counts) = self.client.declare_queue(&declare).await?;
+        let (name, counts) = match self.client.declare_stream(&declare).await? {
+            Some(counts) => (declare.name.clone(), counts),
+            None => self.client.declare_queue(&declare).await?,
+        };
         let reply = Reply::DeclareQueueOk {
             name: &name,
             messages: counts.ready,
@@ -39,12 +42,16 @@ impl Channel {
 
     pub(super) async fn purge(&mut self, name: &str) -> Result<u64, Fault> {
         let name = self.queue_name(name)?;
+        self.client.refuse_stream(&name, "queue.purge").await?;
         self.client.purge(&name).await
     }
 
     pub(super) async fn delete_queue(&mut self, mut delete: DeleteQueue) -> Result<(), Fault> {
         delete.name = self.queue_name(&delete.name)?;
-        let removed = self.client.delete_queue(&delete).await?;
+        let removed = match self.client.find_stream(&delete.name).await? {
+            Some(topic) => self.client.delete_stream(&topic, &delete).await?,
+            None => self.client.delete_queue(&delete).await?,
+        };
         self.reply_unless(delete.no_wait, Reply::DeleteQueueOk(removed));
         Ok(())
     }

@@ -42,7 +42,9 @@ impl Transaction {
         content.properties = Bytes::copy_from_slice(&content.properties);
         content.body = Bytes::copy_from_slice(&content.body);
         let (client, _place) = (&self.client, incoming.place.take());
-        let outgoing = Outgoing::new(client, incoming, reply_to)?;
+        let mut outgoing = Outgoing::new(client, incoming, reply_to)?;
+        let found = outgoing.target.find_streams(client).await;
+        found.map_err(|refusal| general_fault(&refusal))?;
         if let Target::Exchange(exchange, _) = &outgoing.target {
             let found = client.cluster.exchange(&client.caller(), exchange).await;
             found.map_err(|refusal| client.refused(exchange, &refusal))?;
@@ -106,8 +108,10 @@ impl Transaction {
             }
         }
         for (taken, verdict) in &self.settlements {
+            // The deliveries of streams have no leases.
             let tags = taken
                 .values()
+                .filter(|it| !it.lease.is_empty())
                 .map(|it| settlement(it.lease.clone(), *verdict));
             commit.settlements.extend(tags);
         }

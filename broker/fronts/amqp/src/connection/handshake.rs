@@ -5,16 +5,15 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_cluster::{Lapse, LoggedIn, Login, Mode, QueueOwner};
+use millrace_cluster::{Caller, Lapse, LoggedIn, Login, Mode, QueueOwner};
 use millrace_front::{Link, ListenerSettings};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::Ending;
 use super::socket::FrameSource;
-use crate::client::{Alarms, Client, Terms, general_fault, patient};
+use crate::client::{Alarms, Client, LEADER_WAIT, Terms, general_fault, patient};
 use crate::fault::{Code, Fault};
-use crate::names;
 use crate::outbox::Outbox;
 use crate::pacer::Pacer;
 use crate::server::AmqpFront;
@@ -94,6 +93,8 @@ impl Greeting {
         let Method::Open { virtual_host } = method(source).await? else {
             return Err(expected("connection.open"));
         };
+        let caller = visitor.logged_in.caller.clone();
+        self.learn_host(caller, &virtual_host).await?;
         let terms = self.terms(&visitor, tuning, virtual_host)?;
         source.open(terms.frame_bytes_max);
         let welcome = self.welcome(terms, visitor.logged_in, visitor.name).await?;
@@ -215,19 +216,25 @@ impl Greeting {
         }
     }
 
+    /// Has to precede `namespace`.
+    pub(crate) async fn learn_host(&self, caller: Caller, host: &str) -> Result<(), Fault> {
+        let caller = caller.awaiting_leader(LEADER_WAIT);
+        let learnt = self.front.cluster.learn_host(&caller, host).await;
+        learnt.map_err(|refusal| general_fault(&refusal).of(OPEN))
+    }
+
     /// The namespace that a virtual host stands for.
     pub(crate) fn namespace(&self, logged_in: &LoggedIn, host: &str) -> Result<String, Fault> {
-        if matches!(host, "" | "/") {
-            let own = logged_in.principal.as_deref().and_then(|it| it.namespace());
-            return Ok(own.unwrap_or(&self.settings.namespace).to_owned());
-        }
-        names::namespace(host).ok_or_else(|| {
-            let text = format!(
-                "vhost {host} not found: a virtual host is / or a namespace, of up to 63 \
-                 characters [a-z0-9-]"
-            );
-            Fault::new(Code::NotAllowed, text).of(OPEN)
-        })
+        let (cluster, settings) = (&self.front.cluster, &self.settings);
+        let own = logged_in.principal.as_deref().and_then(|it| it.namespace());
+        let home = own.unwrap_or(&settings.namespace);
+        settings
+            .virtual_hosts
+            .namespace(cluster, host, home)
+            .ok_or_else(|| {
+                let text = "vhost not found: a name has up to 255 bytes, and no control characters";
+                Fault::new(Code::NotAllowed, text).of(OPEN)
+            })
     }
 
     fn terms(&self, visitor: &Visitor, tuning: Tuning, host: String) -> Result<Terms, Fault> {
@@ -276,7 +283,8 @@ fn own_properties() -> Table {
         ("cluster_name", "millrace".into()),
         ("platform", "Rust".into()),
         ("product", "Millrace".into()),
-        ("version", env!("CARGO_PKG_VERSION").into()),
+        ("version", millrace_types::rabbitmq::VERSION.into()),
+        ("millrace-version", env!("CARGO_PKG_VERSION").into()),
     ])
 }
 

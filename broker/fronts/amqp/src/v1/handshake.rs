@@ -33,8 +33,6 @@ const IDLE_TIME_OUT_MS_MIN: u32 = 100;
 const CONTAINER_ID_BYTES_MAX: usize = 1024;
 /// The feature level with drains, selectors and commits.
 const LEVEL: u32 = 5;
-/// RabbitMQ's clients refuse a `version` below 4, and expect further filters from 4.1 on.
-const RABBITMQ_VERSION: &str = "4.0.0";
 
 /// A login, and the name that the client has given for it.
 type Authenticated = (LoggedIn, String);
@@ -150,6 +148,8 @@ pub(super) async fn open(
     let (terms, id, is_sole, is_qpid_jms) = {
         let open: Open = expect(source, Protocol::Amqp).await?;
         greeting.link.name_client(open.container_id.as_bytes());
+        let caller = logged_in.caller.clone();
+        greeting.learn_host(caller, virtual_host(&open)).await?;
         let terms = terms(&greeting, &logged_in, &name, &open)?;
         let is_sole =
             has(&open.desired_capabilities, SOLE_CONNECTION) && !is_random(&open.container_id);
@@ -205,7 +205,7 @@ pub(super) fn answer(outbox: &Outbox, terms: Option<&Terms>) {
     let names_host = terms.is_some_and(|it| it.virtual_host != "/");
     let texts = [
         ("product", if names_host { "RabbitMQ" } else { "Millrace" }),
-        ("version", RABBITMQ_VERSION),
+        ("version", millrace_types::rabbitmq::VERSION),
         ("millrace-version", env!("CARGO_PKG_VERSION")),
         ("node", "millrace"),
     ];
@@ -237,6 +237,12 @@ pub(super) fn answer(outbox: &Outbox, terms: Option<&Terms>) {
     outbox.beat_after(time_out.map_or(Duration::MAX, |it| it / 2), EMPTY_FRAME);
 }
 
+/// Most clients send the name of the broker's host instead.
+fn virtual_host(open: &Open) -> &str {
+    let name = open.hostname.as_deref();
+    name.and_then(|it| it.strip_prefix("vhost:")).unwrap_or("/")
+}
+
 fn terms(
     greeting: &Greeting,
     logged_in: &LoggedIn,
@@ -259,12 +265,7 @@ fn terms(
             "container-id has more than {CONTAINER_ID_BYTES_MAX} bytes"
         ));
     }
-    // Most clients send the name of the broker's host.
-    let host = open
-        .hostname
-        .as_deref()
-        .and_then(|it| it.strip_prefix("vhost:"))
-        .unwrap_or("/");
+    let host = virtual_host(open);
     Ok(Terms {
         user: logged_in
             .principal

@@ -15,6 +15,8 @@ const WILL_QOS: u8 = 0x18;
 const WILL_RETAIN: u8 = 0x20;
 const PASSWORD: u8 = 0x40;
 const USER: u8 = 0x80;
+/// A flag in the protocol level.
+const BRIDGE: u8 = 0x80;
 
 /// The protocol name with its length, and the protocol level.
 const fn signature(version: Version) -> &'static [u8] {
@@ -31,7 +33,7 @@ pub(super) fn peek_version(body: &[u8]) -> Option<Version> {
     match body {
         [0, 4, b'M', b'Q', b'T', b'T', 5, ..] => Some(Version::V5),
         [0, 4, b'M', b'Q', b'T', b'T', _, ..] => Some(Version::V311),
-        [0, 6, b'M', b'Q', b'I', b's', b'd', b'p', 3, ..] => Some(Version::V31),
+        [0, 6, b'M', b'Q', b'I', b's', b'd', b'p', 3 | 0x83, ..] => Some(Version::V31),
         [0, 6, b'M', b'Q', b'I', b's', b'd', b'p', _, ..] => Some(Version::V311),
         _ => None,
     }
@@ -43,7 +45,8 @@ pub(super) fn decode(version: Version, body: &mut Reader) -> Result<Connect, Mal
     if !matches!(&name[..], b"MQTT" | b"MQIsdp") {
         return Err(Malformed::packet("the protocol is not MQTT"));
     }
-    if signature(version)[2..].split_last() != Some((&body.byte()?, &name[..])) {
+    let level = body.byte()?;
+    if signature(version)[2..].split_last() != Some((&(level & !BRIDGE), &name[..])) {
         let text = "the protocol version is none of 3.1, 3.1.1 and 5";
         return Err(Malformed::new(ReasonCode::UnsupportedProtocolVersion, text));
     }
@@ -61,6 +64,7 @@ pub(super) fn decode(version: Version, body: &mut Reader) -> Result<Connect, Mal
     let password = has(PASSWORD, body).then(|| body.binary()).transpose()?;
     Ok(Connect {
         version,
+        is_bridge: level & BRIDGE != 0,
         client_id,
         clean_start: flags & CLEAN_START != 0,
         keep_alive_s,
@@ -127,6 +131,9 @@ pub(super) fn encode(connect: &Connect, out: &mut BytesMut) {
     ];
     let flags: u8 = flags.iter().filter(|it| it.0).map(|it| it.1).sum();
     out.put_slice(signature(version));
+    if let Some(level) = out.last_mut().filter(|_| connect.is_bridge) {
+        *level |= BRIDGE;
+    }
     out.put_u8(flags | will.map_or(0, |it| it.qos.number() << 3));
     out.put_u16(connect.keep_alive_s);
     list::write(version, out, |to| {

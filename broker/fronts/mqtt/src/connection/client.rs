@@ -14,6 +14,8 @@ pub(super) struct Client {
     /// The exchange whose subjects are the client's topics.
     pub(super) exchange: Address,
     pub(super) id: String,
+    /// A bridge does not get its own messages back, and gets the retain flag as published.
+    pub(super) is_bridge: bool,
 }
 
 impl Client {

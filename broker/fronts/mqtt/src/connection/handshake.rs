@@ -213,6 +213,7 @@ async fn join(port: &Port, link: Link, connect: Connect) -> Result<Welcome, Refu
         link,
         exchange,
         id,
+        is_bridge: connect.is_bridge,
     });
     let window = connect.receive_max.unwrap_or(u16::MAX).min(WINDOW_MAX);
     let request = ConnectClient {
@@ -228,6 +229,7 @@ async fn join(port: &Port, link: Link, connect: Connect) -> Result<Welcome, Refu
             None => None,
         },
         receive_max: window,
+        limits: settings.mqtt.sessions,
     };
     let session = cluster.connect_client(&client.caller, request).await?;
     let aliases = OutboundAliases::new(connect.topic_alias_max.unwrap_or(0));

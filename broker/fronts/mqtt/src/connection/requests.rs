@@ -283,6 +283,7 @@ impl Admission {
             link,
             exchange,
             id,
+            ..
         } = &*self.client;
         let memory = link.reserve(Purpose::Publish, self.bytes).await;
         link.consumed(self.bytes);

@@ -38,12 +38,13 @@ pub(super) struct Subscriptions<'a> {
 impl Subscriptions<'_> {
     pub(super) async fn subscribe(&mut self, request: Subscribe) -> Result<SubAck, Fault> {
         let (mut outcomes, mut plain) = (Vec::new(), Vec::new());
+        let is_bridge = self.client.is_bridge;
         for (at, asked) in request.filters.into_iter().enumerate() {
             let subscription = |filter: &Filter, qos| SubjectSubscription {
                 filter: filter.subjects(),
                 qos,
-                no_local: asked.no_local,
-                retain_as_published: asked.retain_as_published,
+                no_local: asked.no_local || is_bridge && matches!(filter, Filter::Plain(_)),
+                retain_as_published: asked.retain_as_published || is_bridge,
                 id: request.subscription_id,
             };
             outcomes.push(match Filter::parse(&asked.filter) {

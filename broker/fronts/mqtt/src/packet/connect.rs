@@ -12,6 +12,9 @@ use super::{Authentication, Diagnostics, MessageProperties, ReasonCode, UserProp
 pub struct Connect {
     /// The version of this and all later packets.
     pub version: Version,
+    /// The client is another broker, and has set the top bit of the protocol level as Mosquitto
+    /// does. Only before version 5.
+    pub is_bridge: bool,
     /// May be empty.
     pub client_id: String,
     /// Clean Start, or Clean Session before version 5.

@@ -36,6 +36,11 @@ pub trait Encryption: fmt::Debug + Send + Sync {
         None
     }
 
+    /// The end of the certificate that new connections get, if it is known.
+    fn expires_at(&self) -> Option<std::time::SystemTime> {
+        None
+    }
+
     /// The text of a warning, if a failed handshake needs one.
     fn warning(&self, _error: &io::Error) -> Option<String> {
         None

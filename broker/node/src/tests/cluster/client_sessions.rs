@@ -64,6 +64,7 @@ fn lasting(client_id: &str) -> ConnectClient {
         expiry: HOUR,
         will: None,
         receive_max: 20,
+        limits: Default::default(),
     }
 }
 

@@ -42,6 +42,7 @@ impl Cluster {
                 expiry: Duration::from_secs(3_600),
                 will: None,
                 receive_max: 20,
+                limits: Default::default(),
             };
             self.broker(0).connect_client("", connect).await.unwrap();
         }

@@ -30,6 +30,7 @@ impl Cluster {
             expiry: EXPIRY,
             will: None,
             receive_max: 10,
+            limits: Default::default(),
         };
         let broker = self.broker(self.alive()[0]);
         let mut session = broker.connect_client("", connect).await.unwrap();

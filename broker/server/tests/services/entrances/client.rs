@@ -180,6 +180,7 @@ impl Client {
             expiry: 100 * LIMIT,
             will: None,
             receive_max: 10,
+            limits: Default::default(),
         };
         self.cluster.connect_client(&self.caller, connect).await
     }

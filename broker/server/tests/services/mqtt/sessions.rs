@@ -219,3 +219,66 @@ async fn a_session_from_mode_audit_belongs_to_its_user_once_rights_are_enforced(
     assert_eq!(attempt("eve").await, ReasonCode::NotAuthorized);
     assert_eq!(attempt("ann").await, ReasonCode::Success);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_has_the_limits_of_its_listener_and_keeps_many_subscriptions() {
+    const MONTH_S: u32 = 30 * 86_400;
+    let node = Node::with(|config| {
+        with_mqtt(config);
+        for listener in &mut config.listeners {
+            let limits = &mut listener.settings.mqtt.sessions;
+            (limits.inbox_messages, limits.subscriptions) = (2, 300);
+            limits.expiry_ms = u64::from(MONTH_S) * 1_000;
+        }
+    })
+    .await;
+    node.has_every_feature().await;
+    let address = address_of(&node);
+    let forever = Connect {
+        session_expiry_s: Some(u32::MAX),
+        ..lasting("gateway")
+    };
+    let mut gateway = Device::connect(address, forever.clone()).await;
+    assert_eq!(gateway.connack.session_expiry_s, Some(MONTH_S));
+    let filter = |n| millrace_mqtt::packet::SubscribeFilter::new(format!("a/{n}"), AtLeastOnce);
+    let reasons = gateway
+        .subscribe_to((0..301).map(filter).collect(), None)
+        .await;
+    assert_eq!(reasons.iter().position(|it| it.is_failure()), Some(300));
+    gateway.leave(ReasonCode::Success).await;
+
+    let mut writer = Device::connect(address, clean("writer")).await;
+    for payload in ["1", "2", "3"] {
+        writer
+            .publish(message_at("a/299", payload, AtLeastOnce))
+            .await;
+    }
+    let mut gateway = Device::connect(address, forever).await;
+    assert_eq!(gateway.receive().await.payload, "2");
+    assert_eq!(gateway.receive().await.payload, "3");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bridge_gets_the_retain_flag_and_none_of_its_own_messages() {
+    let (_node, address) = node().await;
+    let mut writer = Device::connect(address, clean("writer")).await;
+    for (version, clean_start, topic) in [(Version::V31, true, "a"), (Version::V311, false, "b")] {
+        let connect = Connect {
+            version,
+            clean_start,
+            is_bridge: true,
+            ..clean(topic)
+        };
+        let mut bridge = Device::connect(address, connect).await;
+        bridge.subscribe(topic, AtLeastOnce).await;
+        bridge.publish(message_at(topic, "own", AtLeastOnce)).await;
+        writer
+            .publish(Publish {
+                retain: true,
+                ..message_at(topic, "new", AtLeastOnce)
+            })
+            .await;
+        let got = bridge.receive().await;
+        assert_eq!((&*got.payload, got.retain), (&b"new"[..], true));
+    }
+}

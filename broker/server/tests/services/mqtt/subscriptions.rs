@@ -112,6 +112,7 @@ async fn a_publish_that_is_read_after_a_takeover_does_not_replace_the_newer_reta
             expiry: Duration::ZERO,
             will: None,
             receive_max: 1,
+            limits: Default::default(),
         };
         let frozen = within(cluster.connect_client(&caller, connect)).await;
         let frozen = frozen.unwrap();

@@ -81,6 +81,7 @@ pub(super) async fn run(
         expiry,
         will: Some(will),
         receive_max: shape.receive_max,
+        limits: Default::default(),
     };
     let session = match client.broker.connect_client("sim", connect).await {
         Ok(session) => session,

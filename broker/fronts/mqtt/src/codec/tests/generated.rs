@@ -98,6 +98,7 @@ prop_compose! {
         authentication in maybe(authentication()),
     ) -> Packet {
         Packet::Connect(Box::new(Connect {
+            is_bridge: false,
             version: V5, client_id, clean_start, keep_alive_s, will, user, password,
             session_expiry_s, receive_max, packet_bytes_max, topic_alias_max,
             wants_response_information, wants_problem_information, user_properties, authentication,

@@ -195,7 +195,9 @@ fn subscriptions_that_change_their_qos_lose_and_double_no_message() {
 #[test]
 fn subscriptions_beyond_the_limit_are_refused_one_by_one_and_take_no_messages() {
     with_fleet(427, |fleet| async move {
-        let mut session = fleet.connect(0, lasting("c")).await;
+        let mut connect = lasting("c");
+        connect.limits.subscriptions = 100;
+        let mut session = fleet.connect(0, connect).await;
         let mut all: Vec<_> = (0..100)
             .map(|it| to(&format!("b.{it}"), Qos::AtLeastOnce))
             .collect();

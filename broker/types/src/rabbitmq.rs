@@ -1,0 +1,61 @@
+//! What the fronts for RabbitMQ's clients and the import of its definitions have to agree on.
+
+use alloc::string::String;
+
+/// The version that clients are told. They refuse one below 4, and expect further filters of AMQP
+/// 1.0 from 4.1 on.
+pub const VERSION: &str = "4.0.0";
+/// Name and value of the label that makes a stored topic a stream.
+pub const STREAM_LABEL: (&str, &str) = ("x-queue-type", "stream");
+/// Appended to the name of a stream, this names its topic if an exchange has the plain name.
+pub const STREAM_SUFFIX: &str = "--stream";
+/// Followed by a virtual host, this names the Topic by which a namespace claims that host.
+pub const HOST_PREFIX: &str = "vhost:";
+/// Upper bound of a DNS label.
+pub const LABEL_BYTES_MAX: usize = 63;
+
+/// The DNS label that is closest to a name; empty if the name has no ASCII letter or digit.
+#[must_use]
+pub fn stem(name: &str, bytes_max: usize) -> String {
+    let plain = |letter: char| match letter.is_ascii_alphanumeric() {
+        true => letter.to_ascii_lowercase(),
+        false => '-',
+    };
+    let stem: String = name.chars().take(bytes_max).map(plain).collect();
+    stem.trim_matches('-').into()
+}
+
+/// True for a DNS label.
+#[must_use]
+pub fn is_label(name: &str) -> bool {
+    !name.is_empty() && stem(name, LABEL_BYTES_MAX) == name
+}
+
+/// Parses `VHOST=NAMESPACE`.
+///
+/// # Errors
+/// What the text should look like.
+pub fn host_mapping(text: &str) -> Result<(String, String), &'static str> {
+    match text.rsplit_once('=') {
+        Some((host, namespace)) if is_label(namespace) => Ok((host.into(), namespace.into())),
+        Some(_) => Err("a namespace has up to 63 characters [a-z0-9-]"),
+        None => Err("expected VHOST=NAMESPACE, such as /=shop"),
+    }
+}
+
+/// The milliseconds of an age such as `7D`.
+#[must_use]
+pub fn age_ms(text: &str) -> Option<u64> {
+    const DAY: u64 = 86_400;
+    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let seconds = match unit {
+        "Y" => 365 * DAY,
+        "M" => 30 * DAY,
+        "D" => DAY,
+        "h" => 3_600,
+        "m" => 60,
+        "s" => 1,
+        _ => return None,
+    };
+    number.parse::<u64>().ok()?.checked_mul(seconds * 1_000)
+}
