@@ -2,8 +2,8 @@
 
 use crate::allocation;
 use crate::targets::{
-    amqp, amqp1, backup, catalogue, commands, directory, journal, kafka, mqtt, peers, records,
-    routing, selector, tag, texts, wire, yaml,
+    amqp, amqp1, backup, catalogue, commands, directory, journal, kafka, mirror, mqtt, peers,
+    records, routing, selector, tag, texts, wire, yaml,
 };
 
 /// A function under test, and the promises that it checks.
@@ -29,7 +29,7 @@ const ALLOCATED_BASE: usize = 64 << 20;
 const ALLOCATED_PER_BYTE: usize = 4096;
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 23] = [
+pub const TARGETS: [Target; 24] = [
     Target {
         name: "journal_files",
         promises: "a journal with any content opens or returns an error, also the second time",
@@ -183,6 +183,13 @@ pub const TARGETS: [Target; 23] = [
         check: routing::check,
         seeds: routing::seeds,
         bytes_max: 512,
+    },
+    Target {
+        name: "mirror",
+        promises: "whatever a source sends, its mirror stays sound and stores no offset twice",
+        check: mirror::check,
+        seeds: mirror::seeds,
+        bytes_max: 2048,
     },
     Target {
         name: "selector",

@@ -77,6 +77,7 @@ replay![
     peers,
     tag,
     routing,
+    mirror,
     selector,
     yaml,
     texts,

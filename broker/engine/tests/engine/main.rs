@@ -29,6 +29,7 @@ mod hold;
 mod last_values;
 mod leases;
 mod limits;
+mod links;
 mod listeners;
 mod model_dedup;
 mod model_partition;

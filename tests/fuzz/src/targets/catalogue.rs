@@ -96,9 +96,9 @@ fn configure_shards(mut catalogue: Catalogue) {
 }
 
 pub(crate) fn entry_seeds() -> Vec<Vec<u8>> {
-    golden_entries("catalogue_entries.v2", |bytes| {
-        CatalogueEntry::decode(bytes).is_ok()
-    })
+    ["catalogue_entries.v2", "fields/link"]
+        .map(|name| golden_entries(name, |bytes| CatalogueEntry::decode(bytes).is_ok()))
+        .concat()
 }
 
 pub(crate) fn snapshot_seeds() -> Vec<Vec<u8>> {
