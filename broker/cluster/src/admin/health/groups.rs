@@ -10,7 +10,7 @@ use millrace_proto::v1;
 use millrace_types::{Address, LogId, Offset};
 
 use super::observation::{INFLOWS_MAX, ObjectRole, Observation};
-use super::queues::Lifetime;
+use super::queues::{Lifetime, stands_by};
 
 /// How the names begin that Kafka's tools make up for one run.
 const TOOL_PREFIXES: [&str; 2] = ["console-consumer-", "perf-consumer-"];
@@ -30,6 +30,7 @@ pub(super) struct FoundGroup {
     group: Arc<Group>,
     before: GroupMarks,
     lifetime: Lifetime,
+    is_standby: bool,
     /// Its topics, each with the number of its entries in `moves`.
     topics: Vec<(Address, usize)>,
     /// Before its first commit, these are at the beginning of the partitions of its members.
@@ -68,7 +69,9 @@ impl FoundGroup {
         }
         let log = |(topic, number): (&Address, u32)| view.require_partition(topic, number).ok();
         let pending = group.pending().filter_map(log).map(|it| it.1).collect();
+        let is_copied = !topics.is_empty() && topics.iter().all(|it| stands_by(&it.0, view));
         Self {
+            is_standby: is_copied && group.member_count() == 0,
             group,
             before,
             lifetime,
@@ -131,6 +134,7 @@ impl FoundGroup {
             generation: generation.number.wrapping_add(assignment.epoch),
             partitions: self.topics.iter().map(|it| it.1 as u64).sum(),
             lifetime: self.lifetime,
+            is_standby: self.is_standby,
             ..Observation::default()
         };
         let classic = generation.members.values().map(|it| (&it.client, "kafka"));

@@ -42,7 +42,7 @@ pub(super) struct RecentLosses {
 impl RecentLosses {
     pub(super) fn add(&mut self, seen: &Observation, time: &SampleTime) {
         let (now, timing, counts) = (time.now, time.timing, &seen.counts);
-        if seen.is_disabled(v1::verdict::Kind::Dropping) {
+        if seen.is_standby || seen.is_disabled(v1::verdict::Kind::Dropping) {
             *self = Self::default();
             return;
         }

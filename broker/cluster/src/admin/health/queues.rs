@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use millrace_engine::catalogue::Topology;
+use millrace_engine::mirror::Demotion;
 use millrace_engine::spec::{BoundTopic, Overflow, QueueRules};
 use millrace_node::{
     Audience, CatalogueView, Counted, CursorLag, CursorMove, LogTally, Problem, QueueSample,
@@ -97,6 +98,12 @@ pub(super) fn gets_routed(topic: &Address, view: &CatalogueView) -> bool {
     (view.topology()).is_ok_and(|topology| !sources(topic, topology).is_empty())
 }
 
+/// True if a queue or topic is a copy from another cluster, or was handed over to one.
+pub(super) fn stands_by(address: &Address, view: &CatalogueView) -> bool {
+    let role = view.topology().ok().and_then(|it| it.role(address));
+    role.is_some_and(|it| it.has_reached(Demotion::Draining))
+}
+
 impl FoundQueue {
     pub(super) fn observation(self, view: &CatalogueView) -> Observation {
         let (sample, mut seen) = (&self.sample, Observation::default());
@@ -128,6 +135,7 @@ impl FoundQueue {
             expires: spec.rules.ttl_ms.is_some() && spec.rules.buries_expired,
             drops_dead: is_implicit || spec.rules.drops_dead,
             lifetime: Lifetime::of(&spec.rules),
+            is_standby: stands_by(&sample.address, view),
             first_stored: stats.oldest,
             oldest: stats.waiting_since,
             consumers: stats.consumers,
