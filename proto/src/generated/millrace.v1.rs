@@ -723,6 +723,8 @@ pub mod verdict {
         NoLeader = 1,
         /// Retention has removed messages that it had not got, within the last hour.
         Missed = 2,
+        /// Confirmed messages were dropped within the last hour. `Activity.losses` has the numbers.
+        Dropping = 14,
         Paused = 3,
         /// Publishes are refused, or bindings wait for room.
         Full = 4,
@@ -752,6 +754,7 @@ pub mod verdict {
                 Self::Unspecified => "KIND_UNSPECIFIED",
                 Self::NoLeader => "NO_LEADER",
                 Self::Missed => "MISSED",
+                Self::Dropping => "DROPPING",
                 Self::Paused => "PAUSED",
                 Self::Full => "FULL",
                 Self::BindingStalled => "BINDING_STALLED",
@@ -771,6 +774,7 @@ pub mod verdict {
                 "KIND_UNSPECIFIED" => Some(Self::Unspecified),
                 "NO_LEADER" => Some(Self::NoLeader),
                 "MISSED" => Some(Self::Missed),
+                "DROPPING" => Some(Self::Dropping),
                 "PAUSED" => Some(Self::Paused),
                 "FULL" => Some(Self::Full),
                 "BINDING_STALLED" => Some(Self::BindingStalled),
@@ -958,6 +962,19 @@ pub struct Activity {
     /// The last consumer that has left a queue, if this leader has seen it.
     #[prost(message, optional, tag = "9")]
     pub last_departure: ::core::option::Option<Departure>,
+    /// Set while the object drops messages, and for an hour afterwards.
+    #[prost(message, repeated, tag = "10")]
+    pub losses: ::prost::alloc::vec::Vec<Loss>,
+}
+/// Confirmed messages that were dropped for one cause.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Loss {
+    /// Of a queue: `overflow`, `expired`, `max_deliveries` or `dead_letter_unroutable`. Of an
+    /// exchange: `unroutable`, `inbox_full` or `inbox_expired`.
+    #[prost(string, tag = "1")]
+    pub cause: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub messages: u64,
 }
 /// The messages that a queue or group gets from one topic or exchange.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1010,6 +1027,44 @@ pub struct Departure {
     /// It lost its connection, as opposed to closing it.
     #[prost(bool, tag = "5")]
     pub lost: bool,
+}
+/// Sorts a list by a figure of the last sample, the largest first, and leaves out the objects for
+/// which it is 0. Since figures change, a later page can repeat or skip an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ListOrder {
+    /// All objects, by name.
+    Unspecified = 0,
+    /// Messages that wait in a queue, or the lag of a group.
+    Backlog = 1,
+    /// Age of the oldest message of a queue, or of the oldest one that a group has not read.
+    Age = 2,
+    /// Messages in a second that a queue or topic receives, or a group reads.
+    Rate = 3,
+}
+impl ListOrder {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "LIST_ORDER_UNSPECIFIED",
+            Self::Backlog => "LIST_ORDER_BACKLOG",
+            Self::Age => "LIST_ORDER_AGE",
+            Self::Rate => "LIST_ORDER_RATE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "LIST_ORDER_UNSPECIFIED" => Some(Self::Unspecified),
+            "LIST_ORDER_BACKLOG" => Some(Self::Backlog),
+            "LIST_ORDER_AGE" => Some(Self::Age),
+            "LIST_ORDER_RATE" => Some(Self::Rate),
+            _ => None,
+        }
+    }
 }
 /// Why an operation failed. If a whole call fails, this is the only detail of the gRPC status
 /// (`grpc-status-details-bin`). If a part of a batch fails, it is in the result of that part.
@@ -1108,6 +1163,1486 @@ impl Durability {
             "REPLICATED" => Some(Self::Replicated),
             _ => None,
         }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LinkSpec {
+    /// Lower-case letters, digits and `-`, at most 63. Also names the directory with the credentials.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The source's gRPC port: `<https://HOST:PORT`> or `<http://HOST:PORT`.>
+    #[prost(string, tag = "2")]
+    pub source: ::prost::alloc::string::String,
+    /// `NAMESPACE/NAME`, in which `*` stands for any characters. At most 64 of each kind.
+    #[prost(string, repeated, tag = "3")]
+    pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "4")]
+    pub queues: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreateLinkRequest {
+    #[prost(message, optional, tag = "1")]
+    pub spec: ::core::option::Option<LinkSpec>,
+    /// Check everything, and list the objects, but store nothing.
+    #[prost(bool, tag = "2")]
+    pub dry_run: bool,
+    /// Let a link go on that a restore has paused.
+    #[prost(bool, tag = "3")]
+    pub resume: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LinkStatusRequest {
+    /// Empty for all links. Otherwise refused if there is no such link.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LinkStatusResponse {
+    /// By name.
+    #[prost(message, repeated, tag = "1")]
+    pub links: ::prost::alloc::vec::Vec<LinkStatus>,
+    /// The names that have credential files on the broker that is called.
+    #[prost(string, repeated, tag = "2")]
+    pub credentials: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LinkStatus {
+    #[prost(message, optional, tag = "1")]
+    pub spec: ::core::option::Option<LinkSpec>,
+    #[prost(enumeration = "link_status::Stage", tag = "2")]
+    pub stage: i32,
+    #[prost(string, tag = "3")]
+    pub source_cluster_id: ::prost::alloc::string::String,
+    /// Rises with each promotion.
+    #[prost(uint64, tag = "4")]
+    pub epoch: u64,
+    /// The promotion was forced.
+    #[prost(bool, tag = "5")]
+    pub forced: bool,
+    /// Why copying or the promotion does not get on; empty if it does. Has no secret.
+    #[prost(string, tag = "6")]
+    pub problem: ::prost::alloc::string::String,
+    /// Messages that the source is known to have and this cluster has not.
+    #[prost(uint64, tag = "7")]
+    pub lag_messages: u64,
+    /// What the source has acknowledged in this last span may be missing here. Grows while the source
+    /// is silent. Unset once the link is promoted.
+    #[prost(message, optional, tag = "8")]
+    pub lag: ::core::option::Option<::prost_types::Duration>,
+    /// Age of the settlements and committed offsets here: work of this span would be repeated.
+    #[prost(message, optional, tag = "9")]
+    pub progress_lag: ::core::option::Option<::prost_types::Duration>,
+    #[prost(message, optional, tag = "10")]
+    pub last_contact: ::core::option::Option<::prost_types::Timestamp>,
+    /// Those that are stopped come first, then those that lag most. At most 1000.
+    #[prost(message, repeated, tag = "11")]
+    pub objects: ::prost::alloc::vec::Vec<LinkedObject>,
+    /// With those that are left out.
+    #[prost(uint32, tag = "12")]
+    pub object_count: u32,
+    /// Messages that the source's retention removed before they were copied.
+    #[prost(uint64, tag = "13")]
+    pub missed_messages: u64,
+    /// Times that settlements and offsets were applied, and those of them that reached the limit of
+    /// passes.
+    #[prost(uint64, tag = "14")]
+    pub rounds: u64,
+    #[prost(uint64, tag = "15")]
+    pub rounds_at_limit: u64,
+    /// Groups whose offsets are not copied, because they have members here.
+    #[prost(string, repeated, tag = "16")]
+    pub busy_groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Nested message and enum types in `LinkStatus`.
+pub mod link_status {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Stage {
+        Unspecified = 0,
+        Copying = 1,
+        /// This cluster was restored, and copies nothing until the link is resumed.
+        Paused = 2,
+        /// A promotion is under way.
+        Promoting = 3,
+        /// The objects are writable here, and nothing is copied.
+        Promoted = 4,
+    }
+    impl Stage {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STAGE_UNSPECIFIED",
+                Self::Copying => "COPYING",
+                Self::Paused => "PAUSED",
+                Self::Promoting => "PROMOTING",
+                Self::Promoted => "PROMOTED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STAGE_UNSPECIFIED" => Some(Self::Unspecified),
+                "COPYING" => Some(Self::Copying),
+                "PAUSED" => Some(Self::Paused),
+                "PROMOTING" => Some(Self::Promoting),
+                "PROMOTED" => Some(Self::Promoted),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LinkedObject {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(enumeration = "linked_object::State", tag = "2")]
+    pub state: i32,
+    #[prost(string, tag = "3")]
+    pub problem: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub lag_messages: u64,
+    /// The offsets that only this cluster has. A queue has partition 0.
+    #[prost(message, repeated, tag = "5")]
+    pub only_here: ::prost::alloc::vec::Vec<LinkOffsets>,
+}
+/// Nested message and enum types in `LinkedObject`.
+pub mod linked_object {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum State {
+        Unspecified = 0,
+        Copying = 1,
+        Promoted = 2,
+        /// It has messages here that the source has not.
+        Diverged = 3,
+        /// The source was restored, or its object was made anew.
+        SourceReplaced = 4,
+        /// The source has deleted it, or no longer lets the link browse it.
+        SourceMissing = 5,
+        /// It is not copied for another reason.
+        Stopped = 6,
+    }
+    impl State {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STATE_UNSPECIFIED",
+                Self::Copying => "COPYING",
+                Self::Promoted => "PROMOTED",
+                Self::Diverged => "DIVERGED",
+                Self::SourceReplaced => "SOURCE_REPLACED",
+                Self::SourceMissing => "SOURCE_MISSING",
+                Self::Stopped => "STOPPED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STATE_UNSPECIFIED" => Some(Self::Unspecified),
+                "COPYING" => Some(Self::Copying),
+                "PROMOTED" => Some(Self::Promoted),
+                "DIVERGED" => Some(Self::Diverged),
+                "SOURCE_REPLACED" => Some(Self::SourceReplaced),
+                "SOURCE_MISSING" => Some(Self::SourceMissing),
+                "STOPPED" => Some(Self::Stopped),
+                _ => None,
+            }
+        }
+    }
+}
+/// The offsets from `start` to before `end`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LinkOffsets {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    #[prost(uint64, tag = "2")]
+    pub start: u64,
+    #[prost(uint64, tag = "3")]
+    pub end: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteLinkRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteLinkResponse {
+    #[prost(bool, tag = "1")]
+    pub existed: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PromoteLinkRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(enumeration = "promote_link_request::Mode", tag = "2")]
+    pub mode: i32,
+    /// Refuse what would be refused, and change nothing.
+    #[prost(bool, tag = "3")]
+    pub dry_run: bool,
+}
+/// Nested message and enum types in `PromoteLinkRequest`.
+pub mod promote_link_request {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Mode {
+        Unspecified = 0,
+        /// The source stops first, and nothing is lost.
+        Planned = 1,
+        /// Without the source. The lag is lost.
+        Forced = 2,
+        /// Ends a planned promotion that has not finished; the source serves again.
+        Cancel = 3,
+    }
+    impl Mode {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "MODE_UNSPECIFIED",
+                Self::Planned => "PLANNED",
+                Self::Forced => "FORCED",
+                Self::Cancel => "CANCEL",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "MODE_UNSPECIFIED" => Some(Self::Unspecified),
+                "PLANNED" => Some(Self::Planned),
+                "FORCED" => Some(Self::Forced),
+                "CANCEL" => Some(Self::Cancel),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiscardLinkRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Objects that are DIVERGED, SOURCE_REPLACED or STOPPED.
+    #[prost(string, repeated, tag = "2")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// False: they only stop taking and delivering messages, so that these can be saved. True: their
+    /// messages are deleted, and they are copied anew.
+    #[prost(bool, tag = "3")]
+    pub copy_anew: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReclaimRequest {
+    /// As in `LinkSpec`.
+    #[prost(string, repeated, tag = "1")]
+    pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "2")]
+    pub queues: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReclaimResponse {
+    #[prost(uint64, tag = "1")]
+    pub objects: u64,
+}
+/// Brokers log none of it, and keep it out of the catalogue and of backups.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct LinkCredentials {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// By the names `token`, `ca.crt`, `tls.crt` and `tls.key`. Files that are left out are removed.
+    #[prost(map = "string, bytes", tag = "2")]
+    pub files: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::bytes::Bytes,
+    >,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetLinkCredentialsResponse {}
+/// Why a queue or topic takes no messages in this cluster.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LinkRole {
+    #[prost(enumeration = "link_role::Kind", tag = "1")]
+    pub kind: i32,
+    /// Empty if this cluster has no link for it.
+    #[prost(string, tag = "2")]
+    pub link: ::prost::alloc::string::String,
+    /// Address or id of the cluster that takes its messages.
+    #[prost(string, tag = "3")]
+    pub other_cluster: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `LinkRole`.
+pub mod link_role {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        Unspecified = 0,
+        /// A mirrored topic or standby queue.
+        Mirror = 1,
+        /// Another cluster is taking it over, or has.
+        Demoted = 2,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "KIND_UNSPECIFIED",
+                Self::Mirror => "MIRROR",
+                Self::Demoted => "DEMOTED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "KIND_UNSPECIFIED" => Some(Self::Unspecified),
+                "MIRROR" => Some(Self::Mirror),
+                "DEMOTED" => Some(Self::Demoted),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LinkFrame {
+    /// In the brokers' own encoding, which begins with its version. It is no API for clients.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub content: ::prost::bytes::Bytes,
+}
+/// Generated client implementations.
+pub mod links_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Links, by which this cluster copies queues and topics of another one. Served on the control port
+    /// of every broker. Each call can be repeated. Needs feature level 5.
+    #[derive(Debug, Clone)]
+    pub struct LinksClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> LinksClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> LinksClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            LinksClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Asks the source, and stores the link. Of an existing link, changes address and patterns.
+        /// Refused, with no change, if the source cannot be used or is this cluster, if the link overlaps
+        /// another one, or if an object has other messages here.
+        pub async fn create(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CreateLinkRequest>,
+        ) -> std::result::Result<tonic::Response<super::LinkStatus>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Links/Create");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Links", "Create"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Any broker answers for the whole cluster, without asking the source.
+        pub async fn status(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LinkStatusRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LinkStatusResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Links/Status");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Links", "Status"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Ends the copying. Deletes no queue, topic or message.
+        pub async fn delete(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteLinkRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteLinkResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Links/Delete");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Links", "Delete"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Begins or cancels a promotion, and returns while it runs.
+        pub async fn promote(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PromoteLinkRequest>,
+        ) -> std::result::Result<tonic::Response<super::LinkStatus>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Links/Promote",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Links", "Promote"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Gives up the local messages of the objects that cannot follow their source.
+        pub async fn discard(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DiscardLinkRequest>,
+        ) -> std::result::Result<tonic::Response<super::LinkStatus>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Links/Discard",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Links", "Discard"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// At a source: lets objects serve again that a planned promotion has stopped. Only for a
+        /// receiving cluster that is lost, since both would take messages otherwise.
+        pub async fn reclaim(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReclaimRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReclaimResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Links/Reclaim",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Links", "Reclaim"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Replaces a link's credential files on the broker that is called.
+        pub async fn set_credentials(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LinkCredentials>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetLinkCredentialsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Links/SetCredentials",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Links", "SetCredentials"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod links_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with LinksServer.
+    #[async_trait]
+    pub trait Links: std::marker::Send + std::marker::Sync + 'static {
+        /// Asks the source, and stores the link. Of an existing link, changes address and patterns.
+        /// Refused, with no change, if the source cannot be used or is this cluster, if the link overlaps
+        /// another one, or if an object has other messages here.
+        async fn create(
+            &self,
+            request: tonic::Request<super::CreateLinkRequest>,
+        ) -> std::result::Result<tonic::Response<super::LinkStatus>, tonic::Status>;
+        /// Any broker answers for the whole cluster, without asking the source.
+        async fn status(
+            &self,
+            request: tonic::Request<super::LinkStatusRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LinkStatusResponse>,
+            tonic::Status,
+        >;
+        /// Ends the copying. Deletes no queue, topic or message.
+        async fn delete(
+            &self,
+            request: tonic::Request<super::DeleteLinkRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteLinkResponse>,
+            tonic::Status,
+        >;
+        /// Begins or cancels a promotion, and returns while it runs.
+        async fn promote(
+            &self,
+            request: tonic::Request<super::PromoteLinkRequest>,
+        ) -> std::result::Result<tonic::Response<super::LinkStatus>, tonic::Status>;
+        /// Gives up the local messages of the objects that cannot follow their source.
+        async fn discard(
+            &self,
+            request: tonic::Request<super::DiscardLinkRequest>,
+        ) -> std::result::Result<tonic::Response<super::LinkStatus>, tonic::Status>;
+        /// At a source: lets objects serve again that a planned promotion has stopped. Only for a
+        /// receiving cluster that is lost, since both would take messages otherwise.
+        async fn reclaim(
+            &self,
+            request: tonic::Request<super::ReclaimRequest>,
+        ) -> std::result::Result<tonic::Response<super::ReclaimResponse>, tonic::Status>;
+        /// Replaces a link's credential files on the broker that is called.
+        async fn set_credentials(
+            &self,
+            request: tonic::Request<super::LinkCredentials>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetLinkCredentialsResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Links, by which this cluster copies queues and topics of another one. Served on the control port
+    /// of every broker. Each call can be repeated. Needs feature level 5.
+    #[derive(Debug)]
+    pub struct LinksServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> LinksServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for LinksServer<T>
+    where
+        T: Links,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/millrace.v1.Links/Create" => {
+                    #[allow(non_camel_case_types)]
+                    struct CreateSvc<T: Links>(pub Arc<T>);
+                    impl<T: Links> tonic::server::UnaryService<super::CreateLinkRequest>
+                    for CreateSvc<T> {
+                        type Response = super::LinkStatus;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CreateLinkRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Links>::create(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CreateSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Links/Status" => {
+                    #[allow(non_camel_case_types)]
+                    struct StatusSvc<T: Links>(pub Arc<T>);
+                    impl<T: Links> tonic::server::UnaryService<super::LinkStatusRequest>
+                    for StatusSvc<T> {
+                        type Response = super::LinkStatusResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LinkStatusRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Links>::status(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = StatusSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Links/Delete" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeleteSvc<T: Links>(pub Arc<T>);
+                    impl<T: Links> tonic::server::UnaryService<super::DeleteLinkRequest>
+                    for DeleteSvc<T> {
+                        type Response = super::DeleteLinkResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeleteLinkRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Links>::delete(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeleteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Links/Promote" => {
+                    #[allow(non_camel_case_types)]
+                    struct PromoteSvc<T: Links>(pub Arc<T>);
+                    impl<T: Links> tonic::server::UnaryService<super::PromoteLinkRequest>
+                    for PromoteSvc<T> {
+                        type Response = super::LinkStatus;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PromoteLinkRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Links>::promote(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PromoteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Links/Discard" => {
+                    #[allow(non_camel_case_types)]
+                    struct DiscardSvc<T: Links>(pub Arc<T>);
+                    impl<T: Links> tonic::server::UnaryService<super::DiscardLinkRequest>
+                    for DiscardSvc<T> {
+                        type Response = super::LinkStatus;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DiscardLinkRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Links>::discard(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DiscardSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Links/Reclaim" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReclaimSvc<T: Links>(pub Arc<T>);
+                    impl<T: Links> tonic::server::UnaryService<super::ReclaimRequest>
+                    for ReclaimSvc<T> {
+                        type Response = super::ReclaimResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReclaimRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Links>::reclaim(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReclaimSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Links/SetCredentials" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetCredentialsSvc<T: Links>(pub Arc<T>);
+                    impl<T: Links> tonic::server::UnaryService<super::LinkCredentials>
+                    for SetCredentialsSvc<T> {
+                        type Response = super::SetLinkCredentialsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LinkCredentials>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Links>::set_credentials(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetCredentialsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for LinksServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "millrace.v1.Links";
+    impl<T> tonic::server::NamedService for LinksServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod link_source_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// What the brokers of another cluster call to copy queues and topics of this one. Served on the
+    /// client port of every broker. Reading needs the right `browse`, and a planned promotion `manage`.
+    #[derive(Debug, Clone)]
+    pub struct LinkSourceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> LinkSourceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> LinkSourceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            LinkSourceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Describes objects, reports ends and progress, or demotes.
+        pub async fn exchange(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LinkFrame>,
+        ) -> std::result::Result<tonic::Response<super::LinkFrame>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.LinkSource/Exchange",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.LinkSource", "Exchange"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The messages of some logs of one shard, as far ahead as flow control allows.
+        pub async fn pull(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LinkFrame>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::LinkFrame>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.LinkSource/Pull",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.LinkSource", "Pull"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod link_source_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with LinkSourceServer.
+    #[async_trait]
+    pub trait LinkSource: std::marker::Send + std::marker::Sync + 'static {
+        /// Describes objects, reports ends and progress, or demotes.
+        async fn exchange(
+            &self,
+            request: tonic::Request<super::LinkFrame>,
+        ) -> std::result::Result<tonic::Response<super::LinkFrame>, tonic::Status>;
+        /// Server streaming response type for the Pull method.
+        type PullStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::LinkFrame, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// The messages of some logs of one shard, as far ahead as flow control allows.
+        async fn pull(
+            &self,
+            request: tonic::Request<super::LinkFrame>,
+        ) -> std::result::Result<tonic::Response<Self::PullStream>, tonic::Status>;
+    }
+    /// What the brokers of another cluster call to copy queues and topics of this one. Served on the
+    /// client port of every broker. Reading needs the right `browse`, and a planned promotion `manage`.
+    #[derive(Debug)]
+    pub struct LinkSourceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> LinkSourceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for LinkSourceServer<T>
+    where
+        T: LinkSource,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/millrace.v1.LinkSource/Exchange" => {
+                    #[allow(non_camel_case_types)]
+                    struct ExchangeSvc<T: LinkSource>(pub Arc<T>);
+                    impl<T: LinkSource> tonic::server::UnaryService<super::LinkFrame>
+                    for ExchangeSvc<T> {
+                        type Response = super::LinkFrame;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LinkFrame>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as LinkSource>::exchange(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ExchangeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.LinkSource/Pull" => {
+                    #[allow(non_camel_case_types)]
+                    struct PullSvc<T: LinkSource>(pub Arc<T>);
+                    impl<
+                        T: LinkSource,
+                    > tonic::server::ServerStreamingService<super::LinkFrame>
+                    for PullSvc<T> {
+                        type Response = super::LinkFrame;
+                        type ResponseStream = T::PullStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LinkFrame>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as LinkSource>::pull(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PullSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for LinkSourceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "millrace.v1.LinkSource";
+    impl<T> tonic::server::NamedService for LinkSourceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
     }
 }
 /// What clients publish. The broker stores the encoded message as it came and never looks into the
@@ -2585,6 +4120,9 @@ pub struct ListRequest {
     /// Only queues with dead letters.
     #[prost(bool, tag = "8")]
     pub with_dead_letters: bool,
+    /// Needs feature level 5, and a leader for each shard.
+    #[prost(enumeration = "ListOrder", tag = "9")]
+    pub order: i32,
 }
 /// Nested message and enum types in `ListRequest`.
 pub mod list_request {
@@ -2630,7 +4168,7 @@ pub mod list_request {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListResponse {
-    /// In order of their addresses.
+    /// In order of their addresses, unless the request has another `order`.
     #[prost(message, repeated, tag = "1")]
     pub items: ::prost::alloc::vec::Vec<Summary>,
     /// Empty at the end.
@@ -2769,6 +4307,9 @@ pub struct DescribeResponse {
     /// Their number, with those that are left out.
     #[prost(uint64, tag = "111")]
     pub exchange_binding_count: u64,
+    /// Unset for an object that is writable here.
+    #[prost(message, optional, tag = "120")]
+    pub link_role: ::core::option::Option<LinkRole>,
 }
 /// What a queue does at the moment, besides its figures.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -10815,6 +12356,9 @@ pub struct ListGroupsRequest {
     /// Fills in `GroupSummary.topics`.
     #[prost(bool, tag = "5")]
     pub with_topics: bool,
+    /// Needs feature level 5, and a leader for each shard.
+    #[prost(enumeration = "ListOrder", tag = "6")]
+    pub order: i32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListGroupsResponse {
@@ -12700,6 +14244,9 @@ pub struct OverviewResponse {
     /// Brokers whose access file has an error, so that a revocation may not have taken effect.
     #[prost(uint32, tag = "19")]
     pub invalid_access_files: u32,
+    /// Empty unless the caller may browse all namespaces.
+    #[prost(message, repeated, tag = "30")]
+    pub links: ::prost::alloc::vec::Vec<LinkStatus>,
 }
 /// Sums over queues, topics and groups.
 #[derive(Clone, PartialEq, ::prost::Message)]
