@@ -20,6 +20,10 @@ topics: {}
 queues: {}
   # billing: {bindings: [{topic: {name: orders}, subject: "orders.*.created"}]}
 
+# Policies for the queues that clients declare: name, then spec, as `kubectl explain queuepolicy.spec` has it.
+queuePolicies: {}
+  # bounded: {pattern: "", ceilings: {limits: {maxBytes: 1Gi}}}
+
 # Backups of the cluster: name, then spec, as `kubectl explain brokerbackup.spec` has it.
 backups: {}
   # hourly: {schedule: "0 * * * *", keep: {last: 24}, to: {url: "s3://backups/main", secretName: s3}}

@@ -44,6 +44,11 @@ annotations:
       name: queues.millrace.dev
       displayName: Queue
       description: A backlog of messages, each of which one consumer handles
+    - kind: QueuePolicy
+      version: v1alpha1
+      name: queuepolicies.millrace.dev
+      displayName: Queue policy
+      description: Defaults, ceilings and alerts for the queues that clients declare
     - kind: Topic
       version: v1alpha1
       name: topics.millrace.dev

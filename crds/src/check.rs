@@ -136,6 +136,7 @@ impl Checker {
             self.rules.check(schema, &object, &Path::root(), &mut found);
         }
         found.extend(text::wrong_selectors(&object));
+        found.extend(text::wrong_pattern(&object));
         stop_at(found)?;
         if let Some(fields) = object.as_object_mut() {
             fields.remove("status");
@@ -156,7 +157,8 @@ impl Checker {
         let kind = object["kind"].as_str().unwrap_or_default();
         self.schemas.get(kind).ok_or_else(|| {
             let message = format!(
-                "{kind:?} is none of BrokerCluster, Queue, Topic, BrokerBackup, ClusterLink"
+                "{kind:?} is none of BrokerCluster, Queue, Topic, BrokerBackup, ClusterLink, \
+                 QueuePolicy"
             );
             Violation::shape(root.field("kind"), message)
         })

@@ -16,7 +16,9 @@ mod encoding;
 mod link;
 pub mod listeners;
 mod log_filter;
+mod name_pattern;
 mod path;
+mod policy;
 mod quantity;
 mod queue;
 mod rules;
@@ -60,6 +62,12 @@ pub use encoding::{EncodingError, decode};
 pub use link::{ClusterLink, ClusterLinkSpec, ClusterLinkStatus, LinkSource, Promotion};
 pub use log_filter::{LogFilterError, log_filter};
 pub use millrace_types::{GROWTH_LEVEL, SHARDS_DEFAULT, SHARDS_MAX};
+pub use name_pattern::NamePattern;
+pub use policy::compile::compiled_policies;
+pub use policy::{
+    PolicyDelivery, PolicyExpiry, PolicyLimits, PolicySettings, PolicyTarget, QueuePolicy,
+    QueuePolicySpec, QueuePolicyStatus,
+};
 pub use quantity::Quantity;
 pub use queue::{
     Backoff, Binding, DeadLetter, DeadLetterLimits, Delivery, Expiry, ExpiryAction, HeaderMatch,

@@ -25,7 +25,7 @@ const FORMATS: [&str; 3] = ["int32", "int64", "date-time"];
 #[error("cannot write YAML")]
 pub struct WriteError(#[from] serde_saphyr::ser::Error);
 
-/// The definitions of BrokerCluster, Queue, Topic, BrokerBackup and ClusterLink, in this order.
+/// The definitions of all resources. BrokerCluster, Queue and Topic come first, in this order.
 #[must_use]
 pub fn crds() -> Vec<CustomResourceDefinition> {
     vec![
@@ -34,6 +34,7 @@ pub fn crds() -> Vec<CustomResourceDefinition> {
         published(Topic::crd(), NAME_MAX, LABEL_PATTERN),
         published(BrokerBackup::crd(), BACKUP_NAME_MAX, LABEL_PATTERN),
         published(ClusterLink::crd(), BACKUP_NAME_MAX, LABEL_PATTERN),
+        published(crate::QueuePolicy::crd(), NAME_MAX, LABEL_PATTERN),
     ]
 }
 

@@ -200,8 +200,7 @@ pub fn address(kind: AddressKind, namespace: &str, name: &str) -> String {
     address.to_string()
 }
 
-/// Name for clients, namespace and UID of a resource.
-struct Identity<'a> {
+pub(crate) struct Identity<'a> {
     namespace: &'a str,
     name: &'a str,
     uid: Option<&'a str>,
@@ -209,7 +208,7 @@ struct Identity<'a> {
 }
 
 impl<'a> Identity<'a> {
-    fn of(
+    pub(crate) fn of(
         metadata: &'a kube::core::ObjectMeta,
         name: Option<&'a str>,
     ) -> Result<Self, CompileError> {
@@ -357,7 +356,7 @@ fn limits(limits: &QueueLimits) -> Result<v1::QueueLimits, CompileError> {
     })
 }
 
-fn dead_letter(
+pub(crate) fn dead_letter(
     dead_letter: &DeadLetter,
     identity: &Identity<'_>,
 ) -> Result<queue_spec::DeadLetter, CompileError> {
@@ -430,16 +429,15 @@ pub(crate) fn duration(
     }))
 }
 
-/// Encodes a size. An absent one becomes 0, which means no limit; the schema does not allow 0 as a
-/// declared value.
-fn bytes(field: &'static str, size: Option<&Size>) -> Result<u64, CompileError> {
+/// An absent size becomes 0, which means no limit; the schema does not allow a declared 0.
+pub(crate) fn bytes(field: &'static str, size: Option<&Size>) -> Result<u64, CompileError> {
     size.map_or(Ok(0), |size| {
         size.bytes()
             .map_err(|source| CompileError::Size { field, source })
     })
 }
 
-fn count(field: &'static str, value: Option<i64>) -> Result<u64, CompileError> {
+pub(crate) fn count(field: &'static str, value: Option<i64>) -> Result<u64, CompileError> {
     let value = value.unwrap_or(0);
     u64::try_from(value).map_err(|_| CompileError::Negative { field, value })
 }

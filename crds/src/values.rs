@@ -27,7 +27,10 @@ pub fn values_schema() -> Value {
         "title": "Values of the millrace-cluster chart",
         "type": "object",
         "additionalProperties": false,
-        "definitions": { "queue": queue, "topic": topic, "backup": backup, "link": link },
+        "definitions": {
+            "queue": queue, "topic": topic, "backup": backup, "link": link,
+            "queuePolicy": spec("QueuePolicy"),
+        },
         "properties": {
             "global": { "type": "object" },
             // Helm hands a subchart the value of its `condition`.
@@ -37,6 +40,7 @@ pub fn values_schema() -> Value {
             "cluster": cluster,
             "topics": named("#/definitions/topic"),
             "queues": named("#/definitions/queue"),
+            "queuePolicies": named("#/definitions/queuePolicy"),
             "backups": named("#/definitions/backup"),
             "links": named("#/definitions/link"),
             "commonLabels": strings,

@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use kube::Resource;
 use kube::runtime::reflector::{Lookup, ObjectRef, Store};
-use millrace_crds::{AllowedFrom, BrokerBackup, BrokerCluster, ClusterLink, Queue, Topic};
+use millrace_crds::{
+    AllowedFrom, BrokerBackup, BrokerCluster, ClusterLink, Queue, QueuePolicy, Topic,
+};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -38,6 +40,8 @@ pub(crate) struct Bells {
     backup_series: Ring<BrokerCluster>,
     links: Ring<ClusterLink>,
     link_sweeps: Ring<BrokerCluster>,
+    policies: Ring<QueuePolicy>,
+    policy_sweeps: Ring<BrokerCluster>,
     /// Notified when a BrokerCluster was deleted.
     pub(crate) cluster_gone: Arc<Notify>,
 }
@@ -55,6 +59,8 @@ pub(crate) struct Listeners {
     pub(crate) backup_series: Rung<BrokerCluster>,
     pub(crate) links: Rung<ClusterLink>,
     pub(crate) link_sweeps: Rung<BrokerCluster>,
+    pub(crate) policies: Rung<QueuePolicy>,
+    pub(crate) policy_sweeps: Rung<BrokerCluster>,
 }
 
 /// Creates the channels between [`Bells`] and [`Listeners`].
@@ -70,6 +76,8 @@ pub(crate) fn bells() -> (Bells, Listeners) {
     let (backup_series, backup_series_rung) = unbounded_channel();
     let (links, links_rung) = unbounded_channel();
     let (link_sweeps, link_sweeps_rung) = unbounded_channel();
+    let (policies, policies_rung) = unbounded_channel();
+    let (policy_sweeps, policy_sweeps_rung) = unbounded_channel();
     let bells = Bells {
         clusters,
         topologies,
@@ -82,6 +90,8 @@ pub(crate) fn bells() -> (Bells, Listeners) {
         backup_series,
         links,
         link_sweeps,
+        policies,
+        policy_sweeps,
         cluster_gone: Arc::default(),
     };
     let listeners = Listeners {
@@ -96,6 +106,8 @@ pub(crate) fn bells() -> (Bells, Listeners) {
         backup_series: backup_series_rung,
         links: links_rung,
         link_sweeps: link_sweeps_rung,
+        policies: policies_rung,
+        policy_sweeps: policy_sweeps_rung,
     };
     (bells, listeners)
 }
@@ -112,6 +124,7 @@ impl Bells {
         self.resources_of(&key.namespace, stores);
         ring(&self.backup_series, key.object_ref());
         ring(&self.link_sweeps, key.object_ref());
+        ring(&self.policy_sweeps, key.object_ref());
         ring_all(&self.backups, &stores.backups, |it| {
             it.meta().namespace.as_ref() == Some(&key.namespace)
         });
@@ -131,6 +144,14 @@ impl Bells {
         ring(&self.links, ObjectRef::new(name).within(namespace));
         ring_all(&self.link_sweeps, &stores.clusters, |it| {
             it.meta().namespace.as_deref() == Some(namespace)
+        });
+    }
+
+    /// Wakes the controllers for a QueuePolicy that was created, changed or deleted.
+    pub(crate) fn policy_changed(&self, namespace: &str, name: &str, stores: &Stores) {
+        ring(&self.policies, ObjectRef::new(name).within(namespace));
+        ring_all(&self.policy_sweeps, &stores.clusters, |it| {
+            it.meta().namespace.as_deref() == Some(namespace) || is_open(it)
         });
     }
 

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::core::DeserializeGuard;
 use kube::runtime::reflector::Store;
 use kube::{Client, Resource as _};
-use millrace_crds::{BrokerBackup, BrokerCluster, ClusterLink, Queue, Topic};
+use millrace_crds::{BrokerBackup, BrokerCluster, ClusterLink, Queue, QueuePolicy, Topic};
 
 use crate::access::Access;
 use crate::access_keys::{Notices, Verifiers};
@@ -41,6 +41,8 @@ pub(crate) struct Stores {
     pub(crate) backups: Store<Guarded<BrokerBackup>>,
     /// As `backups`.
     pub(crate) links: Store<Guarded<ClusterLink>>,
+    /// As `backups`.
+    pub(crate) policies: Store<Guarded<QueuePolicy>>,
     /// The Secrets that are labelled as access keys.
     pub(crate) access_keys: Store<Secret>,
     pub(crate) namespaces: Arc<Namespaces>,
@@ -154,7 +156,7 @@ pub(crate) struct Context {
     pub(crate) brokers: Arc<dyn Brokers>,
     /// Client for their calls about backups.
     pub(crate) backups: Arc<dyn BackupCalls>,
-    /// Client for their calls about links.
+    /// Client for their calls about links and policies.
     pub(crate) wire: Arc<Wire>,
     /// Control port of the brokers; tests use another one.
     pub(crate) control_port: u16,

@@ -13,7 +13,7 @@ use kube::runtime::controller::{self, Action};
 use kube::runtime::reflector::{ObjectRef, Store};
 use kube::runtime::{Config, applier};
 use kube::{Client, Resource, ResourceExt};
-use millrace_crds::{BrokerBackup, BrokerCluster, ClusterLink, Queue, Topic};
+use millrace_crds::{BrokerCluster, Queue, Topic};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_util::sync::CancellationToken;
 
@@ -28,7 +28,9 @@ use crate::metrics::Metrics;
 use crate::names::ClusterKey;
 use crate::scope::Scope;
 use crate::watches::{Watches, stores};
-use crate::{access_keys, backup, ca_copies, cluster, figures, link, resource, topology};
+use crate::{
+    access_keys, backup, ca_copies, cluster, figures, link, queue_policy, resource, topology,
+};
 
 /// Upper bound of parallel reconciliations in one controller, because other clients share the API
 /// server.
@@ -126,105 +128,89 @@ fn start(
 ) -> Vec<BoxFuture<'static, ()>> {
     let stores = &ctx.stores;
     vec![
-        backups(ctx, listeners.backups, listeners.backup_series, stop),
-        links(ctx, listeners.links, listeners.link_sweeps, stop),
-        Controller {
-            name: CLUSTER,
-            store: stores.clusters.clone(),
-            rung: listeners.clusters,
-        }
-        .run(ctx, stop, cluster::reconcile),
-        Controller {
-            name: "topology",
-            store: stores.clusters.clone(),
-            rung: listeners.topologies,
-        }
-        .run(ctx, stop, topology::reconcile),
-        Controller {
-            name: "figures",
-            store: stores.clusters.clone(),
-            rung: listeners.figures,
-        }
-        .run(ctx, stop, figures::reconcile),
-        Controller {
-            name: "access_keys",
-            store: stores.clusters.clone(),
-            rung: listeners.access_keys,
-        }
-        .run(ctx, stop, access_keys::reconcile),
-        Controller {
-            name: "ca_copies",
-            store: stores.clusters.clone(),
-            rung: listeners.ca_copies,
-        }
-        .run(ctx, stop, ca_copies::reconcile),
-        Controller {
-            name: "queue",
-            store: stores.queues.clone(),
-            rung: listeners.queues,
-        }
-        .run(ctx, stop, resource::reconcile::<Queue>),
-        Controller {
-            name: "topic",
-            store: stores.topics.clone(),
-            rung: listeners.topics,
-        }
-        .run(ctx, stop, resource::reconcile::<Topic>),
+        optional(
+            ctx,
+            stop,
+            Controller::new("backup", &stores.backups, listeners.backups),
+            backup::reconcile,
+            Controller::new("backup_series", &stores.clusters, listeners.backup_series),
+            backup::sweep,
+        ),
+        optional(
+            ctx,
+            stop,
+            Controller::new("link", &stores.links, listeners.links),
+            link::reconcile,
+            Controller::new("link_sweeps", &stores.clusters, listeners.link_sweeps),
+            link::sweep,
+        ),
+        optional(
+            ctx,
+            stop,
+            Controller::new("policy", &stores.policies, listeners.policies),
+            queue_policy::reconcile,
+            Controller::new("policy_sweeps", &stores.clusters, listeners.policy_sweeps),
+            queue_policy::sweep,
+        ),
+        Controller::new(CLUSTER, &stores.clusters, listeners.clusters).run(
+            ctx,
+            stop,
+            cluster::reconcile,
+        ),
+        Controller::new("topology", &stores.clusters, listeners.topologies).run(
+            ctx,
+            stop,
+            topology::reconcile,
+        ),
+        Controller::new("figures", &stores.clusters, listeners.figures).run(
+            ctx,
+            stop,
+            figures::reconcile,
+        ),
+        Controller::new("access_keys", &stores.clusters, listeners.access_keys).run(
+            ctx,
+            stop,
+            access_keys::reconcile,
+        ),
+        Controller::new("ca_copies", &stores.clusters, listeners.ca_copies).run(
+            ctx,
+            stop,
+            ca_copies::reconcile,
+        ),
+        Controller::new("queue", &stores.queues, listeners.queues).run(
+            ctx,
+            stop,
+            resource::reconcile::<Queue>,
+        ),
+        Controller::new("topic", &stores.topics, listeners.topics).run(
+            ctx,
+            stop,
+            resource::reconcile::<Topic>,
+        ),
     ]
 }
 
-/// Runs the controllers for backups once their cache is complete. A controller that waits for its
-/// cache would not stop.
-fn backups(
+/// Runs the controller of a kind whose definition may be missing, and its sweep, once the cache is
+/// complete. A controller that waits for its cache would not stop.
+fn optional<K, F, G>(
     ctx: &Arc<Context>,
-    backups: Rung<BrokerBackup>,
-    series: Rung<BrokerCluster>,
     stop: &CancellationToken,
-) -> BoxFuture<'static, ()> {
-    let backups = Controller {
-        name: "backup",
-        store: ctx.stores.backups.clone(),
-        rung: backups,
-    };
-    let series = Controller {
-        name: "backup_series",
-        store: ctx.stores.clusters.clone(),
-        rung: series,
-    };
+    own: Controller<K>,
+    reconcile: fn(Arc<Guarded<K>>, Arc<Context>) -> F,
+    sweeps: Controller<BrokerCluster>,
+    sweep: fn(Arc<Guarded<BrokerCluster>>, Arc<Context>) -> G,
+) -> BoxFuture<'static, ()>
+where
+    K: Resource<DynamicType = ()> + Clone + Debug + Send + Sync + 'static,
+    F: Future<Output = kube::Result<Action>> + Send + 'static,
+    G: Future<Output = kube::Result<Action>> + Send + 'static,
+{
     let (ctx, stop) = (Arc::clone(ctx), stop.clone());
     async move {
-        let cached = ctx.stores.backups.wait_until_ready();
+        let cached = own.store.wait_until_ready();
         if stop.run_until_cancelled(cached).await.is_some() {
-            let backups = backups.run(&ctx, &stop, backup::reconcile);
-            futures::future::join(backups, series.run(&ctx, &stop, backup::sweep)).await;
-        }
-    }
-    .boxed()
-}
-
-/// Runs the controllers for links, in the same way.
-fn links(
-    ctx: &Arc<Context>,
-    links: Rung<ClusterLink>,
-    sweeps: Rung<BrokerCluster>,
-    stop: &CancellationToken,
-) -> BoxFuture<'static, ()> {
-    let links = Controller {
-        name: "link",
-        store: ctx.stores.links.clone(),
-        rung: links,
-    };
-    let sweeps = Controller {
-        name: "link_sweeps",
-        store: ctx.stores.clusters.clone(),
-        rung: sweeps,
-    };
-    let (ctx, stop) = (Arc::clone(ctx), stop.clone());
-    async move {
-        let cached = ctx.stores.links.wait_until_ready();
-        if stop.run_until_cancelled(cached).await.is_some() {
-            let links = links.run(&ctx, &stop, link::reconcile);
-            futures::future::join(links, sweeps.run(&ctx, &stop, link::sweep)).await;
+            let own = own.run(&ctx, &stop, reconcile);
+            futures::future::join(own, sweeps.run(&ctx, &stop, sweep)).await;
         }
     }
     .boxed()
@@ -241,6 +227,11 @@ impl<K> Controller<K>
 where
     K: Resource<DynamicType = ()> + Clone + Debug + Send + Sync + 'static,
 {
+    fn new(name: &'static str, store: &Store<Guarded<K>>, rung: Rung<K>) -> Self {
+        let store = store.clone();
+        Self { name, store, rung }
+    }
+
     fn run<F, E>(
         self,
         ctx: &Arc<Context>,

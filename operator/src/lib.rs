@@ -29,6 +29,7 @@ mod metrics;
 pub mod names;
 pub mod options;
 mod owner;
+mod queue_policy;
 pub mod reasons;
 mod report;
 mod resource;

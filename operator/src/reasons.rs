@@ -360,6 +360,10 @@ reasons! {
          confirm it.",
         "Run the command in the message, or create the resources again.";
 
+    IN_FORCE = "InForce", [READY],
+        "The brokers have a QueuePolicy, and apply it to the queues that it matches.",
+        "";
+
     COPYING = "Copying", [READY],
         "A ClusterLink copies all its queues and topics.",
         "";

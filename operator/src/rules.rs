@@ -29,7 +29,7 @@ pub const OPERATOR: &[Rule] = &[
     },
     Rule {
         group: "millrace.dev",
-        resources: &["queues", "topics"],
+        resources: &["queues", "topics", "queuepolicies"],
         names: NONE,
         verbs: &["list", "watch"],
         reason: "reads what is declared; never one by one",
@@ -42,6 +42,7 @@ pub const OPERATOR: &[Rule] = &[
             "clusterlinks/status",
             "queues/status",
             "topics/status",
+            "queuepolicies/status",
         ],
         names: NONE,
         verbs: &["patch"],

@@ -22,7 +22,9 @@ use kube::api::PartialObjectMeta;
 use kube::runtime::reflector::store::Writer;
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, Resource, ResourceExt};
-use millrace_crds::{BACKUP_REQUEST, BrokerBackup, BrokerCluster, ClusterLink, Queue, Topic};
+use millrace_crds::{
+    BACKUP_REQUEST, BrokerBackup, BrokerCluster, ClusterLink, Queue, QueuePolicy, Topic,
+};
 use serde::de::DeserializeOwned;
 
 use crate::bells::Bells;
@@ -46,6 +48,7 @@ pub(crate) struct Writers {
     pub(crate) topics: Writer<Guarded<Topic>>,
     pub(crate) backups: Writer<Guarded<BrokerBackup>>,
     pub(crate) links: Writer<Guarded<ClusterLink>>,
+    pub(crate) policies: Writer<Guarded<QueuePolicy>>,
     pub(crate) access_keys: Writer<Secret>,
 }
 
@@ -53,7 +56,7 @@ pub(crate) struct Writers {
 pub(crate) fn stores(scope: Scope) -> (Stores, Writers) {
     let (clusters, queues, topics) = (Writer::default(), Writer::default(), Writer::default());
     let (backups, access_keys) = (Writer::default(), Writer::default());
-    let links = Writer::default();
+    let (links, policies) = (Writer::default(), Writer::default());
     let stores = Stores {
         scope,
         namespaces: Arc::default(),
@@ -62,6 +65,7 @@ pub(crate) fn stores(scope: Scope) -> (Stores, Writers) {
         topics: topics.as_reader(),
         backups: backups.as_reader(),
         links: links.as_reader(),
+        policies: policies.as_reader(),
         access_keys: access_keys.as_reader(),
     };
     let writers = Writers {
@@ -70,6 +74,7 @@ pub(crate) fn stores(scope: Scope) -> (Stores, Writers) {
         topics,
         backups,
         links,
+        policies,
         access_keys,
     };
     (stores, writers)
@@ -94,6 +99,7 @@ impl Watches {
             access_keys::secrets(&watches, writers.access_keys).boxed(),
             watches.backups(writers.backups).boxed(),
             watches.links(writers.links).boxed(),
+            watches.policies(writers.policies).boxed(),
             watches.resources(writers.clusters, |w, namespace, name, news| {
                 let key = ClusterKey::new(namespace, name);
                 if news == What::Status {
@@ -138,6 +144,16 @@ impl Watches {
         let watch = self.resources(writer, |w, namespace, name, news| {
             if news == What::Object {
                 w.bells.backup_changed(namespace, name, &w.stores);
+            }
+        });
+        watch.await;
+    }
+
+    async fn policies(self: &Arc<Self>, writer: Writer<Guarded<QueuePolicy>>) {
+        definitions::wait_for_kind::<QueuePolicy>(&self.client).await;
+        let watch = self.resources(writer, |w, namespace, name, news| {
+            if news == What::Object {
+                w.bells.policy_changed(namespace, name, &w.stores);
             }
         });
         watch.await;

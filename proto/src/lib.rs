@@ -25,6 +25,7 @@ mod list_order;
 pub mod membership;
 mod message;
 pub mod peer;
+mod policies;
 mod verdict;
 
 /// The encoded `FileDescriptorSet` of the public protocol, for gRPC reflection and tests.

@@ -49,6 +49,7 @@ pub use rights::fits;
 pub use scram::{ScramError, ScramExchange};
 pub use verifier::{TOLERANCE, Unproven};
 
+pub use millrace_crds::NamePattern;
 /// Modes, verbs and secrets, as the access file has them.
 pub use millrace_crds::access::{AccessFile, Author, Issuer, Mode, OidcEntry, Sensitive, Verb};
 pub use millrace_crds::scram::{ScramHash, ScramVerifier};

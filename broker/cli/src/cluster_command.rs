@@ -9,8 +9,8 @@ use crate::connection::{Connection, ControlPort};
 use crate::exit::{EXIT_CODES, Failure};
 use crate::{
     backup, bind, change, connections, consume, dead_letters, declare, delete, describe, export,
-    groups, last_values, link, list, manage, nodes, overview, peek, publish, quotas, read, redrive,
-    request, restore, resume, route, search, sessions, transactions, trim, ui, watch,
+    groups, last_values, link, list, manage, nodes, overview, peek, policy, publish, quotas, read,
+    redrive, request, restore, resume, route, search, sessions, transactions, trim, ui, watch,
 };
 
 /// One of these commands, with its options.
@@ -82,6 +82,9 @@ enum ClusterVerb {
     /// List open transactions with what they hold up, or abort one
     #[command(after_help = EXIT_CODES)]
     Transactions(transactions::Args),
+    /// List, apply and delete policies for the queues that clients declare
+    #[command(after_help = EXIT_CODES, alias = "policies")]
+    Policy(policy::Args),
     /// List and describe the sessions of MQTT's clients, or delete one
     #[command(after_help = format!("{}\n{EXIT_CODES}", sessions::HELP))]
     Sessions(sessions::Args),
@@ -298,6 +301,7 @@ impl ClusterCommand {
             ClusterVerb::List(args) => list::run(args).await,
             ClusterVerb::Groups(args) => groups::run(args).await,
             ClusterVerb::Transactions(args) => transactions::run(args).await,
+            ClusterVerb::Policy(args) => policy::run(args).await,
             ClusterVerb::Sessions(args) => sessions::run(args).await,
             ClusterVerb::Ui(args) => ui::run(args).await,
             ClusterVerb::Quotas(args) => quotas::run(args).await,
@@ -363,6 +367,7 @@ impl ClusterCommand {
             ClusterVerb::List(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Groups(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Transactions(args) => clients(&mut args.connection, &mut args.namespace),
+            ClusterVerb::Policy(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Sessions(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Watch(args) => clients(&mut args.connection, &mut args.subjects.namespace),
             ClusterVerb::LastValues(args) => {

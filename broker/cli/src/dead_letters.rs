@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use clap::ValueEnum as _;
 use millrace_client::{Client, death::Reason, timestamp};
-use millrace_proto::v1::topology_object::Spec;
 use millrace_proto::v1::{CauseCount, CausesResponse, SearchRequest};
 use millrace_types::Address;
 use serde_json::{Value, json};
@@ -105,10 +104,10 @@ async fn holder(client: &Client, named: Address) -> Result<String, Failure> {
     }
     let described = client.admin().describe(&address).await;
     let described = described.map_err(|error| Failure::call(&named, client.url(), &error))?;
-    let spec = match described.declared.and_then(|it| it.spec) {
-        Some(Spec::Queue(spec)) => spec.dead_letter.unwrap_or_default(),
-        _ => Default::default(),
-    };
+    let spec = described
+        .effective_queue()
+        .and_then(|it| it.dead_letter.clone());
+    let spec = spec.unwrap_or_default();
     if !spec.topic.is_empty() || spec.by_subject {
         tell::line(format_args!(
             "{named} routes its dead letters to other queues; name one of these"

@@ -120,7 +120,9 @@ fn text(described: &DescribeResponse, placement: &Placement) -> String {
                 fields.add("UID", &declared.uid);
             }
             match &declared.spec {
-                Some(Spec::Queue(spec)) => queue(&mut fields, spec),
+                Some(Spec::Queue(spec)) => {
+                    queue(&mut fields, described.effective_queue().unwrap_or(spec))
+                }
                 Some(Spec::Topic(spec)) => topic(&mut fields, spec),
                 None => {}
             }
@@ -128,6 +130,9 @@ fn text(described: &DescribeResponse, placement: &Placement) -> String {
         None => fields.add("Declared", "<no resource of its own>"),
     }
     placement.add_fields(&mut fields);
+    if let Some(governed) = &described.governed {
+        crate::policy::add_sources(&mut fields, governed);
+    }
     parts(&mut fields, described, placement);
     let warnings = described.warnings.iter();
     let warnings = warnings.map(|warning| format!("{}: {}\n", warning.reason, warning.message));
@@ -520,6 +525,9 @@ fn value(described: &DescribeResponse) -> Value {
     if described.exchange_binding_count > 0 {
         value["exchange_bindings"] = exchange::bindings_as_json(described);
         value["exchange_binding_count"] = described.exchange_binding_count.into();
+    }
+    if let Some(governed) = &described.governed {
+        value["effective"] = crate::policy::sources_json(governed);
     }
     value["binding_starts"] = bindings::starts(described);
     let warnings = described.warnings.iter();

@@ -1,7 +1,9 @@
 //! `millrace export`: prints the queues and topics that clients have declared as YAML. A resource
 //! or topology file with this YAML adopts them with their messages.
 
+use millrace_client::{Code, Error};
 use millrace_crds::{DEFAULT_NAMESPACE, spec};
+use millrace_proto::v1::topology_object::Spec;
 use millrace_proto::v1::{DeclaredBy, Summary};
 use millrace_types::Address;
 
@@ -31,7 +33,24 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         false => args.namespace.as_deref().unwrap_or(DEFAULT_NAMESPACE),
     };
     let items = client.admin().declarations(namespace).await;
-    let items = items.map_err(|error| Failure::call("cannot export", client.url(), &error))?;
+    let failed = |error| Failure::call("cannot export", client.url(), &error);
+    let mut items = items.map_err(failed)?;
+    // No policy applies to an adopted queue, so its YAML needs the values that it has now.
+    let policies = client.admin().policies(namespace).await;
+    let is_old = |error: &Error| error.code == Code::Unimplemented;
+    if !policies.as_ref().is_err_and(is_old) && !policies.map_err(failed)?.is_empty() {
+        for item in &mut items {
+            let (DeclaredBy::Client, Some(declared)) = (item.declared_by(), &mut item.declared)
+            else {
+                continue;
+            };
+            let effective = match client.admin().describe(&declared.address).await {
+                Err(gone) if gone.code == Code::NotFound => None,
+                described => described.map_err(failed)?.effective_queue().cloned(),
+            };
+            declared.spec = effective.map(Spec::Queue).or(declared.spec.take());
+        }
+    }
     let documents = items.iter().filter_map(document);
     let documents = documents.collect::<Result<Vec<String>, Failure>>()?;
     for item in &items {

@@ -6,7 +6,6 @@ mod definitions;
 mod exchanges;
 mod findings;
 mod names;
-mod pattern;
 mod policies;
 mod queues;
 mod resources;
@@ -46,7 +45,7 @@ Exit codes:
 /// What the YAML has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum ImportedPart {
-    /// Queues and Topics, for Kubernetes or `serve --topology`
+    /// Queues, Topics and QueuePolicies, for Kubernetes or `serve --topology`
     Topology,
     /// The users as ServiceAccounts, with Roles and RoleBindings
     Rbac,
@@ -106,6 +105,7 @@ fn topology(
         bindings::add(binding, &mut resources, findings);
     }
     resources.add_hosts(findings);
+    policies.add_resources(&mut resources, findings);
     definitions.report_rest(findings);
     resources.checked(findings)
 }

@@ -30,6 +30,7 @@ mod nodes;
 mod output;
 mod overview;
 mod peek;
+mod policy;
 mod publish;
 mod quotas;
 mod read;

@@ -12,10 +12,8 @@ use std::time::Duration;
 use clap::ValueEnum;
 use indicatif::ProgressBar;
 use millrace_client::{Client, Death, Peeked, death::Reason};
-use millrace_proto::v1::DescribeResponse;
 use millrace_proto::v1::peeked_message::State;
 use millrace_proto::v1::summary::Stats;
-use millrace_proto::v1::topology_object::Spec;
 use millrace_types::Address;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -325,17 +323,14 @@ async fn check_own_dead_letters(client: &Client, address: &Address) -> Result<()
         return Ok(());
     };
     let described = client.admin().describe(&address.to_string()).await;
-    let Ok(DescribeResponse {
-        summary, declared, ..
-    }) = described
-    else {
+    let Ok(described) = described else {
         return Ok(());
     };
-    let shared = match declared.and_then(|it| it.spec) {
-        Some(Spec::Queue(spec)) => spec.dead_letter.unwrap_or_default().queue,
-        _ => String::new(),
-    };
-    match summary.and_then(|it| it.stats) {
+    let target = described
+        .effective_queue()
+        .and_then(|it| it.dead_letter.clone());
+    let shared = target.unwrap_or_default().queue;
+    match described.summary.and_then(|it| it.stats) {
         Some(Stats::Queue(stats)) if stats.dead_lettered > 0 => Err(Failure::failed(format_args!(
             "nothing was sent: the dead letters of {address} ({}) are in {dead}; name that queue",
             stats.dead_lettered

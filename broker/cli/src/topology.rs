@@ -72,7 +72,7 @@ pub fn run(verb: TopologyVerb) -> Result<(), Failure> {
     }
 }
 
-fn read(file: &Path) -> io::Result<String> {
+pub(crate) fn read(file: &Path) -> io::Result<String> {
     let bytes = if file.as_os_str() == "-" {
         let mut bytes = Vec::new();
         io::stdin().lock().read_to_end(&mut bytes)?;
@@ -85,7 +85,7 @@ fn read(file: &Path) -> io::Result<String> {
 
 /// Prints errors and warnings to stderr, in the format of compilers, and a summary of valid files
 /// to stdout.
-fn print(name: &str, report: &Report) -> Result<(), Failure> {
+pub(crate) fn print(name: &str, report: &Report) -> Result<(), Failure> {
     for (kind, problems) in [("error", &report.errors), ("warning", &report.warnings)] {
         for problem in problems {
             let (line, object) = (problem.line, &problem.object);

@@ -6,6 +6,7 @@ pub(crate) mod layout;
 pub(crate) mod lookup;
 pub(crate) mod memory_queue;
 pub(crate) mod owner;
+pub(crate) mod policies;
 pub(crate) mod routing;
 pub(crate) mod streams;
 pub(crate) mod survey;
@@ -20,6 +21,7 @@ layer! {
     /// The layer of the cluster that declares and finds objects.
     CatalogueLayer(CatalogueParts) on AuthLayer {
         client_quotas: tokio::sync::watch::Sender<declare::ClientQuotas>,
+        compiled_policies: policies::CompiledPolicies,
         memory_queues: memory_queue::MemoryQueues,
         owners: owner::Owners,
     }

@@ -64,6 +64,7 @@ pub use catalogue::exchanges::{
 pub use catalogue::layout::{Layout, NodeDirectory};
 pub use catalogue::lookup::{QueueDeclaration, QueueSearch};
 pub use catalogue::owner::QueueOwner;
+pub use catalogue::policies::checked::CheckedPolicy;
 pub use catalogue::streams::is_stream;
 pub use catalogue::virtual_hosts::VirtualHosts;
 pub use consume::ConsumeLayer;

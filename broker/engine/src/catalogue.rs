@@ -20,6 +20,7 @@ mod links;
 mod objects;
 mod partition_quota;
 mod placed;
+mod policies;
 mod problem;
 mod references;
 mod refound;
@@ -75,6 +76,7 @@ pub use exchanges::{EXCHANGE_LISTENERS_MAX, ExchangeListener, ListenerChange};
 pub use history::REMOVED_BINDINGS_MAX;
 pub use links::{ClusterLink, LinkCommand, LinkStage, SourceObject, link_matches, no_such_link};
 pub use placed::{Capacity, Object, ObjectKind};
+pub use policies::{NamespacePolicies, POLICIES_LEVEL, PolicyChange, PolicyOwner};
 pub use problem::{DEAD_LETTER_HOPS_MAX, Problem, ProblemKind};
 pub use references::Reference;
 pub use refound::Refounding;
@@ -223,12 +225,22 @@ pub enum CatalogueCommand {
         #[serde(skip)]
         link: Option<Box<LinkCommand>>,
     },
+    /// Creates, replaces or removes a queue policy. No queue changes by that.
+    Policy(Box<PolicyChange>),
+    /// Gives queues of clients the settings that follow from policies.
+    Govern {
+        /// Each with its unchanged declaration, and its new settings.
+        queues: Vec<Declared>,
+        /// `NamespacePolicies::revision` of the policies that the proposer has used.
+        revision: u64,
+    },
 }
 
 numbered! { enum CatalogueCommand {
     ApplyTopology { 1: upserts },
     BeginAnew { 1: at since RESTORE_LEVEL },
     Declare { 1: objects },
+    Govern { 1: queues },
     Bind { 1: made },
     Redeclare { 1: object, 140: quota since RULES_LEVEL },
     FileApplied { 40: digest since RULES_LEVEL },
@@ -272,6 +284,7 @@ impl CatalogueCommand {
                 field: "resuming a restored cluster",
             }),
             Self::SetShards { .. } => Some(growth::RAISING),
+            Self::Policy(_) | Self::Govern { .. } => Some(policies::NEEDS),
             Self::Exchange {
                 exchange: Some(ExchangeCommand::Replace { .. }),
             } => Some(exchanges::REPLACING),
@@ -393,6 +406,8 @@ impl Catalogue {
                 self.shard_configured(*shard, *revision)
             }
             CatalogueCommand::FileApplied { digest } => Ok(self.topology.note_file(*digest)),
+            CatalogueCommand::Policy(change) => self.change_policy(change, now),
+            CatalogueCommand::Govern { queues, revision } => self.govern(queues, *revision, now),
             CatalogueCommand::Resume => Ok(self.resume(now)),
             CatalogueCommand::Init { data_shards } => self.init(*data_shards),
             CatalogueCommand::SetShards { shards } => self.set_shards(*shards),

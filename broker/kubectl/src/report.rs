@@ -18,7 +18,7 @@ use kube::api::{ListParams, LogParams};
 use kube::{Api, Resource, ResourceExt as _};
 use millrace_cli::{Failure, tell};
 use millrace_client::{ClientOptions, Control};
-use millrace_crds::{BrokerBackup, BrokerCluster, ClusterLink, Queue, Topic};
+use millrace_crds::{BrokerBackup, BrokerCluster, ClusterLink, Queue, QueuePolicy, Topic};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::net::TcpStream;
@@ -102,6 +102,8 @@ impl Report<'_> {
         self.resources("clusterlinks", links, &here).await?;
         let queues: Api<Queue> = Api::all(client.clone());
         self.resources("queues", queues, &here).await?;
+        let policies: Api<QueuePolicy> = Api::all(client.clone());
+        self.resources("queuepolicies", policies, &here).await?;
         let topics: Api<Topic> = Api::all(client.clone());
         self.resources("topics", topics, &here).await?;
         let sets: Api<StatefulSet> = Api::namespaced(client.clone(), namespace);

@@ -33,7 +33,9 @@ const CHANGES: [&str; 16] = [
 ];
 
 /// The calls of `Backups` that act, and their names in the log.
-const BACKUP_CHANGES: [(&str, &str); 4] = [
+const BACKUP_CHANGES: [(&str, &str); 6] = [
+    ("/millrace.v1.Policies/Put", "PutPolicy"),
+    ("/millrace.v1.Policies/Delete", "DeletePolicy"),
     ("/millrace.v1.Backups/Start", "StartBackup"),
     ("/millrace.v1.Backups/CheckBucket", "CheckBucket"),
     ("/millrace.v1.Backups/Cancel", "CancelBackup"),

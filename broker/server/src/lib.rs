@@ -28,6 +28,7 @@ mod memory;
 mod mesh;
 mod metrics;
 mod peer_calls;
+mod policies;
 mod private_file;
 mod provider_keys;
 mod report;

@@ -367,6 +367,7 @@ fn cluster(broker: &Broker, guard: &Arc<Guard>, access: Access, config: &Config)
     let cluster = Cluster::new(broker.clone(), Arc::clone(guard) as Arc<_>, access, tasks);
     cluster.allow_clients(config.client_quotas.clone());
     cluster.watch_owners();
+    cluster.watch_policies();
     cluster.watch_majority();
     cluster.start_sampling(config.verdict_hold);
     cluster

@@ -15,6 +15,7 @@ use millrace_proto::v1::access_server::AccessServer;
 use millrace_proto::v1::backups_server::BackupsServer;
 use millrace_proto::v1::certificates_server::CertificatesServer;
 use millrace_proto::v1::cluster_server::ClusterServer;
+use millrace_proto::v1::policies_server::PoliciesServer;
 use millrace_types::{ErrorCode, Refusal};
 use tonic::Request;
 use tonic::service::interceptor::InterceptedService;
@@ -137,9 +138,14 @@ pub(crate) fn control(
         keys: Arc::new(credentials.keys),
         stop: front.cluster.tasks().stop().clone(),
     });
+    let policies = PoliciesServer::new(crate::policies::ResourcePolicies {
+        cluster: front.cluster.clone(),
+        broker: broker.clone(),
+    });
     let certificates = CertificatesServer::new(credentials.certificates);
     let mut routes = Routes::new(guarded(service, guard))
         .add_service(guarded(deciding, guard))
+        .add_service(guarded(policies, guard))
         .add_service(guarded(BackupsServer::new(credentials.backups), guard))
         .add_service(guarded(certificates, guard));
     routes = match seat {

@@ -21,7 +21,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use millrace_proto::v1::TopologyObject;
+use millrace_proto::v1::{QueuePolicy, TopologyObject};
 use millrace_types::{Address, ErrorCode, Refusal, TEXT_BYTES_MAX};
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
@@ -52,6 +52,7 @@ pub(crate) struct TopologyFile {
     source: TopologySource,
     digest: FileDigest,
     objects: Vec<TopologyObject>,
+    policies: Vec<QueuePolicy>,
 }
 
 /// Where a node finds its topology file, and how it treats the file.
@@ -155,14 +156,17 @@ impl TopologyFile {
         for why in &report.text_warnings {
             warn!(path = %path.display(), %why, "the topology file may not mean what it says");
         }
-        let objects = millrace_crds::compiled(report).map_err(|report| TopologyError::Wrong {
+        let wrong = |problems| TopologyError::Wrong {
             path: path.to_owned(),
-            problems: report.to_string(),
-        })?;
+            problems,
+        };
+        let policies = millrace_crds::compiled_policies(&report).map_err(wrong)?;
+        let objects = millrace_crds::compiled(report).map_err(|it| wrong(it.to_string()))?;
         Ok(Self {
             source,
             digest: Sha256::digest(&yaml).into(),
             objects,
+            policies,
         })
     }
 
@@ -243,8 +247,10 @@ impl TopologyFile {
         let addresses = self.objects.iter().filter_map(|it| it.address.parse().ok());
         let addresses: Vec<Address> = addresses.collect();
         let (upserts, removals) = changes(&view, self.objects)?;
-        let differences = upserts.len() + removals.len();
-        if !may_remove && differences > 0 {
+        let has_policies = !self.policies.is_empty();
+        let policies = crate::policies::changes_for_file(view.topology()?, self.policies)?;
+        let differences = upserts.len() + removals.len() + policies.len();
+        if !may_remove && !has_policies && differences > 0 {
             error!(
                 %path,
                 kept = removals.len(),
@@ -275,6 +281,9 @@ impl TopologyFile {
                     ..delta
                 };
                 revision = topology_log::apply(broker, delta).await?;
+            }
+            for change in policies {
+                broker.change_policy(change).await?;
             }
             if differences > 0 {
                 info!(revision, "the topology file is applied");

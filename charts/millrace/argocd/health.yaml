@@ -30,4 +30,5 @@ data:
   resource.customizations.health.millrace.dev_BrokerBackup: *script
   resource.customizations.health.millrace.dev_ClusterLink: *script
   resource.customizations.health.millrace.dev_Queue: *script
+  resource.customizations.health.millrace.dev_QueuePolicy: *script
   resource.customizations.health.millrace.dev_Topic: *script

@@ -10,10 +10,10 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [millrace.dev]
-  resources: [brokerclusters, brokerbackups, clusterlinks, queues, topics]
+  resources: [brokerclusters, brokerbackups, clusterlinks, queues, topics, queuepolicies]
   verbs: [get, list, watch]
 - apiGroups: [millrace.dev]
-  resources: [brokerclusters/status, brokerclusters/scale, brokerbackups/status, clusterlinks/status, queues/status, topics/status]
+  resources: [brokerclusters/status, brokerclusters/scale, brokerbackups/status, clusterlinks/status, queues/status, topics/status, queuepolicies/status]
   verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -44,4 +44,8 @@ rules:
 - apiGroups: [millrace.dev]
   resources: [queues/messages, topics/messages, groups/members]
   verbs: [publish, consume, browse, declare, manage]
+{{- /* A policy drops and diverts messages, so it is for those who may consume them. */}}
+- apiGroups: [millrace.dev]
+  resources: [queuepolicies]
+  verbs: [create, update, patch, delete, deletecollection]
 {{- end }}

@@ -68,6 +68,19 @@ pub(super) fn wrong_selectors(object: &Value) -> Vec<Violation> {
         .collect()
 }
 
+/// Finds the pattern of a policy that brokers refuse. The API server cannot parse it.
+pub(super) fn wrong_pattern(object: &Value) -> Option<Violation> {
+    // The schema refuses a longer one.
+    let pattern = object["spec"]["pattern"]
+        .as_str()
+        .filter(|it| it.len() <= 1024)?;
+    let at = Path::root().field("spec").field("pattern");
+    Some(Violation::invalid(
+        at,
+        crate::NamePattern::new(pattern).err()?,
+    ))
+}
+
 fn items(list: &Value) -> impl Iterator<Item = (usize, &Value)> {
     list.as_array().into_iter().flatten().enumerate()
 }

@@ -98,13 +98,14 @@ async fn dry_run(client: &Client, yaml: &str) -> Result<Value, Box<Status>> {
         "BrokerCluster",
         "ClusterLink",
         "Queue",
+        "QueuePolicy",
         "Topic",
     ];
     let as_yaml = |kind: &str| yaml.contains(&format!("kind: {kind}\n"));
     let as_json = |kind: &str| yaml.contains(&format!("\"kind\":\"{kind}\""));
     let is = |kind: &&str| as_yaml(kind) || as_json(kind);
     let kind = kinds.into_iter().find(is).expect("a kind of ours");
-    let plural = format!("{}s", kind.to_lowercase());
+    let plural = format!("{}s", kind.to_lowercase()).replace("ys", "ies");
     let path = format!("/apis/millrace.dev/v1alpha1/namespaces/{DEFAULT_NAMESPACE}/{plural}");
     let params = PostParams {
         dry_run: true,

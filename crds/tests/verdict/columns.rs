@@ -21,6 +21,7 @@ async fn no_column_is_empty_before_the_operator_has_come_by() {
             "ClusterLink" => json!({
                 "cluster": { "name": "a" }, "source": { "url": "http://b:1" }, "topics": ["*/*"],
             }),
+            "QueuePolicy" => json!({ "pattern": "a" }),
             _ => json!({}),
         };
         let object = json!({

@@ -41,6 +41,7 @@ use crate::names;
 
 mod backups;
 mod links;
+mod policies;
 
 /// Upper bound of an answer. 256 shards on nine nodes take a few tens of kilobytes.
 const ANSWER_BYTES_MAX: usize = 4 << 20;

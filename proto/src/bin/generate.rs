@@ -25,6 +25,7 @@ const PUBLIC: &[&str] = &[
     "millrace/v1/message.proto",
     "millrace/v1/monitor.proto",
     "millrace/v1/nodes.proto",
+    "millrace/v1/policies.proto",
     "millrace/v1/publisher.proto",
     "millrace/v1/routing.proto",
     "millrace/v1/search.proto",

@@ -56,7 +56,7 @@ func TestFluxAndArgoAgreeOnEveryReason(t *testing.T) {
 	}
 	for _, line := range strings.Split(read(t, "operator/tests/golden/health.txt"), "\n") {
 		fields := strings.Fields(line)
-		for _, kind := range []string{"BrokerCluster", "BrokerBackup", "ClusterLink", "Queue", "Topic"} {
+		for _, kind := range []string{"BrokerCluster", "BrokerBackup", "ClusterLink", "Queue", "QueuePolicy", "Topic"} {
 			script := patch.Data["resource.customizations.health.millrace.dev_"+kind]
 			// The operator has not seen the second generation.
 			for generation, expected := range map[int64]string{1: fields[0], 2: "Progressing"} {

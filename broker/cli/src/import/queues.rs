@@ -14,7 +14,7 @@ use super::settings::ObjectSettings;
 const PRIORITIES_MAX: u64 = 31;
 /// The number of redeliveries in a quorum queue that sets no limit.
 const QUORUM_DELIVERY_LIMIT: i64 = 20;
-const DELIVERIES_MAX: i64 = 1000;
+pub(super) const DELIVERIES_MAX: i64 = 1000;
 const REPLICAS_MAX: i64 = 5;
 
 pub(super) fn add(
@@ -168,7 +168,7 @@ fn stream(settings: &mut ObjectSettings<'_>) -> Value {
 }
 
 /// A duration in the largest unit that divides it.
-fn duration(millis: u64) -> String {
+pub(super) fn duration(millis: u64) -> String {
     let units = [(3_600_000, "h"), (60_000, "m"), (1_000, "s")];
     match units.iter().find(|it| millis.is_multiple_of(it.0)) {
         _ if millis == 0 => "0s".to_owned(),

@@ -18,12 +18,13 @@ pub(super) const NO_RESOURCE: &str =
     "has no resource. RabbitMQ exports no internal exchange: add such a one to the file";
 /// Upper bound for `spec.bindings`.
 const BINDINGS_MAX: usize = 32;
+const POLICY: &str = "QueuePolicy";
 
-/// A queue or exchange of RabbitMQ.
+/// A queue, exchange or policy of RabbitMQ.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ResourceKey {
     vhost: String,
-    /// `exchange` or `queue`.
+    /// `exchange`, `queue`, `policy` or `operator policy`.
     noun: &'static str,
     name: String,
 }
@@ -46,14 +47,17 @@ struct Draft {
 }
 
 impl ResourceKey {
-    pub(super) fn queue(vhost: &str, name: &str) -> Self {
-        let (vhost, noun, name) = (vhost.to_owned(), "queue", name.to_owned());
+    pub(super) fn new(vhost: &str, noun: &'static str, name: &str) -> Self {
+        let (vhost, name) = (vhost.to_owned(), name.to_owned());
         Self { vhost, noun, name }
     }
 
+    pub(super) fn queue(vhost: &str, name: &str) -> Self {
+        Self::new(vhost, "queue", name)
+    }
+
     pub(super) fn exchange(vhost: &str, name: &str) -> Self {
-        let (vhost, noun, name) = (vhost.to_owned(), "exchange", name.to_owned());
-        Self { vhost, noun, name }
+        Self::new(vhost, "exchange", name)
     }
 
     fn subject(&self) -> String {
@@ -74,10 +78,10 @@ impl<'a> Resources<'a> {
     }
 
     pub(super) fn add(&mut self, key: ResourceKey, spec: Value, findings: &mut Findings) {
-        let kind = if key.noun == "queue" {
-            "Queue"
-        } else {
-            "Topic"
+        let kind = match key.noun {
+            "queue" => "Queue",
+            "exchange" => "Topic",
+            _ => POLICY,
         };
         self.insert(kind, key, spec, findings);
     }
@@ -168,6 +172,8 @@ impl<'a> Resources<'a> {
         let mut full = key.name.clone();
         if kind == "Topic" && key != exchange && self.drafts.contains_key(&exchange) {
             full.push_str(STREAM_SUFFIX);
+        } else if key.noun == "operator policy" {
+            full.insert_str(0, "operator-");
         }
         let (namespace, name) = (self.namespaces.of(&key.vhost), label(&full));
         if !self.taken.insert((kind, namespace, name.clone())) {
@@ -175,7 +181,7 @@ impl<'a> Resources<'a> {
             return findings.lose(&key.subject(), why);
         }
         let mut spec = serde_json::Map::new();
-        if name != full {
+        if name != full && kind != POLICY {
             spec.insert("name".to_owned(), full.into());
         }
         spec.extend(self.cluster.clone().map(|it| ("clusterRef".to_owned(), it)));

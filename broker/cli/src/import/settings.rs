@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::definitions::{ExportedObject, named};
 use super::findings::Findings;
@@ -66,15 +66,21 @@ impl<'a> ObjectSettings<'a> {
                 values.insert(key.clone(), value.clone());
             }
         }
-        for (name, own) in object.arguments.iter().filter(|it| it.0 != "x-overflow") {
-            if let Some(value) = values.get(&bare(name)).filter(|value| *value != own) {
-                let text = format!(
-                    "a policy lowers {name} from {own} to {value}. A client that declares {own} \
-                     gets 406: remove the argument from the client"
-                );
-                findings.note(&subject, text);
-            }
+        Self {
+            subject,
+            values,
+            findings,
         }
+    }
+
+    /// The part of a policy's definition that concerns queues.
+    pub(super) fn of_policy(
+        subject: String,
+        definition: &Map<String, Value>,
+        findings: &'a mut Findings,
+    ) -> Self {
+        let mut values: BTreeMap<_, _> = definition.clone().into_iter().collect();
+        values.retain(|key, _| !OF_EXCHANGES.contains(&key.as_str()));
         Self {
             subject,
             values,

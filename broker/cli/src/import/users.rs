@@ -2,12 +2,12 @@
 //! becomes the names of the file that it matches, and is never widened.
 
 use millrace_crds::GROUP;
+use millrace_crds::NamePattern;
 use serde_json::{Value, json};
 
 use super::definitions::{Definitions, ExportedObject, Permission, host, is_set, named, text};
 use super::findings::Findings;
 use super::names::{Namespaces, label};
-use super::pattern::NamePattern;
 
 const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
 /// The usual patterns for all names.
@@ -170,7 +170,7 @@ fn grants<'a>(
         if ["", "^$"].contains(&expression) {
             continue;
         }
-        let Some(pattern) = NamePattern::new(expression) else {
+        let Ok(pattern) = NamePattern::new(expression) else {
             findings.lose(&subject, format!("{right} {expression:?} cannot be read"));
             continue;
         };

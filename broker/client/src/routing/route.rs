@@ -13,6 +13,7 @@ use millrace_proto::v1::groups_client::GroupsClient;
 use millrace_proto::v1::live_client::LiveClient;
 use millrace_proto::v1::messages_client::MessagesClient;
 use millrace_proto::v1::monitor_client::MonitorClient;
+use millrace_proto::v1::policies_client::PoliciesClient;
 use millrace_proto::v1::publisher_client::PublisherClient;
 use millrace_proto::v1::queues_client::QueuesClient;
 use millrace_proto::v1::routing_client::RoutingClient;
@@ -208,6 +209,10 @@ impl Route {
 
     pub(crate) fn monitor(&self) -> MonitorClient<Line> {
         MonitorClient::new(self.line()).max_decoding_message_size(REPLY_BYTES_MAX)
+    }
+
+    pub(crate) fn policies(&self) -> PoliciesClient<Line> {
+        PoliciesClient::new(self.line()).max_decoding_message_size(REPLY_BYTES_MAX)
     }
 
     pub(crate) fn answers(&self) -> AnswersClient<Line> {

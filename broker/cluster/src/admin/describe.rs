@@ -53,6 +53,7 @@ impl AdminLayer {
             activity = Some(shown);
         }
         let mut described = encoded::description(described, routes)?;
+        described.governed = self.governed(address);
         described.summary.get_or_insert_default().activity = activity;
         Ok(described)
     }

@@ -124,7 +124,7 @@ impl AuthLayer {
         self.admit_to(caller, verbs, address)
     }
 
-    async fn admit_to<'a, O: Protected>(
+    pub(crate) async fn admit_to<'a, O: Protected>(
         &self,
         caller: &'a Caller,
         verbs: &[Verb],
@@ -230,7 +230,11 @@ impl AuthLayer {
     }
 
     /// Like `may_see`, for any right. Fails while a right cannot be decided.
-    pub(crate) async fn may_know(&self, caller: &Caller, other: &Address) -> Result<bool, Refusal> {
+    pub(crate) async fn may_know<O: Protected>(
+        &self,
+        caller: &Caller,
+        other: &O,
+    ) -> Result<bool, Refusal> {
         for verb in VERBS {
             if self.try_grant(caller, verb, other).await? {
                 return Ok(true);

@@ -98,7 +98,7 @@ pub(crate) fn all_rules(spec: &v1::QueueSpec) -> Result<QueueRules, Refusal> {
     })
 }
 
-fn alerts(alerts: &v1::QueueAlerts) -> Result<AlertRules, Refusal> {
+pub(crate) fn alerts(alerts: &v1::QueueAlerts) -> Result<AlertRules, Refusal> {
     use v1::verdict::Kind;
     let field = "queue.alerts.oldest";
     let oldest_ms = millis(field, alerts.oldest.as_ref())?;

@@ -133,7 +133,7 @@ fn identity(object: &v1::TopologyObject) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn checked(address: &Address, object: &v1::TopologyObject) -> Result<Declared, Refusal> {
+pub(crate) fn checked(address: &Address, object: &v1::TopologyObject) -> Result<Declared, Refusal> {
     use v1::topology_object::Spec;
     let spec = match (&object.spec, address) {
         (Some(Spec::Queue(spec)), Address::Queue { .. }) => {
@@ -167,7 +167,7 @@ pub(crate) fn declarable(text: &str) -> Result<Address, Refusal> {
     }
 }
 
-fn queue(address: &Address, spec: &v1::QueueSpec) -> Result<DeclaredQueue, Refusal> {
+pub(crate) fn queue(address: &Address, spec: &v1::QueueSpec) -> Result<DeclaredQueue, Refusal> {
     let delivery = required("queue.delivery", spec.delivery.as_ref())?;
     let backoff = required("queue.delivery.backoff", delivery.backoff.as_ref())?;
     let delay_max = Duration::from_millis(DELAY_MS_MAX);

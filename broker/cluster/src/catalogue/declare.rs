@@ -82,8 +82,9 @@ impl CatalogueLayer {
     ) -> Result<Vec<Warning>, Refusal> {
         let caller = &caller.doing("declare");
         let mut wanted = Vec::with_capacity(objects.len());
-        for layered in objects {
+        for mut layered in objects {
             let object = topology::declared_by_client(&layered.whole)?;
+            self.waive_limits(&object, &mut layered.asked);
             let address = object.address.clone();
             let compare = move |existing: &Bytes| layered.compare(&address, existing);
             wanted.push(Wanted {
@@ -139,7 +140,7 @@ impl CatalogueLayer {
                 let text = format!("the permission to {} was not checked", new.address());
                 return Err(Refusal::new(ErrorCode::Internal, text));
             }
-            Ok(after)
+            self.govern(after)
         };
         let redeclare = || self.broker().redeclare(&address, &changed);
         self.awaiting_catalogue(caller, redeclare).await?;
@@ -303,7 +304,7 @@ impl CatalogueLayer {
     }
 
     /// Checks that a client may do by itself what the broker does for a reference.
-    async fn admit_reference(
+    pub(super) async fn admit_reference(
         &self,
         caller: &Caller,
         reference: Reference<'_>,

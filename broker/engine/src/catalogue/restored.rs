@@ -35,6 +35,7 @@ impl Catalogue {
         topology.index_waiting();
         // Any file may take the waiting objects, also one that the old cluster had replaced.
         topology.files.clear();
+        topology.release_policies();
         let listeners = topology.listeners.iter();
         let of_nodes = listeners.filter(|(_, it)| *it != ExchangeListener::Sessions);
         for listener in of_nodes.cloned().collect::<Vec<_>>() {

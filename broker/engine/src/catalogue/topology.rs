@@ -20,6 +20,7 @@ use super::exchanges::ListenerEntry;
 use super::links::LinkTable;
 use super::objects::Objects;
 use super::placed::{Object, Part, Placed, PlacedState};
+use super::policies::{POLICIES_LEVEL, PolicyTable};
 use super::problem::{self, Problem};
 use super::references::Reference;
 use super::restored::WaitingBinding;
@@ -71,6 +72,8 @@ pub struct Topology {
     pub(super) keeps_orphans: bool,
     #[serde(skip)]
     pub(super) links: LinkTable,
+    #[serde(skip)]
+    pub(super) policies: PolicyTable,
     /// Computed, not stored.
     #[serde(skip)]
     pub(super) waiting_bindings: SharedSet<WaitingBinding>,
@@ -86,7 +89,8 @@ numbered! { struct Topology {
     271: hold_revision since BACKUP_LEVEL,
     341: renumbered_at since RENUMBER_LEVEL,
     342: keeps_orphans since RENUMBER_LEVEL,
-        600: links since LINKS_LEVEL,
+    600: links since LINKS_LEVEL,
+    730: policies since POLICIES_LEVEL,
 } }
 
 impl Topology {

@@ -12,6 +12,7 @@ mod messages;
 mod monitor;
 mod operations;
 mod outbox;
+mod policies;
 mod publisher;
 mod queue_streams;
 mod queues;
@@ -39,6 +40,7 @@ use millrace_proto::v1::groups_server::GroupsServer;
 use millrace_proto::v1::live_server::LiveServer;
 use millrace_proto::v1::messages_server::MessagesServer;
 use millrace_proto::v1::monitor_server::MonitorServer;
+use millrace_proto::v1::policies_server::PoliciesServer;
 use millrace_proto::v1::publisher_server::PublisherServer;
 use millrace_proto::v1::queues_server::QueuesServer;
 use millrace_proto::v1::routing_server::RoutingServer;
@@ -92,6 +94,9 @@ pub fn client_routes(front: &Front) -> Routes {
         )))
         .add_service(TransactionsServer::new(transactions))
         .add_service(MonitorServer::new(monitor::MonitorService(front.clone())))
+        .add_service(PoliciesServer::new(policies::PoliciesService(
+            front.clone(),
+        )))
         .add_service(QueuesServer::new(queues::QueuesService(front.clone())))
         .add_service(RoutingServer::new(routing::RoutingService(front.clone())));
     scaler::add(queue_streams::add(routes, front), front)

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use hyper::body::Incoming;
 use hyper::header::AUTHORIZATION;
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
@@ -36,12 +37,14 @@ pub(crate) struct Call<'a> {
     home: String,
 }
 
-/// Returns `None` for a reply without content. `namespace` is that of the listener.
+/// Returns `None` for a reply without content, and `null` if it has created something. `namespace`
+/// is that of the listener.
 pub(crate) async fn run(
     front: &HttpFront,
     link: &Link,
     namespace: &str,
     head: &Parts,
+    body: Incoming,
 ) -> Result<Option<Value>, HttpFault> {
     let target = Target::parse(&head.uri)?;
     let (name, password) = credentials(head)?;
@@ -74,6 +77,15 @@ pub(crate) async fn run(
     }
     match (&head.method, &path[..]) {
         (&Method::GET | &Method::HEAD, ["api", rest @ ..]) => call.get(rest).await.map(Some),
+        (&Method::PUT, ["api", "policies", host, name]) => {
+            let is_new = crate::policies::put(&call, host, name, body).await?;
+            Ok(is_new.then_some(Value::Null))
+        }
+        (&Method::DELETE, ["api", "policies", host, name]) => {
+            crate::policies::delete(&call, host, name)
+                .await
+                .map(|()| None)
+        }
         (&Method::DELETE, ["api", "connections", id]) => {
             let reason = head.headers.get("x-reason").and_then(|it| it.to_str().ok());
             connections::close(&call, id, reason).await.map(|()| None)
@@ -85,7 +97,7 @@ pub(crate) async fn run(
         (&Method::GET | &Method::HEAD, _) => Err(not_served()),
         _ => Err(HttpFault::new(
             StatusCode::METHOD_NOT_ALLOWED,
-            "this API only closes connections: declare and delete over AMQP, or in YAML",
+            "this API only sets policies and closes connections: declare over AMQP, or in YAML",
         )),
     }
 }
@@ -129,6 +141,9 @@ impl Call<'_> {
             ["vhosts"] => exchanges::hosts(self).await,
             ["bindings"] => exchanges::bindings(self, None).await,
             ["bindings", host] => exchanges::bindings(self, Some(host)).await,
+            [kind @ ("policies" | "operator-policies"), ref rest @ ..] => {
+                crate::policies::get(self, kind, rest).await
+            }
             ["connections"] => connections::all(self).await,
             ["connections", id] => connections::one(self, id).await,
             _ => Err(not_served()),

@@ -11,6 +11,7 @@ mod exchanges;
 mod fault;
 mod health;
 mod listing;
+mod policies;
 mod queues;
 mod rates;
 mod server;

@@ -156,6 +156,7 @@ async fn objects(
     }
     let object = |state: &QueueState| {
         let mut object = state.object(&call.host(host, &state.address));
+        crate::policies::add_to_queue(call, &state.address, &mut object);
         let base = bases.get(&state.address);
         if let Some(stats) = base.and_then(|base| state.reading.since(*base)) {
             object["message_stats"] = stats;

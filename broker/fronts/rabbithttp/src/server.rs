@@ -117,10 +117,11 @@ impl HttpFront {
     ) -> Response<Full<Bytes>> {
         link.greeted();
         link.count_request();
-        let (head, _) = request.into_parts();
-        let answered = call::run(self, link, namespace, &head).await;
+        let (head, body) = request.into_parts();
+        let answered = call::run(self, link, namespace, &head, body).await;
         link.consumed_all();
         let (status, text) = match answered {
+            Ok(Some(serde_json::Value::Null)) => (StatusCode::CREATED, String::new()),
             Ok(Some(value)) => (StatusCode::OK, value.to_string()),
             Ok(None) => (StatusCode::NO_CONTENT, String::new()),
             Err(fault) => {

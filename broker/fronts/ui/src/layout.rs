@@ -118,6 +118,7 @@ impl Frame<'_> {
                 (entry("dead-letters", "Dead letters", totals.map(|it| it.dead_letters)))
                 (entry("transactions", "Transactions", None))
                 (entry("route", "Route test", None))
+                (entry("policies", "Policies", None))
                 small { "Cluster" }
                 (entry("connections", "Connections", all.filter(is_whole).map(connections)))
                 (entry("sessions", "MQTT sessions", None))

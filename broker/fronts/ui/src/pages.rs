@@ -13,6 +13,7 @@ mod message;
 mod overview;
 mod parts;
 mod payload;
+mod policies;
 mod queue;
 mod route;
 mod search;
@@ -55,6 +56,7 @@ const SECTIONS: &[(&str, &str)] = &[
     ("dead-letters", "dead-letters"),
     ("transactions", "transactions"),
     ("route", "route"),
+    ("policies", "policies"),
     ("connections", "connections"),
     ("sessions", "sessions"),
     ("session", "sessions"),
@@ -165,6 +167,7 @@ fn content<'a>(visit: &'a Visit<'_>, name: &str) -> BoxFuture<'a, Result<Page, F
         "message" => message::page(visit).boxed(),
         "transactions" => transactions::page(visit).boxed(),
         "route" => route::page(visit).boxed(),
+        "policies" => policies::page(visit).boxed(),
         "connections" => connections::page(visit).boxed(),
         "sessions" => sessions::page(visit).boxed(),
         "session" => session::page(visit).boxed(),

@@ -3,6 +3,7 @@
 //! the change, and the shards of the queues and topics have applied it.
 
 mod exchanges;
+mod policies;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

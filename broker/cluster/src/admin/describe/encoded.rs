@@ -131,6 +131,7 @@ pub(crate) fn description(
         warnings: encoded_warnings(described.warnings),
         exchange_bindings: routes.listed,
         exchange_binding_count: routes.count,
+        governed: None,
         link_role: None,
     })
 }

@@ -63,6 +63,9 @@ impl CatalogueLayer {
         }
         if !new.is_empty() {
             self.name_creator(caller, &mut new);
+            for one in &mut new {
+                one.object = self.govern(one.object.clone())?;
+            }
             let declare = || self.broker().declare(&new, &quotas);
             self.awaiting_catalogue(caller, declare).await?;
         }

@@ -146,7 +146,9 @@ impl Joining {
     async fn declare(&self) -> Result<(), Refusal> {
         let mut view = self.current_view().await?;
         if view.lookup(&self.queue).is_none_or(|it| it.orphaned) {
-            let (wanted, quotas) = ([group_queue(&self.queue)?], BTreeMap::new());
+            let mut queue = group_queue(&self.queue)?;
+            queue.object = self.cluster.govern(queue.object)?;
+            let (wanted, quotas) = ([queue], BTreeMap::new());
             let declare = || self.cluster.broker().declare(&wanted, &quotas);
             (self.cluster.awaiting_catalogue(&self.caller, declare)).await?;
             view = self.cluster.broker().catalogue().borrow().clone();

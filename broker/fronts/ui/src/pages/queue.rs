@@ -6,7 +6,6 @@ mod neighbours;
 use futures::future::join;
 use maud::{Markup, html};
 use millrace_proto::v1;
-use millrace_proto::v1::topology_object::Spec;
 use millrace_types::Address;
 
 use super::chart::{Series, last_hour};
@@ -48,10 +47,7 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
         address: &address,
         described: &described,
         summary: described.summary.as_ref().unwrap_or(&none),
-        spec: match described.declared.as_ref().and_then(|it| it.spec.as_ref()) {
-            Some(Spec::Queue(spec)) => Some(spec),
-            _ => None,
-        },
+        spec: described.effective_queue(),
     };
     let (activity, tabs) = (queue.summary.activity.as_ref(), queue.tabs());
     let chosen = chosen_tab(visit, &tabs)?;
@@ -75,6 +71,7 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
         (neighbours::picture(&queue))
         (last_hour(activity, &series(), Some("Waiting")))
         (tab_bar(&address, &tabs, chosen))
+        @if chosen == "settings" { (super::policies::sources(address.namespace(), &described)) }
         (tab)
         @if chosen == "messages" { (queue.exits()) }
     };

@@ -325,6 +325,7 @@ fn catalogue_command(kinds: &mut Kinds, command: &CatalogueCommand) {
         ],
         2: [CatalogueCommand::ExpireOrphans],
         5: [CatalogueCommand::BeginEmpty { .. }, CatalogueCommand::Link { .. }],
+        5: [CatalogueCommand::Policy(_), CatalogueCommand::Govern { .. }],
         4: [
             CatalogueCommand::FileApplied { .. }, CatalogueCommand::Exchange { .. },
             CatalogueCommand::Cut { .. }, CatalogueCommand::Backup { .. },

@@ -21,7 +21,7 @@ spec:
       apiVersions: [v1]
       operations: [UPDATE]
       resources: [customresourcedefinitions]
-      resourceNames: [brokerclusters.millrace.dev, brokerbackups.millrace.dev, clusterlinks.millrace.dev, queues.millrace.dev, topics.millrace.dev]
+      resourceNames: [brokerclusters.millrace.dev, brokerbackups.millrace.dev, clusterlinks.millrace.dev, queuepolicies.millrace.dev, queues.millrace.dev, topics.millrace.dev]
   matchConditions:
   - name: both-have-a-version
     expression: >-

@@ -1,0 +1,101 @@
+//! Queue policies. The catalogue keeps each queue's declaration as its client made it, beside the
+//! settings in force, which follow from that declaration and the policies of its namespace.
+
+mod calls;
+pub(crate) mod checked;
+mod forecast;
+mod merge;
+mod rollout;
+mod set;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use millrace_engine::catalogue::{Declared, Origin, Topology};
+use millrace_engine::spec::AlertRules;
+use millrace_proto::v1;
+use millrace_proto::v1::queue_policy::Target;
+use millrace_proto::v1::topology_object::Spec;
+use millrace_types::{Address, Refusal};
+
+use crate::base::rules;
+use crate::base::system::lock;
+use crate::catalogue::CatalogueLayer;
+use set::PolicySet;
+
+/// The newest compiled policies of each namespace that this node has needed.
+pub(crate) type CompiledPolicies = Mutex<BTreeMap<String, Arc<PolicySet>>>;
+
+impl CatalogueLayer {
+    /// What policies make of a queue; `None` if none applies. Checks no right.
+    #[must_use]
+    pub fn governed(&self, address: &Address) -> Option<v1::GovernedQueue> {
+        let set = self.local_policies(address.namespace())?;
+        let view = self.broker().catalogue().borrow().clone();
+        let (wire, present) = view.topology().ok()?.governable(address)?;
+        set.explain(address, wire, present)
+    }
+
+    /// The alerts that a policy gives a consumer group.
+    #[must_use]
+    pub fn group_alerts(&self, namespace: &str, name: &str) -> AlertRules {
+        let found = self.local_policies(namespace).and_then(|set| {
+            let mut matching = set.matching(Target::Groups, name).into_iter();
+            rules::alerts(matching.find_map(|it| it.alerts.as_ref())?).ok()
+        });
+        found.unwrap_or_default()
+    }
+
+    /// Gives a client's declaration the settings of its policies, so that they hold from the first
+    /// message on.
+    pub(crate) fn govern(&self, mut object: Declared) -> Result<Declared, Refusal> {
+        if object.address.is_queue()
+            && let Some(set) = self.local_policies(object.address.namespace())
+        {
+            object.spec = set.settings(&object.address, &object.wire, &object.spec)?;
+        }
+        Ok(object)
+    }
+
+    /// Leaves the limits that a policy sets out of the comparison with a resource's queue. An
+    /// import or export has written them into the resource, and the client still declares its own.
+    pub(crate) fn waive_limits(&self, object: &Declared, asked: &mut v1::TopologyObject) {
+        let address = &object.address;
+        if let Some(Spec::Queue(asked)) = &mut asked.spec
+            && let Some(set) = self.local_policies(address.namespace())
+            && self.origin(address).is_some_and(|it| it != Origin::Client)
+            && let Some((_, flavour)) = set::declaration(&object.wire, &object.spec)
+        {
+            for policy in set.matching(flavour.target(), address.name()) {
+                let given = policy.defaults.iter().chain(&policy.ceilings);
+                given.for_each(|it| merge::waive(asked, it));
+            }
+        }
+    }
+
+    /// The policies of a namespace as this node knows them; `None` if there are none.
+    fn local_policies(&self, namespace: &str) -> Option<Arc<PolicySet>> {
+        let view = self.broker().catalogue().borrow().clone();
+        let topology = view.topology().ok()?;
+        topology.policies().get(namespace)?;
+        self.policy_set(topology, namespace).ok()
+    }
+
+    fn policy_set(&self, topology: &Topology, namespace: &str) -> Result<Arc<PolicySet>, Refusal> {
+        let Some(stored) = topology.policies().get(namespace) else {
+            return Ok(Arc::default());
+        };
+        let known = lock(self.compiled_policies())
+            .get(namespace)
+            .cloned()
+            .unwrap_or_default();
+        if known.revision == stored.revision {
+            return Ok(known);
+        }
+        let set = Arc::new(PolicySet::new(stored, &known)?);
+        let mut compiled = lock(self.compiled_policies());
+        compiled.retain(|namespace, _| topology.policies().contains_key(namespace));
+        compiled.insert(namespace.to_owned(), Arc::clone(&set));
+        Ok(set)
+    }
+}

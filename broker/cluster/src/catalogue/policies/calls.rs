@@ -1,0 +1,221 @@
+//! Lists and changes policies. A policy gives nobody a right: a client may set, replace or delete
+//! one only if it could do the same by itself to every name that the pattern can match.
+
+use std::time::Duration;
+
+use millrace_access::{ConsumerGroup, Verb, forbidden};
+use millrace_engine::catalogue::{POLICIES_LEVEL, PolicyChange, PolicyOwner};
+use millrace_proto::v1::{self, queue_policy::Target};
+use millrace_types::{Address, ErrorCode, Refusal};
+use tokio::time::timeout;
+
+use super::checked::{CheckedPolicy, check_name};
+use super::rollout::VerifiedQueues;
+use crate::auth::authorize::{DECLARING, OBSERVING, TAKING};
+use crate::base::caller::Caller;
+use crate::catalogue::CatalogueLayer;
+
+/// How long a call waits until its change has reached all queues.
+const ROLLOUT_WAIT: Duration = Duration::from_secs(3);
+
+impl CatalogueLayer {
+    /// The policies of a namespace, or of all if it is empty, for whose names the caller has any
+    /// right. Without a caller, all of them.
+    ///
+    /// # Errors
+    /// A retryable refusal if the catalogue cannot be read, or a right cannot be decided now.
+    #[crate::boxed]
+    pub async fn policies(
+        &self,
+        caller: Option<Caller>,
+        namespace: &str,
+    ) -> Result<Vec<v1::QueuePolicy>, Refusal> {
+        let caller = match &caller {
+            Some(caller) => Some(self.admit_known(caller).await?),
+            None => None,
+        };
+        let view = self.broker().current_catalogue().await?;
+        let (topology, mut listed) = (view.topology()?, Vec::new());
+        for (home, stored) in topology.policies() {
+            if !namespace.is_empty() && home != namespace {
+                continue;
+            }
+            let set = self.policy_set(topology, home)?;
+            for (name, (owner, _)) in &stored.by_name {
+                let Some(policy) = set.named(name) else {
+                    continue;
+                };
+                if let Some(caller) = &caller
+                    && !self.may_know_policy(caller, policy).await?
+                {
+                    continue;
+                }
+                let declared_by = i32::from(match owner {
+                    PolicyOwner::Client => v1::DeclaredBy::Client,
+                    PolicyOwner::Resource => v1::DeclaredBy::Resource,
+                    PolicyOwner::File => v1::DeclaredBy::File,
+                });
+                listed.push(v1::QueuePolicy {
+                    declared_by,
+                    ..policy.given.clone()
+                });
+            }
+        }
+        Ok(listed)
+    }
+
+    /// Creates or replaces a policy for a client.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT`, `FORBIDDEN`, `LIMIT_REACHED`; `NOT_ALLOWED` if the policy belongs to a
+    /// resource or file, or clients may declare nothing; a retryable refusal.
+    #[crate::boxed]
+    pub async fn put_policy(
+        &self,
+        caller: &Caller,
+        request: v1::PutPolicyRequest,
+    ) -> Result<v1::PolicyOutcome, Refusal> {
+        let caller = &caller.doing("set policy");
+        self.admit_known(caller).await?;
+        let policy = CheckedPolicy::new(request.policy.unwrap_or_default())?;
+        let change = policy.change(PolicyOwner::Client);
+        if request.dry_run {
+            self.admit_scope(caller, &OBSERVING, &policy).await?;
+            return self.try_policy(caller, &change).await;
+        }
+        self.admit_policy(caller, &policy).await?;
+        for reference in policy.sample.spec.references(&[]) {
+            self.admit_reference(caller, reference).await?;
+        }
+        self.quota(&change.namespace)?;
+        self.store_policy(caller, change).await
+    }
+
+    /// Deletes a client's policy. Its queues get the settings that they would have without it.
+    ///
+    /// # Errors
+    /// As [`Self::put_policy`].
+    #[crate::boxed]
+    pub async fn delete_policy(
+        &self,
+        caller: &Caller,
+        request: v1::DeletePolicyRequest,
+    ) -> Result<v1::PolicyOutcome, Refusal> {
+        let caller = &caller.doing("delete policy");
+        self.admit_known(caller).await?;
+        check_name(&request.namespace, &request.name)?;
+        let change = PolicyChange::removal(&request.namespace, &request.name, PolicyOwner::Client);
+        match request.dry_run {
+            true => self.try_policy(caller, &change).await,
+            false => self.store_policy(caller, change).await,
+        }
+    }
+
+    async fn try_policy(
+        &self,
+        caller: &Caller,
+        change: &PolicyChange,
+    ) -> Result<v1::PolicyOutcome, Refusal> {
+        let current = || self.broker().current_catalogue();
+        let view = self.awaiting_catalogue(caller, current).await?;
+        let set = self.policy_set(view.topology()?, &change.namespace)?;
+        match set.named(&change.name) {
+            Some(old) => self.admit_scope(caller, &OBSERVING, old).await?,
+            None if change.wire.is_none() => return Ok(v1::PolicyOutcome::default()),
+            None => {}
+        }
+        self.forecast(view.topology()?, change).await
+    }
+
+    async fn store_policy(
+        &self,
+        caller: &Caller,
+        mut change: PolicyChange,
+    ) -> Result<v1::PolicyOutcome, Refusal> {
+        self.require_level(POLICIES_LEVEL, "a queue policy").await?;
+        let current = || self.broker().current_catalogue();
+        let view = self.awaiting_catalogue(caller, current).await?;
+        let set = self.policy_set(view.topology()?, &change.namespace)?;
+        if let Some(old) = set.named(&change.name) {
+            self.admit_policy(caller, old).await?;
+            change.before = Some(old.wire.clone());
+        } else if change.wire.is_none() {
+            return Ok(v1::PolicyOutcome::default());
+        }
+        let store = || self.broker().change_policy(change.clone());
+        self.awaiting_catalogue(caller, store).await?;
+        let rollout = async {
+            self.roll_out(&change.namespace, &mut VerifiedQueues::default())
+                .await
+                .ok()?;
+            let mut views = self.broker().catalogue();
+            let revision = views.borrow().revision();
+            views
+                .wait_for(|it| it.applied_revision() >= revision)
+                .await
+                .ok()
+                .map(drop)
+        };
+        let wait = caller
+            .left()
+            .map_or(ROLLOUT_WAIT, |left| ROLLOUT_WAIT.min(left / 2));
+        Ok(v1::PolicyOutcome {
+            existed: change.before.is_some(),
+            pending: !matches!(timeout(wait, rollout).await, Ok(Some(()))),
+            ..v1::PolicyOutcome::default()
+        })
+    }
+
+    async fn admit_policy(&self, caller: &Caller, policy: &CheckedPolicy) -> Result<(), Refusal> {
+        let given = &policy.given;
+        let is_for_groups = given.apply_to() == Target::Groups;
+        if !is_for_groups {
+            self.admit_scope(caller, &DECLARING, policy).await?;
+        }
+        // Even empty defaults hide those of other policies, and with them a target of dead letters.
+        if is_for_groups || given.defaults.is_some() || given.ceilings.is_some() {
+            self.admit_scope(caller, &TAKING, policy).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the caller has one of these rights to all names that a policy can match.
+    async fn admit_scope(
+        &self,
+        caller: &Caller,
+        verbs: &[Verb; 2],
+        policy: &CheckedPolicy,
+    ) -> Result<(), Refusal> {
+        let (namespace, name) = (policy.given.namespace.clone(), policy.pattern.scope());
+        if policy.given.apply_to() == Target::Groups {
+            let groups = ConsumerGroup { namespace, name };
+            return self.admit_to(caller, verbs, &groups).await.map(drop);
+        }
+        let queues = Address::Queue { namespace, name };
+        match self.admit_by(caller, verbs, &queues).await {
+            Err(hidden) if hidden.code == ErrorCode::NoSuchQueue => {
+                let principal = self.identity(caller).await?;
+                Err(forbidden(&principal, verbs[0], &queues))
+            }
+            admitted => admitted.map(drop),
+        }
+    }
+
+    async fn may_know_policy(
+        &self,
+        caller: &Caller,
+        policy: &CheckedPolicy,
+    ) -> Result<bool, Refusal> {
+        let (namespace, name) = (policy.given.namespace.clone(), policy.pattern.scope());
+        match policy.given.apply_to() {
+            Target::Groups => {
+                self.may_know(caller, &ConsumerGroup { namespace, name })
+                    .await
+            }
+            _ => {
+                self.may_know(caller, &Address::Queue { namespace, name })
+                    .await
+            }
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Combines a client's declaration with the settings of policies. Pure. A valid declaration stays
+//! valid: a setting that a queue cannot have is left out.
+
+use millrace_proto::DELIVERIES_UNLIMITED;
+use millrace_proto::v1::queue_policy::Target;
+use millrace_proto::v1::queue_rules::{Ordering, Overflow};
+use millrace_proto::v1::queue_spec::DeadLetter;
+use millrace_proto::v1::{PolicySettings, QueueSpec};
+use millrace_types::Address;
+use prost_types::Duration;
+
+/// The delivery limit of a native declaration that names none.
+const DELIVERIES_DEFAULT: u32 = 20;
+
+/// How a queue was declared, which decides its defaults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum QueueFlavour {
+    Native,
+    Classic,
+    Quorum,
+    /// The queue of a shared subscription, which never refuses and ends with its subscribers.
+    Shared,
+}
+
+impl QueueFlavour {
+    pub(super) fn of(spec: &QueueSpec) -> Self {
+        match spec.client_arguments.is_empty() {
+            true => Self::Native,
+            false if has_argument(spec, b"\x0cx-queue-typeS\0\0\0\x06quorum") => Self::Quorum,
+            false => Self::Classic,
+        }
+    }
+
+    pub(super) const fn target(self) -> Target {
+        match self {
+            Self::Native | Self::Shared => Target::Queues,
+            Self::Classic => Target::ClassicQueues,
+            Self::Quorum => Target::QuorumQueues,
+        }
+    }
+
+    const fn is_amqp(self) -> bool {
+        matches!(self, Self::Classic | Self::Quorum)
+    }
+}
+
+/// `field` is the beginning of an entry in a table of AMQP: the length of its name, and the name.
+fn has_argument(spec: &QueueSpec, field: &[u8]) -> bool {
+    spec.client_arguments
+        .windows(field.len())
+        .any(|it| it == field)
+}
+
+/// The values that the client has chosen. Unless the arguments were kept, one that equals the
+/// protocol's default counts as not chosen.
+pub(super) fn chosen(spec: &QueueSpec, flavour: QueueFlavour) -> PolicySettings {
+    let mut own = PolicySettings::of(spec);
+    own.dead_letter.take_if(|it| {
+        let has_limits = it.limits.unwrap_or_default() != Default::default();
+        let has_target = it.by_subject || !it.queue.is_empty() || !it.topic.is_empty();
+        !(has_target || has_limits || (it.drop && !flavour.is_amqp()))
+    });
+    let (has_deliveries, has_overflow) = match flavour {
+        QueueFlavour::Shared => return PolicySettings::default(),
+        QueueFlavour::Native => (
+            own.max_deliveries != DELIVERIES_DEFAULT || own.dead_letter.is_some(),
+            own.overflow() != Overflow::Reject,
+        ),
+        QueueFlavour::Classic | QueueFlavour::Quorum => (
+            has_argument(spec, b"\x10x-delivery-limit"),
+            has_argument(spec, b"\x0ax-overflow"),
+        ),
+    };
+    if !has_deliveries || own.max_deliveries == DELIVERIES_UNLIMITED {
+        own.max_deliveries = 0;
+    }
+    own.overflow.take_if(|_| !has_overflow);
+    own
+}
+
+/// Applies the defaults of a policy to the declaration of the queue at `address`.
+pub(super) fn apply_defaults(
+    spec: &mut QueueSpec,
+    address: &Address,
+    flavour: QueueFlavour,
+    given: &PolicySettings,
+) {
+    let own = chosen(spec, flavour);
+    if own.max_deliveries == 0 && given.max_deliveries > 0 {
+        spec.delivery.get_or_insert_default().max_deliveries = given.max_deliveries;
+    }
+    let is_other = |it: &&DeadLetter| it.queue.parse::<Address>().ok().as_ref() != Some(address);
+    if let (None, Some(dead)) = (
+        &own.dead_letter,
+        given.dead_letter.as_ref().filter(is_other),
+    ) {
+        spec.dead_letter = Some(dead.clone());
+    }
+    let rules = spec.rules.get_or_insert_default();
+    rules.bury_expired |= given.bury_expired;
+    let is_fixed = rules.ordering() == Ordering::Key
+        || (flavour == QueueFlavour::Shared && given.overflow() == Overflow::Reject);
+    if !is_fixed {
+        rules.overflow = own.overflow.or(given.overflow).unwrap_or(rules.overflow);
+    }
+    // RabbitMQ sends all that expires or is displaced to the target of dead letters.
+    if flavour.is_amqp() && spec.dead_letter.as_ref().is_some_and(|it| !it.drop) {
+        rules.bury_expired = true;
+        if rules.overflow() == Overflow::DropOldest {
+            rules.set_overflow(Overflow::DeadLetter);
+        }
+    }
+    apply_limits(spec, flavour, given);
+}
+
+/// Lowers each limit of a declaration to that of a policy.
+pub(super) fn apply_limits(spec: &mut QueueSpec, flavour: QueueFlavour, given: &PolicySettings) {
+    let limits = spec.limits.get_or_insert_default();
+    limits.max_messages = lower(limits.max_messages, given.max_messages);
+    limits.max_bytes = lower(limits.max_bytes, given.max_bytes);
+    let delivery = spec.delivery.get_or_insert_default();
+    delivery.max_deliveries = lower(delivery.max_deliveries, given.max_deliveries);
+    let rules = spec.rules.get_or_insert_default();
+    rules.ttl = shorter(rules.ttl, given.ttl);
+    rules.exclude_in_flight |= flavour.is_amqp() && (given.max_messages > 0 || given.max_bytes > 0);
+    if flavour != QueueFlavour::Shared {
+        spec.unused_ttl = shorter(spec.unused_ttl, given.unused_ttl);
+    }
+}
+
+/// Takes the limits that a policy sets out of the fields that a client asks for.
+pub(super) fn waive(asked: &mut QueueSpec, given: &PolicySettings) {
+    if let Some(rules) = asked.rules.as_mut().filter(|_| given.ttl.is_some()) {
+        rules.ttl = None;
+    }
+    if let Some(limits) = asked.limits.as_mut().filter(|_| given.max_messages > 0) {
+        limits.max_messages = 0;
+    }
+    if let Some(limits) = asked.limits.as_mut().filter(|_| given.max_bytes > 0) {
+        limits.max_bytes = 0;
+    }
+    if let Some(delivery) = asked.delivery.as_mut().filter(|_| given.max_deliveries > 0) {
+        delivery.max_deliveries = 0;
+    }
+}
+
+/// The lower of two limits, where 0 stands for none.
+fn lower<T: Default + Ord>(one: T, other: T) -> T {
+    let set = [one, other].into_iter().filter(|it| *it != T::default());
+    set.min().unwrap_or_default()
+}
+
+fn shorter(one: Option<Duration>, other: Option<Duration>) -> Option<Duration> {
+    one.into_iter()
+        .chain(other)
+        .min_by_key(|it| (it.seconds, it.nanos))
+}

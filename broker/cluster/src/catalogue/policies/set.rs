@@ -1,0 +1,167 @@
+//! Decides what the policies of one namespace make of a queue or group. Pure.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use millrace_engine::catalogue::{DeclaredSpec, NamespacePolicies};
+use millrace_engine::shared_subscription::GROUP_UNUSED_MS;
+use millrace_proto::v1::queue_policy::Target;
+use millrace_proto::v1::setting_source::Kind;
+use millrace_proto::v1::{self, topology_object::Spec};
+use millrace_types::{Address, Refusal};
+use prost::Message as _;
+
+use super::checked::CheckedPolicy;
+use super::merge::{self, QueueFlavour};
+use crate::base::topology::{self, defaults::unreadable};
+use crate::catalogue::memory_queue::home_of;
+
+/// The policies of a namespace, with the highest priority first.
+#[derive(Debug, Default)]
+pub(crate) struct PolicySet {
+    pub(super) revision: u64,
+    ranked: Vec<Arc<CheckedPolicy>>,
+}
+
+impl PolicySet {
+    /// Compiles the policies that `before` does not have.
+    pub(super) fn new(stored: &NamespacePolicies, before: &Self) -> Result<Self, Refusal> {
+        let mut ranked = Vec::new();
+        for (name, (_, wire)) in &stored.by_name {
+            ranked.push(match before.named(name).filter(|it| it.wire == *wire) {
+                Some(known) => Arc::clone(known),
+                None => {
+                    let given = v1::QueuePolicy::decode(wire.clone()).map_err(unreadable)?;
+                    Arc::new(CheckedPolicy::new(given)?)
+                }
+            });
+        }
+        ranked.sort_by_key(|it| Reverse(it.given.priority));
+        let revision = stored.revision;
+        Ok(Self { revision, ranked })
+    }
+
+    pub(super) fn named(&self, name: &str) -> Option<&Arc<CheckedPolicy>> {
+        self.ranked.iter().find(|it| it.given.name == name)
+    }
+
+    pub(super) fn matching(&self, target: Target, name: &str) -> Vec<&v1::QueuePolicy> {
+        let matching = self.ranked.iter().filter(|it| it.matches(target, name));
+        matching.map(|it| &it.given).collect()
+    }
+
+    /// The settings that a client's queue should have. `present` are those that it has.
+    pub(super) fn settings(
+        &self,
+        address: &Address,
+        wire: &Bytes,
+        present: &DeclaredSpec,
+    ) -> Result<DeclaredSpec, Refusal> {
+        let Some((mut spec, flavour)) = declaration(wire, present) else {
+            return Ok(present.clone());
+        };
+        self.apply(address, flavour, &mut spec, |_, _, _| {});
+        let mut queue = topology::queue(address, &spec)?;
+        if flavour == QueueFlavour::Shared {
+            queue.rules.unused_ttl_ms = Some(GROUP_UNUSED_MS);
+        }
+        Ok(DeclaredSpec::Queue(queue))
+    }
+
+    /// Like `settings`, with the source of each value; `None` if no policy matches.
+    pub(super) fn explain(
+        &self,
+        address: &Address,
+        wire: &Bytes,
+        present: &DeclaredSpec,
+    ) -> Option<v1::GovernedQueue> {
+        let (mut spec, flavour) = declaration(wire, present)?;
+        let chosen = merge::chosen(&spec, flavour).fields();
+        let mut sources = sources_of(&spec, &[], Kind::Protocol, "");
+        for source in &mut sources {
+            if source.field.starts_with("alerts") || chosen.iter().any(|it| it.0 == source.field) {
+                source.set_kind(Kind::Declaration);
+            }
+        }
+        let mut applied = Vec::new();
+        self.apply(address, flavour, &mut spec, |spec, kind, policy| {
+            sources = sources_of(spec, &sources, kind, &policy.name);
+            applied.push(policy);
+        });
+        Some(v1::GovernedQueue {
+            policy: Some(*applied.first()?)
+                .filter(|it| it.defaults.is_some())
+                .cloned(),
+            effective: Some(spec),
+            sources,
+        })
+    }
+
+    /// Applies the defaults, the ceilings and the alerts, and calls `step` after each policy.
+    fn apply<'a>(
+        &'a self,
+        address: &Address,
+        flavour: QueueFlavour,
+        spec: &mut v1::QueueSpec,
+        mut step: impl FnMut(&v1::QueueSpec, Kind, &'a v1::QueuePolicy),
+    ) {
+        // A reply queue behaves the same in memory and in the catalogue.
+        if spec.owner.is_some() && home_of(address).is_some() {
+            return;
+        }
+        let matching = self.matching(flavour.target(), address.name());
+        let all = || matching.iter().copied();
+        if let Some((policy, given)) = all().find_map(|it| Some((it, it.defaults.as_ref()?))) {
+            merge::apply_defaults(spec, address, flavour, given);
+            step(spec, Kind::Policy, policy);
+        }
+        for (policy, given) in all().filter_map(|it| Some((it, it.ceilings.as_ref()?))) {
+            merge::apply_limits(spec, flavour, given);
+            step(spec, Kind::Ceiling, policy);
+        }
+        if let (None, Some(policy)) = (&spec.alerts, all().find(|it| it.alerts.is_some())) {
+            spec.alerts.clone_from(&policy.alerts);
+            step(spec, Kind::Policy, policy);
+        }
+    }
+}
+
+/// `None` for a promoted standby that a resource declared at its source.
+pub(super) fn declaration(
+    wire: &Bytes,
+    present: &DeclaredSpec,
+) -> Option<(v1::QueueSpec, QueueFlavour)> {
+    let object = v1::TopologyObject::decode(wire.clone()).ok();
+    let Spec::Queue(spec) = object.filter(|it| it.uid.is_empty())?.spec? else {
+        return None;
+    };
+    let flavour = match present {
+        DeclaredSpec::Queue(queue) if queue.rules.is_of_group() => QueueFlavour::Shared,
+        _ => QueueFlavour::of(&spec),
+    };
+    Some((spec, flavour))
+}
+
+/// The values of a declaration. A value that is not in `before` gets this kind and policy.
+fn sources_of(
+    spec: &v1::QueueSpec,
+    before: &[v1::SettingSource],
+    kind: Kind,
+    policy: &str,
+) -> Vec<v1::SettingSource> {
+    let fields = v1::PolicySettings::of(spec).fields().into_iter();
+    let fields = fields.chain(spec.alerts.iter().flat_map(v1::QueueAlerts::fields));
+    let source = |(field, value): (&str, String)| {
+        let same = before
+            .iter()
+            .find(|it| it.field == field && it.value == value);
+        same.cloned().unwrap_or_else(|| v1::SettingSource {
+            field: field.to_owned(),
+            value,
+            kind: kind.into(),
+            policy: policy.to_owned(),
+        })
+    };
+    fields.map(source).collect()
+}

@@ -1,0 +1,11 @@
+{{- $cluster := dict "clusterRef" (dict "name" (include "cluster.name" .)) }}
+{{- range $name, $spec := .Values.queuePolicies }}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: QueuePolicy
+metadata:
+  name: {{ $name }}
+  {{- include "cluster.metadata" $ | nindent 2 }}
+spec:
+  {{- include "cluster.spec" (merge (dict) (default (dict) $spec) $cluster) | nindent 2 }}
+{{- end }}

@@ -1,0 +1,176 @@
+//! The settings of policies as text, the same for the command line and the web UI.
+
+use std::time::Duration;
+
+use crate::DELIVERIES_UNLIMITED;
+use crate::v1::queue_policy::Target;
+use crate::v1::queue_rules::Overflow;
+use crate::v1::queue_spec::DeadLetter;
+use crate::v1::setting_source::Kind;
+use crate::v1::topology_object::Spec;
+use crate::v1::{
+    DeclaredBy, DescribeResponse, PolicySettings, QueueAlerts, QueuePolicy, QueueSpec,
+    SettingSource,
+};
+
+impl PolicySettings {
+    /// The part of a declaration that policies can change.
+    #[must_use]
+    pub fn of(spec: &QueueSpec) -> Self {
+        let (rules, limits) = (
+            spec.rules.unwrap_or_default(),
+            spec.limits.unwrap_or_default(),
+        );
+        Self {
+            ttl: rules.ttl,
+            max_messages: limits.max_messages,
+            max_bytes: limits.max_bytes,
+            max_deliveries: spec.delivery.unwrap_or_default().max_deliveries,
+            unused_ttl: spec.unused_ttl,
+            bury_expired: rules.bury_expired,
+            overflow: Some(rules.overflow),
+            dead_letter: spec.dead_letter.clone(),
+        }
+    }
+
+    /// The fields that are set, by their names in YAML.
+    #[must_use]
+    pub fn fields(&self) -> Vec<(&'static str, String)> {
+        let count = |count: u64| (count > 0).then(|| count.to_string());
+        let deliveries = match self.max_deliveries {
+            DELIVERIES_UNLIMITED => Some("no limit".to_owned()),
+            limit => count(limit.into()),
+        };
+        let overflow = self.overflow.and_then(|it| Overflow::try_from(it).ok());
+        let all = [
+            ("expiry.after", self.ttl.map(span)),
+            (
+                "expiry.action",
+                self.bury_expired.then(|| "DeadLetter".to_owned()),
+            ),
+            ("limits.maxMessages", count(self.max_messages)),
+            ("limits.maxBytes", count(self.max_bytes)),
+            ("limits.overflow", overflow.map(|it| format!("{it:?}"))),
+            ("delivery.maxDeliveries", deliveries),
+            ("deadLetter", self.dead_letter.as_ref().map(target)),
+            ("unusedTTL", self.unused_ttl.map(span)),
+        ];
+        all.into_iter()
+            .filter_map(|(name, value)| Some((name, value?)))
+            .collect()
+    }
+}
+
+impl QueueAlerts {
+    /// The fields that are set, by their names in YAML.
+    #[must_use]
+    pub fn fields(&self) -> Vec<(&'static str, String)> {
+        let disabled: Vec<&str> = self.disabled().map(|it| it.name()).collect();
+        let all = [
+            ("alerts.oldest", self.oldest.map(span)),
+            (
+                "alerts.backlog",
+                (self.backlog > 0).then(|| self.backlog.to_string()),
+            ),
+            (
+                "alerts.disabled",
+                (!disabled.is_empty()).then(|| disabled.join(" ")),
+            ),
+        ];
+        all.into_iter()
+            .filter_map(|(name, value)| Some((name, value?)))
+            .collect()
+    }
+}
+
+impl QueuePolicy {
+    /// A short text for each setting, such as `expiry.after at most 1h`.
+    #[must_use]
+    pub fn setting_texts(&self) -> Vec<String> {
+        let defaults = self.defaults.iter().flat_map(PolicySettings::fields);
+        let given = defaults.chain(self.alerts.iter().flat_map(QueueAlerts::fields));
+        let given = given.map(|(name, value)| format!("{name} {value}"));
+        let ceilings = self.ceilings.iter().flat_map(PolicySettings::fields);
+        given
+            .chain(ceilings.map(|(name, value)| format!("{name} at most {value}")))
+            .collect()
+    }
+
+    /// `resource`, `file` or `client`.
+    #[must_use]
+    pub fn owner_text(&self) -> &'static str {
+        match self.declared_by() {
+            DeclaredBy::Resource => "resource",
+            DeclaredBy::File => "file",
+            DeclaredBy::Client | DeclaredBy::Unspecified => "client",
+        }
+    }
+
+    /// What the policy applies to, in words.
+    #[must_use]
+    pub fn target_text(&self) -> &'static str {
+        match self.apply_to() {
+            Target::Queues => "queues",
+            Target::ClassicQueues => "classic queues",
+            Target::QuorumQueues => "quorum queues",
+            Target::Groups => "consumer groups",
+        }
+    }
+}
+
+impl DescribeResponse {
+    /// The settings of a queue that are in force: its declaration, with what policies make of it.
+    #[must_use]
+    pub fn effective_queue(&self) -> Option<&QueueSpec> {
+        let Spec::Queue(declared) = self.declared.as_ref()?.spec.as_ref()? else {
+            return None;
+        };
+        self.governed
+            .as_ref()
+            .map_or(Some(declared), |it| it.effective.as_ref())
+    }
+}
+
+impl SettingSource {
+    /// Where the value comes from, in words.
+    #[must_use]
+    pub fn origin_text(&self) -> String {
+        match self.kind() {
+            Kind::Protocol => "default of the protocol".to_owned(),
+            Kind::Declaration => "declaration".to_owned(),
+            Kind::Policy => format!("policy {}", self.policy),
+            Kind::Ceiling => format!("ceiling of policy {}", self.policy),
+        }
+    }
+}
+
+fn span(wire: prost_types::Duration) -> String {
+    let millis = Duration::try_from(wire).unwrap_or_default().as_millis();
+    let units = [(3_600_000, "h"), (60_000, "m"), (1_000, "s")];
+    match units
+        .iter()
+        .find(|it| millis > 0 && millis.is_multiple_of(it.0))
+    {
+        Some((size, unit)) => format!("{}{unit}", millis / size),
+        None => format!("{millis}ms"),
+    }
+}
+
+fn target(dead: &DeadLetter) -> String {
+    let target = match (dead.queue.as_str(), dead.topic.as_str()) {
+        _ if dead.drop => "dropped",
+        _ if dead.by_subject => "the queue that the subject names",
+        ("", "") => "its own dead-letter queue",
+        ("", address) | (address, _) => address,
+    };
+    let limits = dead.limits.unwrap_or_default();
+    let limits = [
+        (limits.max_messages, "messages"),
+        (limits.max_bytes, "bytes"),
+    ];
+    let limits = limits.iter().filter(|it| it.0 > 0);
+    let mut parts = vec![target.to_owned()];
+    parts.extend(limits.map(|(count, unit)| format!("up to {count} {unit}")));
+    parts.extend(dead.subject.iter().map(|it| format!("with subject {it}")));
+    parts.join(" ")
+}
