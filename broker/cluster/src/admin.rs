@@ -5,6 +5,8 @@ pub(crate) mod backups;
 pub(crate) mod describe;
 pub(crate) mod groups;
 pub(crate) mod health;
+pub(crate) mod link_source;
+mod links;
 pub(crate) mod manage;
 pub(crate) mod overview;
 pub(crate) mod redrive;

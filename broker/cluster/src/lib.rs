@@ -28,6 +28,7 @@ pub use admin::health::{
     ActivityDetail, Watched, WatchedName, WatchedNamespace, WatchedObject, WatchedShard,
     add_activity,
 };
+pub use admin::link_source::LinkStream;
 pub use admin::manage::Purged;
 pub use api::cluster::Cluster;
 #[cfg(feature = "test-util")]

@@ -21,6 +21,7 @@
 //! - `activity`: what a leader counts for each queue, and the clients that consume
 //! - `marks`: what messages ask of a queue
 //! - `backups`: one moment across all shards, and the records of backups
+//! - `mirrors`: both sides of a link between clusters
 //! - `catalogue`: the node's view of the catalogue, and the placement of replicas
 //! - `peers`: calls to other nodes, leaders of shards, and snapshots in transit
 //! - `node`: the state that all of these share, the start of a node, its options and counters
@@ -45,6 +46,7 @@ mod last_values;
 mod live;
 mod marks;
 mod mirror_check;
+mod mirrors;
 mod node;
 mod peers;
 mod pumps;
@@ -139,6 +141,9 @@ pub use millrace_engine::{Exit, ExitCounts, FailurePolicy, RETRY_DELAY_MS_MAX};
 pub use millrace_replica::{Lane, Role, ShardMessage};
 pub use millrace_storage::{Area, Cluster, PackedBatch, Times, TimesSeen};
 pub use mirror_check::check_mirrored;
+pub use mirrors::{
+    LINK_FRAME_BYTES, LinkEndpoint, LinkFrames, LinkPull, LinkRight, LinkRights, LinkTransport,
+};
 pub use node::leader_wait::is_elsewhere;
 pub use node::levels::check_level;
 pub use node::options::{

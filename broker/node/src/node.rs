@@ -31,6 +31,7 @@ use crate::host::Host;
 use crate::host::clock::{TimeOfDay, WallClock};
 use crate::last_values::{ReadBarriers, ValueKeeper};
 use crate::live::LiveState;
+use crate::mirrors::Mirrors;
 use crate::peers::Peers;
 use crate::pumps::Pumps;
 use crate::shards::slots::Slots;
@@ -59,6 +60,7 @@ pub(super) struct Node {
     pub(super) catalogue: LocalCatalogue,
     pub(super) peers: Peers,
     pub(super) backups: Backups,
+    pub(super) mirrors: Mirrors,
     pub(super) figures: Figures,
     pub(super) load_meter: LoadMeter,
     /// Whether all effects are dropped, for tests.

@@ -23,6 +23,7 @@ pub mod fuzz;
 mod http;
 mod lifecycle;
 mod link_dialer;
+mod link_transport;
 mod listeners;
 mod memory;
 mod mesh;

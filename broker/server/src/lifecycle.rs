@@ -158,6 +158,7 @@ impl Server {
         crate::state_memory::start(&broker, config.memory_limit, &pages);
         certificates.follow(&pages);
         let services = services(&cluster, &metrics, memory_limit(&config), &listeners.others);
+        crate::link_transport::start(&broker, &services, &config);
         let front = Front::new(&services);
         calls.open(&front, ports);
         let place = (&broker, &guard, seat.as_ref());

@@ -293,6 +293,19 @@ impl AuthLayer {
             .unwrap_or_default()
     }
 
+    /// Counts what a link stores. The source has limited its rate.
+    ///
+    /// # Errors
+    /// `QUOTA_EXCEEDED`.
+    #[crate::boxed]
+    pub async fn charge_mirrored(&self, address: &Address, bytes: u64) -> Result<(), Refusal> {
+        if bytes == 0 || !self.has_quotas() {
+            return Ok(());
+        }
+        let keep = |book: &mut QuotaBook, known| book.keep(address.namespace(), bytes, known);
+        self.quotas().decide(WAIT_MAX, keep).await
+    }
+
     /// False if no publish has to be charged.
     pub(crate) fn has_quotas(&self) -> bool {
         self.quotas().are_enforced()

@@ -7,6 +7,7 @@ mod committer;
 mod consumer;
 mod credit;
 mod groups;
+mod link_source;
 mod live;
 mod messages;
 mod monitor;
@@ -37,6 +38,7 @@ use millrace_proto::v1::admin_server::AdminServer;
 use millrace_proto::v1::client_sessions_server::ClientSessionsServer;
 use millrace_proto::v1::committer_server::CommitterServer;
 use millrace_proto::v1::groups_server::GroupsServer;
+use millrace_proto::v1::link_source_server::LinkSourceServer;
 use millrace_proto::v1::live_server::LiveServer;
 use millrace_proto::v1::messages_server::MessagesServer;
 use millrace_proto::v1::monitor_server::MonitorServer;
@@ -93,6 +95,9 @@ pub fn client_routes(front: &Front) -> Routes {
             front.clone(),
         )))
         .add_service(TransactionsServer::new(transactions))
+        .add_service(LinkSourceServer::new(link_source::LinkSourceService(
+            front.clone(),
+        )))
         .add_service(MonitorServer::new(monitor::MonitorService(front.clone())))
         .add_service(PoliciesServer::new(policies::PoliciesService(
             front.clone(),

@@ -6,7 +6,7 @@ mod packed;
 use std::io;
 use std::sync::Arc;
 
-use millrace_storage::{Action, Limits, ReadError, Store, StoredRecord};
+use millrace_storage::{Action, Limits, ReadError, Store, StoredRecord, Stretch};
 use millrace_types::{ErrorCode, LogId, Offset, Refusal, ShardId, Wall};
 
 use super::readers::Readers;
@@ -87,14 +87,7 @@ impl Bodies {
         if from >= end {
             return Ok(Vec::new());
         }
-        let found = if self.store.begins_resident(log, from) {
-            self.store.read_stretch(log, from, limits)
-        } else {
-            self.on_disk(move |store| store.read_stretch(log, from, limits))
-                .await
-                .flatten()
-        };
-        let found = found.inspect_err(|error| self.note(error))?;
+        let found = self.stretch(log, from, limits).await?;
         let mut records = match found.packed.is_empty() {
             true => found.records,
             false => Box::pin(self.unpack(log, found, limits)).await?,
@@ -103,6 +96,23 @@ impl Bodies {
         records.retain(|record| record.offset < end);
         records.truncate(fitting(records.iter().map(bytes)));
         Ok(records)
+    }
+
+    /// Reads messages and packed batches as they are stored, also those that are not applied yet.
+    pub(crate) async fn stretch(
+        &self,
+        log: LogId,
+        from: Offset,
+        limits: Limits,
+    ) -> Result<Stretch, ReadError> {
+        let found = if self.store.begins_resident(log, from) {
+            self.store.read_stretch(log, from, limits)
+        } else {
+            self.on_disk(move |store| store.read_stretch(log, from, limits))
+                .await
+                .flatten()
+        };
+        found.inspect_err(|error| self.note(error))
     }
 
     /// The offset of the first message of a partition that was stored at `wall` or later.

@@ -128,6 +128,7 @@ pub(crate) fn start(
         values: Default::default(),
         barriers: Default::default(),
         backups: Default::default(),
+        mirrors: Default::default(),
         peers: Peers::new(network, snapshots),
         figures: Figures::default(),
         load_meter: LoadMeter::new(now),

@@ -205,6 +205,8 @@ pub(crate) enum Question {
     Transaction(ShardId, Box<transacting::TransactionCall>),
     /// A question of a commit to the leader of a shard. Answer: `()`.
     Commit(ShardId, crate::commits::calls::CommitCall),
+    /// A call for a link between clusters. Answer: `Bytes`, the encoded reply.
+    Mirror(ShardId, crate::mirrors::wire::ShardCall),
 }
 
 impl Question {
@@ -215,6 +217,7 @@ impl Question {
             Self::Configure { commands, .. } => commands.iter().filter_map(Command::needs).max(),
             Self::Catalogue(command) => command.needs(),
             Self::Commit(..) => Some(millrace_engine::commit::NEEDS),
+            Self::Mirror(..) => Some(crate::mirrors::NEEDS),
             Self::Offer { .. } => Some(crate::inboxes::NEEDS),
             Self::Sessions { .. } => Some(crate::client_sessions::NEEDS),
             Self::Transaction(..) => Some(millrace_engine::transaction::NEEDS),

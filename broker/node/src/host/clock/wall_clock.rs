@@ -70,7 +70,7 @@ pub(super) struct Leap {
 /// The time of day, and how far it can be trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TimeOfDay {
-    pub(super) wall: Wall,
+    pub(crate) wall: Wall,
     /// The time of the system's clock when the node started.
     pub(super) started: Wall,
     /// Whether the system's clock has kept its time for long enough to remove messages that aged

@@ -61,6 +61,7 @@ impl Node {
                 encoded(self.answer_session_call(shard, call, body).await)
             }
             Question::Transaction(shard, call) => encoded(self.transact_here(shard, *call).await),
+            Question::Mirror(shard, call) => encoded(self.answer_for_link(shard, call).await),
             Question::Standing => encoded(Ok(self.standing_here().await)),
             Question::Loads => encoded(Ok(self.loads_here())),
             Question::HandOver { shard, to } => encoded(self.take_hand_over(shard, to).await),

@@ -1,0 +1,141 @@
+//! Links between clusters. The receiver's catalogue leader drives each link, and any node of the
+//! source answers. All that has to last is in the catalogue and the shards, so a driver can be
+//! lost at any point and started again. The source keeps nothing for a link, and never waits.
+
+mod book;
+mod driver;
+mod following;
+mod orders;
+mod promoting;
+mod pulling;
+mod reading;
+mod remote;
+mod rounds;
+mod serving;
+mod shard_calls;
+mod status;
+pub(crate) mod wire;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use millrace_engine::Needs;
+use millrace_engine::catalogue::LinkCommand;
+use millrace_engine::group::GroupName;
+use millrace_engine::mirror::LINKS_LEVEL;
+use millrace_types::{Address, ErrorCode, Refusal};
+use tokio::sync::watch;
+
+use crate::catalogue::view::CatalogueView;
+use crate::node::Node;
+use crate::node::options::RETRY_AFTER_MS;
+
+pub use serving::{LINK_FRAME_BYTES, LinkPull};
+
+pub(crate) const NEEDS: Needs = Needs {
+    level: LINKS_LEVEL,
+    field: "a link between clusters",
+};
+/// How long a change of roles may take to reach the shards, with an election.
+const APPLIED_WITHIN: Duration = Duration::from_secs(5);
+
+/// The frames of a pull, each from [`LinkPull::next_frame`] at the source.
+pub type LinkFrames = BoxStream<'static, Result<Bytes, Refusal>>;
+
+/// Where a link's source is reached.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LinkEndpoint {
+    /// Name of the link, which chooses the credentials.
+    pub link: String,
+    /// As the link has stored it.
+    pub address: String,
+}
+
+/// What a receiver needs from outside the node. The node limits the time of each call.
+pub trait LinkTransport: Send + Sync + 'static {
+    /// Has any node of the source run `Broker::answer_link`.
+    fn call(&self, to: LinkEndpoint, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>>;
+
+    /// Has any node of the source run `Broker::serve_pull`, and read ahead within a window.
+    fn pull(&self, to: LinkEndpoint, request: Bytes) -> BoxFuture<'_, Result<LinkFrames, Refusal>>;
+
+    /// Checks the namespace's quota for more bytes, and counts them as memory until the result is
+    /// dropped.
+    fn admit(&self, _to: Address, _bytes: u64) -> BoxFuture<'_, Result<Box<dyn Send>, Refusal>> {
+        Box::pin(async { Ok(Box::new(()) as Box<dyn Send>) })
+    }
+}
+
+/// A permission that a receiver needs at its source.
+#[derive(Clone, Debug)]
+pub enum LinkRight {
+    /// To copy an object.
+    Browse(Address),
+    /// To stop an object, or let it serve again.
+    Manage(Address),
+    /// To copy the offsets of a group.
+    BrowseGroup(GroupName),
+}
+
+/// The permissions of the caller of a source.
+pub trait LinkRights: Send + Sync {
+    /// Fails if that cannot be decided now, or the caller's credential has ended.
+    fn has(&self, right: LinkRight) -> BoxFuture<'_, Result<bool, Refusal>>;
+}
+
+/// The node's part in the links of its cluster.
+#[derive(Default)]
+pub(crate) struct Mirrors {
+    transport: OnceLock<Arc<dyn LinkTransport>>,
+    /// The links that this node drives, by epoch.
+    books: watch::Sender<BTreeMap<u64, book::SharedBook>>,
+}
+
+impl Node {
+    fn known_view(&self) -> Arc<CatalogueView> {
+        self.catalogue.view.borrow().clone()
+    }
+
+    /// Returns the topology revision with the change.
+    async fn order_link(&self, command: LinkCommand) -> Result<u64, Refusal> {
+        let ordered = self.awaiting_leader(|| self.order_catalogue(command.clone().into()));
+        self.in_time(Duration::ZERO, ordered).await
+    }
+
+    /// Waits until all shards have applied a revision.
+    async fn await_roles(&self, revision: u64) -> Result<(), Refusal> {
+        let mut views = self.catalogue.view.subscribe();
+        let applied = async {
+            let is_applied = |view: &Arc<CatalogueView>| view.applied_revision() >= revision;
+            Ok(views.wait_for(is_applied).await.is_ok())
+        };
+        let late = "not every shard has applied the change";
+        self.limited(APPLIED_WITHIN, late, applied).await.map(drop)
+    }
+
+    async fn limited<T>(
+        &self,
+        limit: Duration,
+        late: &str,
+        work: impl Future<Output = Result<T, Refusal>>,
+    ) -> Result<T, Refusal> {
+        tokio::select! {
+            biased;
+            done = work => done,
+            () = self.host.sleep(limit) => Err(not_yet(format!("{late} within {limit:?}"))),
+        }
+    }
+}
+
+/// The refusal of a step that is tried again.
+fn not_yet(why: impl Into<String>) -> Refusal {
+    Refusal::new(ErrorCode::ShardUnavailable, why).retry_after_millis(RETRY_AFTER_MS)
+}
+
+fn invalid(why: impl Into<String>) -> Refusal {
+    Refusal::new(ErrorCode::InvalidArgument, why)
+}

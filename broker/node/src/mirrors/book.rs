@@ -1,0 +1,151 @@
+//! What the driver of a link knows. Its tasks meet here, and the status is made of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use millrace_engine::catalogue::{SourceObject, Topology};
+use millrace_engine::mirror::MirrorFault;
+use millrace_types::{Address, LogId, Offset, ShardId, Wall};
+use tokio::sync::watch;
+
+use super::wire::LogSize;
+
+pub(super) type SharedBook = watch::Sender<LinkBook>;
+/// The source's objects, each with the reason if it is not copied.
+pub(super) type ObjectHalts = BTreeMap<Address, Option<Halt>>;
+
+#[derive(Debug, Default)]
+pub(super) struct LinkBook {
+    /// `None` until the source has been examined.
+    pub(super) objects: Option<ObjectHalts>,
+    /// The logs that are copied, by their ids here.
+    pub(super) logs: BTreeMap<LogId, LogCopy>,
+    /// The source's topology revision that `objects` includes.
+    pub(super) revision: Option<u64>,
+    /// Why objects cannot be followed.
+    pub(super) source_problem: Option<String>,
+    /// Why rounds or the promotion do not get on.
+    pub(super) round_problem: Option<String>,
+    pub(super) contact: Option<Wall>,
+    /// The start of the last pass that has ended.
+    pub(super) synced: Wall,
+    /// The start of the last round that has ended.
+    pub(super) progressed: Wall,
+    /// Number of appends that have left a hole in a queue.
+    pub(super) holes: u64,
+    pub(super) rounds: u64,
+    pub(super) rounds_at_limit: u64,
+    pub(super) busy_groups: BTreeSet<String>,
+}
+
+/// A log of the source, and its mirror.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LogPair {
+    /// For an implicit dead-letter queue, that of its queue.
+    pub(super) address: Arc<Address>,
+    /// The partition's number; 0 for a queue, and 1 for its dead letters.
+    pub(super) index: u32,
+    pub(super) there: (ShardId, LogId),
+    pub(super) here: (ShardId, LogId),
+}
+
+#[derive(Debug)]
+pub(super) struct LogCopy {
+    pub(super) pair: LogPair,
+    /// The mirror has all below this offset of the source's `life`.
+    pub(super) end: Offset,
+    pub(super) life: Option<u64>,
+    pub(super) source: LogSize,
+    pub(super) lost: u64,
+    /// Why the last attempt to copy has failed.
+    pub(super) problem: Option<String>,
+}
+
+/// Why an object is not copied.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Halt {
+    /// Set if only a new copy helps.
+    pub(super) fault: Option<MirrorFault>,
+    pub(super) text: String,
+    /// By `LogPair::index`.
+    pub(super) only_here: Vec<(u32, Range<Offset>)>,
+}
+
+impl Halt {
+    pub(super) fn because(text: String) -> Self {
+        Self {
+            text,
+            ..Self::default()
+        }
+    }
+}
+
+impl LogPair {
+    /// The logs that an object has on both sides.
+    pub(super) fn all_of(object: &SourceObject, here: &Topology) -> Vec<Self> {
+        let address = Arc::new(object.declared.address.clone());
+        let both = object.logs.iter().copied().zip(here.logs(&address));
+        let pair = |((there, here), index)| Self {
+            address: Arc::clone(&address),
+            index,
+            there,
+            here,
+        };
+        both.zip(0..).map(pair).collect()
+    }
+
+    /// The partitions that only this cluster has.
+    pub(super) fn beyond(object: &SourceObject, here: &Topology) -> Vec<Self> {
+        let (address, there) = (
+            Arc::new(object.declared.address.clone()),
+            Default::default(),
+        );
+        let own = here
+            .logs(&address)
+            .into_iter()
+            .zip(0..)
+            .skip(object.logs.len());
+        own.map(|(here, index)| Self {
+            address: Arc::clone(&address),
+            index,
+            there,
+            here,
+        })
+        .collect()
+    }
+}
+
+impl LogCopy {
+    /// An upper bound where the source's log has gaps.
+    pub(super) fn lag(&self) -> u64 {
+        self.end.until(self.source.end).min(self.source.messages)
+    }
+}
+
+impl LinkBook {
+    pub(super) fn pairs(&self) -> Vec<LogPair> {
+        self.logs.values().map(|it| it.pair.clone()).collect()
+    }
+
+    /// Keeps what is known of the logs that stay.
+    pub(super) fn set_pairs(&mut self, pairs: Vec<LogPair>) {
+        let mut before = std::mem::take(&mut self.logs);
+        for pair in pairs {
+            let known = before.remove(&pair.here.1).filter(|it| it.pair == pair);
+            let copy = known.unwrap_or_else(|| LogCopy {
+                pair,
+                end: Offset::default(),
+                life: None,
+                source: LogSize::default(),
+                lost: 0,
+                problem: None,
+            });
+            self.logs.insert(copy.pair.here.1, copy);
+        }
+    }
+
+    pub(super) fn first_halt(&self) -> Option<&Halt> {
+        self.objects.as_ref()?.values().flatten().next()
+    }
+}

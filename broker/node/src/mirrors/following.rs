@@ -1,0 +1,245 @@
+//! Compares the objects of both sides, declares mirrors, and keeps a pull running for their logs.
+//! Deletes nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use millrace_engine::catalogue::{LinkCommand, SourceObject, Topology};
+use millrace_engine::mirror::{MirrorFacts, MirrorFault};
+use millrace_types::{Address, ErrorCode, Refusal, Wall};
+use tokio_util::sync::DropGuard;
+
+use super::book::{Halt, LogPair, ObjectHalts};
+use super::driver::LinkDriver;
+use super::not_yet;
+use super::remote::{RemoteSource, sliced};
+use super::wire::{ObjectPage, OfferedObject, SourceCall};
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Permissions and the messages of stopped objects change without a revision.
+const COMPARE_EVERY: Duration = Duration::from_secs(10);
+const COMPARE_PAUSE: Duration = Duration::from_millis(50);
+/// Upper bound of the proposals that a driver makes at a time for objects or progress.
+pub(super) const PROPOSALS_MAX: usize = 64;
+
+#[derive(Default)]
+struct FollowedObjects {
+    /// As the catalogue was last told.
+    told: BTreeMap<Address, SourceObject>,
+    pulls: BTreeMap<Vec<LogPair>, DropGuard>,
+    /// This cluster's revision at the last comparison, and its time.
+    compared: Option<(u64, Instant)>,
+}
+
+impl RemoteSource {
+    /// Finds the objects that cannot follow their source.
+    pub(super) async fn compare(&self, offer: &ObjectPage) -> Result<ObjectHalts, Refusal> {
+        let view = self.node.current_view().await?;
+        let (topology, mut pairs, mut halts) = (view.topology()?, Vec::new(), ObjectHalts::new());
+        let mut beyond = Vec::new();
+        for offered in &offer.objects {
+            let halt = unfit(offered).map(Halt::because);
+            if halt.is_none() {
+                pairs.extend(LogPair::all_of(&offered.object, topology));
+                beyond.extend(LogPair::beyond(&offered.object, topology));
+            }
+            halts.insert(offered.object.declared.address.clone(), halt);
+        }
+        let there = self.facts(&pairs).await?;
+        pairs.extend(beyond);
+        let here = self.node.own_facts(&pairs).await;
+        let cluster = self.node.cluster_id();
+        for pair in &pairs {
+            let address = &*pair.address;
+            let Some(own) = here.get(&pair.here.1) else {
+                if self.is_mirror(topology, address) {
+                    // Its shard checks each append again, and the others need not wait for it.
+                    continue;
+                }
+                return Err(not_yet(format!("the shard of {address} has not answered")));
+            };
+            let checked = match (own.role.mirror(), there.get(&pair.there.1)) {
+                (Some(known), _) if known.cluster != offer.cluster => {
+                    Err(MirrorFault::SourceReplaced)
+                }
+                (_, Some(source)) => own.check_source(&source.mark, &cluster),
+                (_, None) if own.is_unused => Ok(()),
+                (Some(_), None) => Err(MirrorFault::SourceReplaced),
+                (None, None) => Err(MirrorFault::Diverged(own.mark.first)),
+            };
+            if let Err(fault) = checked {
+                let halt = halts.entry(address.clone()).or_default();
+                add_fault(halt.get_or_insert_default(), pair, own, fault);
+            }
+        }
+        Ok(halts)
+    }
+
+    fn is_mirror(&self, topology: &Topology, address: &Address) -> bool {
+        let source = topology.role(address).and_then(|it| it.mirror());
+        source.is_some_and(|it| it.epoch == self.link.epoch)
+    }
+
+    /// Records the source's id, and the time up to which all has arrived.
+    pub(super) async fn record(&self, cluster: &str, synced_at: Wall) -> Result<u64, Refusal> {
+        let (name, source_cluster) = (self.link.name.clone(), cluster.to_owned());
+        self.node
+            .order_link(LinkCommand::Note {
+                name,
+                source_cluster,
+                synced_at,
+            })
+            .await
+    }
+}
+
+impl LinkDriver {
+    pub(super) async fn follow(self: Arc<Self>) {
+        let mut followed = FollowedObjects::default();
+        loop {
+            let problem = self
+                .follow_once(&mut followed)
+                .await
+                .err()
+                .map(|it| it.message);
+            let has_failed = problem.is_some();
+            self.book.send_modify(|book| {
+                if let (None, Some(why)) = (&book.source_problem, &problem) {
+                    tracing::warn!(link = self.source.link.name, why, "a link cannot follow");
+                }
+                book.source_problem = problem;
+            });
+            self.node.host.sleep(COMPARE_PAUSE).await;
+            tokio::select! {
+                biased;
+                () = self.doubt.notified(), if !has_failed => followed.compared = None,
+                () = self.node.host.sleep(LOOK_EVERY) => {}
+            }
+        }
+    }
+
+    async fn follow_once(self: &Arc<Self>, followed: &mut FollowedObjects) -> Result<(), Refusal> {
+        if let Some((own, at)) = followed.compared.take()
+            && own == self.node.known_view().revision()
+            && self.node.host.now() < at + COMPARE_EVERY
+        {
+            let revision = self.source.call(SourceCall::Revision).await?;
+            self.book.send_modify(|it| it.contact = Some(self.now()));
+            if self.book.borrow().revision == Some(revision) {
+                followed.compared = Some((own, at));
+                return Ok(());
+            }
+        }
+        let own = self.node.known_view().revision();
+        let offer = self.source.describe().await?;
+        self.book.send_modify(|it| it.contact = Some(self.now()));
+        if self.source.link.source_cluster.is_empty() {
+            // The next driver has the id.
+            return self
+                .source
+                .record(&offer.cluster, Wall::default())
+                .await
+                .map(drop);
+        }
+        let mut halts = self.source.compare(&offer).await?;
+        if self.declare(&offer, &mut halts, followed).await? {
+            followed.told.clear();
+            self.declare(&offer, &mut halts, followed).await?;
+        }
+        let (view, mut pairs) = (self.node.current_view().await?, Vec::new());
+        followed
+            .told
+            .retain(|address, _| halts.get(address) == Some(&None));
+        for object in followed.told.values() {
+            pairs.extend(LogPair::all_of(object, view.topology()?));
+        }
+        let slices = sliced(&pairs, |it| it.there.0);
+        self.book.send_modify(|book| {
+            book.set_pairs(pairs);
+            (book.objects, book.revision) = (Some(halts), Some(offer.revision));
+        });
+        let mut before = std::mem::take(&mut followed.pulls);
+        for (shard, pairs) in slices {
+            let start = || self.spawn(Box::pin(Arc::clone(self).pull(shard, pairs.clone())));
+            let pull = before.remove(&pairs).unwrap_or_else(start);
+            followed.pulls.insert(pairs, pull);
+        }
+        followed.compared = Some((own, self.node.host.now()));
+        Ok(())
+    }
+
+    /// Tells the catalogue of new and changed objects. True if an exchange is new, so that others
+    /// may lack their bindings to it.
+    async fn declare(
+        &self,
+        offer: &ObjectPage,
+        halts: &mut ObjectHalts,
+        followed: &mut FollowedObjects,
+    ) -> Result<bool, Refusal> {
+        let (view, link) = (self.node.known_view(), &self.source.link);
+        let (topology, mut changed, mut has_new_exchange) = (view.topology()?, Vec::new(), false);
+        // Topics come last in an offer, and have to be declared first.
+        for OfferedObject { object, .. } in offer.objects.iter().rev() {
+            let address = &object.declared.address;
+            let is_told = followed.told.get(address) == Some(object)
+                && self.source.is_mirror(topology, address);
+            if !is_told && halts.get(address) == Some(&None) {
+                changed.push(object);
+            }
+        }
+        for some in changed.chunks(PROPOSALS_MAX) {
+            let mut orders = Vec::new();
+            for object in some {
+                orders.push(self.node.order_link(LinkCommand::Follow {
+                    name: link.name.clone(),
+                    epoch: link.epoch,
+                    object: Box::new(SourceObject::clone(object)),
+                    anew: false,
+                }));
+            }
+            for (done, object) in join_all(orders).await.into_iter().zip(some) {
+                let address = object.declared.address.clone();
+                match done {
+                    Ok(_) => {
+                        has_new_exchange |=
+                            object.logs.is_empty() && view.lookup(&address).is_none();
+                        followed.told.insert(address, SourceObject::clone(object));
+                    }
+                    Err(it) if it.code.is_retryable() && it.code != ErrorCode::LimitReached => {
+                        followed.told.clear();
+                        return Err(it);
+                    }
+                    Err(it) => drop(halts.insert(address, Some(Halt::because(it.message)))),
+                }
+            }
+        }
+        Ok(has_new_exchange)
+    }
+}
+
+/// Why an object cannot be copied, whatever this cluster has.
+fn unfit(offered: &OfferedObject) -> Option<String> {
+    let address = &offered.object.declared.address;
+    if offered.object.role.mirror().is_some() {
+        return Some(format!(
+            "{address} is a mirror at the source; link to the original"
+        ));
+    }
+    let outside = offered.outside.as_ref()?;
+    Some(format!(
+        "{address} needs {outside}, which the link's patterns leave out"
+    ))
+}
+
+fn add_fault(halt: &mut Halt, pair: &LogPair, own: &MirrorFacts, fault: MirrorFault) {
+    (halt.fault, halt.text) = (Some(fault), fault.refusal(&pair.address).message);
+    let start = match fault {
+        MirrorFault::Diverged(start) => start.max(own.mark.first),
+        MirrorFault::SourceReplaced | MirrorFault::TombstoneMissed => own.mark.first,
+    };
+    if start < own.end {
+        halt.only_here.push((pair.index, start..own.end));
+    }
+}

@@ -1,0 +1,346 @@
+//! Applies the progress of the source's consumers: settlements, and the cursors of bindings and
+//! groups. A round reads it, waits until all that these consumers have published has arrived, and
+//! only then applies it. So a forced promotion repeats work, and does not miss it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{join_all, try_join, try_join_all};
+use millrace_engine::group::{CURSOR_TEXT_BYTES_MAX, GroupCursor, GroupName};
+use millrace_engine::mirror::{GroupProgress, MirrorChange, ProgressPage, QueueProgress};
+use millrace_engine::outcome::Outcome;
+use millrace_types::{Address, ErrorCode, LogId, Offset, Refusal, ShardId, Wall, mutant};
+use serde::Serialize;
+
+use super::book::{LinkBook, LogPair};
+use super::driver::LinkDriver;
+use super::following::PROPOSALS_MAX;
+use super::remote::{FactsByLog, GATHERED_BYTES_MAX, named, sliced};
+use super::wire::{FlushFor, GroupPage, LogSize, NamedLogs, QueuePage, SourceCall, encoded_bytes};
+use super::{invalid, not_yet};
+
+/// Work is missed only if it escapes the copying in this many queues within one round.
+const PASSES_MAX: usize = 8;
+/// While a pass waits, the source's ends are read at this interval for the status.
+const MEASURE_EVERY: Duration = Duration::from_secs(1);
+/// Interval at which the catalogue learns of the lag, for the next driver.
+const RECORD_EVERY_MS: u64 = 30_000;
+/// Unchanged progress is applied again at this interval, which keeps idle groups from expiring.
+const REFRESH_EVERY_MS: u64 = 600_000;
+const BUSY_GROUPS_MAX: usize = 100;
+
+/// What earlier rounds have applied, so that idle objects cost no entries.
+#[derive(Default)]
+pub(super) struct AppliedProgress {
+    changes: BTreeMap<ProgressKey, MirrorChange>,
+    refreshed: Wall,
+    recorded: Wall,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum ProgressKey {
+    Queue(LogId, Offset),
+    Group(GroupName, Address),
+}
+
+/// A change without its round.
+struct ProgressStep {
+    key: ProgressKey,
+    shard: ShardId,
+    change: MirrorChange,
+}
+
+impl LinkDriver {
+    /// Returns true if an open transaction may still move a group's cursor.
+    pub(super) async fn round(&self, applied: &mut AppliedProgress) -> Result<bool, Refusal> {
+        self.await_book(|book| book.revision.is_some()).await;
+        let (start, bytes) = (self.now(), AtomicUsize::new(0));
+        let mut queues = self.book.borrow().pairs();
+        queues.retain(|it| it.address.is_queue());
+        let mut reads = Vec::new();
+        for (shard, pairs) in sliced(&queues, |it| it.there.0) {
+            reads.push(self.queue_pages(named(shard, &pairs), &bytes));
+        }
+        let (pages, groups) = try_join(try_join_all(reads), self.group_pages(&bytes)).await?;
+        let (hidden, is_pending) = (groups.hidden, groups.is_pending);
+        let (pairs, is_at_limit) = self.passes().await?;
+        if start.millis_since(applied.refreshed) >= REFRESH_EVERY_MS {
+            (applied.changes, applied.refreshed) = (BTreeMap::new(), start);
+        }
+        let steps = self.translate(&pairs, pages, groups)?;
+        self.apply_all(steps, start.as_millis(), applied).await?;
+        self.book.send_modify(|book| {
+            book.progressed = start;
+            book.rounds += 1;
+            book.rounds_at_limit += u64::from(is_at_limit);
+        });
+        if start.millis_since(applied.recorded) >= RECORD_EVERY_MS {
+            self.source
+                .record(&self.source.link.source_cluster, start)
+                .await?;
+            applied.recorded = start;
+        }
+        match hidden {
+            0 => Ok(is_pending),
+            _ => Err(invalid(format!(
+                "the offsets of {hidden} groups are not copied: the link needs `browse` on groups \
+                 at the source"
+            ))),
+        }
+    }
+
+    async fn await_book(&self, holds: impl FnMut(&LinkBook) -> bool) {
+        // The driver owns the sender.
+        self.book.subscribe().wait_for(holds).await.ok();
+    }
+
+    async fn queue_pages(
+        &self,
+        NamedLogs { shard, mut logs }: NamedLogs,
+        bytes: &AtomicUsize,
+    ) -> Result<Vec<ProgressPage>, Refusal> {
+        let mut all = Vec::new();
+        while !logs.is_empty() {
+            let call = SourceCall::Progress(NamedLogs {
+                shard,
+                logs: logs.clone(),
+            });
+            let pages: Vec<QueuePage> = self.source.call(call).await?;
+            count(bytes, &pages)?;
+            if pages.is_empty() {
+                return Err(not_yet(format!("the source does not show {}", logs[0].0)));
+            }
+            let mut next = BTreeMap::new();
+            for QueuePage { page, has_more } in pages {
+                page.check()?;
+                next.insert(page.source.log, has_more.then_some(page.offsets.end));
+                all.push(page);
+            }
+            logs.retain(|it| next.get(&it.1.log) != Some(&None));
+            for (_, position) in &mut logs {
+                position.from = next
+                    .remove(&position.log)
+                    .flatten()
+                    .unwrap_or(position.from);
+            }
+        }
+        Ok(all)
+    }
+
+    async fn group_pages(&self, bytes: &AtomicUsize) -> Result<GroupPage, Refusal> {
+        let (mut all, mut next) = (GroupPage::default(), Some((ShardId::new(1), None)));
+        while let Some((shard, after)) = next {
+            let page: GroupPage = self.source.call(SourceCall::Groups(shard, after)).await?;
+            count(bytes, &page)?;
+            all.groups.extend(page.groups);
+            all.hidden = all.hidden.saturating_add(page.hidden);
+            all.is_pending |= page.is_pending;
+            next = page.next;
+        }
+        Ok(all)
+    }
+
+    /// Returns the logs of the last pass, and whether that still found a hole.
+    async fn passes(&self) -> Result<(Vec<LogPair>, bool), Refusal> {
+        if mutant!(ProgressBeforeMessages) {
+            return Ok((self.book.borrow().pairs(), false));
+        }
+        let mut pairs = Vec::new();
+        for _ in 0..PASSES_MAX {
+            let holes = self.book.borrow().holes;
+            pairs = self.pass().await?;
+            // The work of a hole may have moved on, behind the ends that this pass has read.
+            if holes == self.book.borrow().holes || mutant!(OnePassDespiteHoles) {
+                return Ok((pairs, false));
+            }
+        }
+        Ok((pairs, true))
+    }
+
+    /// Waits until all that the source has now is here, and returns the logs.
+    async fn pass(&self) -> Result<Vec<LogPair>, Refusal> {
+        let start = self.now();
+        let revision = Some(
+            self.source
+                .call::<u64>(SourceCall::Flush(FlushFor::Pass))
+                .await?,
+        );
+        if self.book.borrow().revision < revision {
+            self.doubt.notify_one();
+            self.await_book(|book| book.revision >= revision).await;
+        }
+        let pairs = self.book.borrow().pairs();
+        let ends = self.measure(&pairs).await?;
+        let mut left = pairs.clone();
+        loop {
+            let has_all = |book: &LinkBook| {
+                while left.pop_if(|pair| has_arrived(book, pair, &ends)).is_some() {}
+                left.is_empty()
+            };
+            tokio::select! {
+                biased;
+                () = self.await_book(has_all) => break,
+                () = self.node.host.sleep(MEASURE_EVERY) => {}
+            }
+            if left
+                .iter()
+                .any(|it| !self.book.borrow().logs.contains_key(&it.here.1))
+            {
+                return Err(not_yet("an object has stopped during a round"));
+            }
+            let now = self.measure(&pairs).await?;
+            let is_open = |it: &&LogPair| now[&it.there.1].stable_end < ends[&it.there.1].end;
+            let open = left.iter().find(is_open);
+            let why =
+                open.map(|it| format!("{} waits for a transaction at the source", it.address));
+            self.book.send_modify(|book| book.round_problem = why);
+        }
+        self.book.send_modify(|book| book.synced = start);
+        Ok(pairs)
+    }
+
+    pub(super) async fn measure(&self, pairs: &[LogPair]) -> Result<FactsByLog, Refusal> {
+        let facts = self.source.facts(pairs).await?;
+        for pair in pairs {
+            let there = &facts[&pair.there.1];
+            self.note(pair, |it| {
+                it.source = LogSize {
+                    end: there.end,
+                    messages: there.messages,
+                }
+            });
+        }
+        Ok(facts)
+    }
+
+    /// Replaces the source's log ids, and leaves out what concerns other logs.
+    fn translate(
+        &self,
+        pairs: &[LogPair],
+        pages: Vec<Vec<ProgressPage>>,
+        groups: GroupPage,
+    ) -> Result<Vec<ProgressStep>, Refusal> {
+        let pairs = BTreeMap::from_iter(pairs.iter().map(|it| (it.there.1, it)));
+        let (epoch, round, mut steps) = (self.source.link.epoch, 0, Vec::new());
+        for mut page in pages.into_iter().flatten() {
+            let Some((shard, log)) = pairs.get(&page.source.log).map(|it| it.here) else {
+                continue;
+            };
+            page.bindings.retain(|it| pairs.contains_key(&it.partition));
+            for binding in &mut page.bindings {
+                binding.partition = pairs[&binding.partition].here.1;
+            }
+            let key = ProgressKey::Queue(log, page.offsets.start);
+            let change = MirrorChange::Queue(QueueProgress {
+                log,
+                epoch,
+                round,
+                page,
+            });
+            steps.push(ProgressStep { key, shard, change });
+        }
+        for (name, topics) in groups.groups {
+            let group = GroupName::new(name.namespace(), name.name())?;
+            let shard = group.shard(self.node.disk.data_dir.data_shards());
+            for (topic, cursors) in topics {
+                let translated = |(index, cursor): (u32, GroupCursor)| {
+                    let pair = pairs.get(&cursor.log)?;
+                    let is_sound = (&*pair.address, pair.index) == (&topic, index)
+                        && !topic.is_queue()
+                        && cursor.text.len() <= CURSOR_TEXT_BYTES_MAX;
+                    let (log, committed) = (pair.here.1, Wall::default());
+                    is_sound.then_some((
+                        index,
+                        GroupCursor {
+                            log,
+                            committed,
+                            ..cursor
+                        },
+                    ))
+                };
+                let cursors = BTreeMap::from_iter(cursors.into_iter().filter_map(translated));
+                if !cursors.is_empty() {
+                    let key = ProgressKey::Group(group.clone(), topic.clone());
+                    let (group, cursors) = (group.clone(), [(topic, cursors)].into());
+                    let change = MirrorChange::Group(GroupProgress {
+                        group,
+                        epoch,
+                        round,
+                        cursors,
+                    });
+                    steps.push(ProgressStep { key, shard, change });
+                }
+            }
+        }
+        Ok(steps)
+    }
+
+    /// One step that fails does not keep the others from being applied.
+    async fn apply_all(
+        &self,
+        steps: Vec<ProgressStep>,
+        round: u64,
+        applied: &mut AppliedProgress,
+    ) -> Result<(), Refusal> {
+        let (before, mut outcomes) = (std::mem::take(&mut applied.changes), Vec::new());
+        let (same, new): (Vec<_>, Vec<_>) = steps
+            .into_iter()
+            .partition(|it| before.get(&it.key) == Some(&it.change));
+        applied
+            .changes
+            .extend(same.into_iter().map(|it| (it.key, it.change)));
+        for some in new.chunks(PROPOSALS_MAX) {
+            let mut applying = Vec::new();
+            for step in some {
+                applying.push(self.apply(step, round));
+            }
+            outcomes.extend(join_all(applying).await);
+        }
+        let (mut busy, mut result) = (BTreeSet::new(), Ok(()));
+        for (step, outcome) in new.into_iter().zip(outcomes) {
+            match (step.key, outcome) {
+                (key, Ok(())) => drop(applied.changes.insert(key, step.change)),
+                (ProgressKey::Group(group, _), Err(it)) if it.code == ErrorCode::InUse => {
+                    busy.extend((busy.len() < BUSY_GROUPS_MAX).then(|| group.to_string()));
+                }
+                (_, failure) => result = failure,
+            }
+        }
+        self.book.send_modify(|book| book.busy_groups = busy);
+        result
+    }
+
+    async fn apply(&self, step: &ProgressStep, round: u64) -> Result<(), Refusal> {
+        let (mut change, revision) = (step.change.clone(), self.node.known_view().revision());
+        match &mut change {
+            MirrorChange::Queue(progress) => progress.round = round,
+            MirrorChange::Group(progress) => {
+                progress.round = round;
+                let cursors = progress.cursors.values_mut().flat_map(BTreeMap::values_mut);
+                cursors.for_each(|it| it.revision = revision);
+            }
+            MirrorChange::Append(_) | MirrorChange::Fence(_) => {}
+        }
+        while let Outcome::Cursor(_) = self
+            .change(step.shard, change.clone(), Bytes::new())
+            .await?
+        {}
+        Ok(())
+    }
+}
+
+fn has_arrived(book: &LinkBook, pair: &LogPair, ends: &FactsByLog) -> bool {
+    let (copy, there) = (book.logs.get(&pair.here.1), &ends[&pair.there.1]);
+    copy.is_some_and(|it| it.life == Some(there.mark.life) && it.end >= there.end)
+}
+
+fn count(bytes: &AtomicUsize, more: &impl Serialize) -> Result<(), Refusal> {
+    if bytes.fetch_add(encoded_bytes(more), Ordering::Relaxed) > GATHERED_BYTES_MAX {
+        return Err(invalid(format!(
+            "settlements and offsets exceed {GATHERED_BYTES_MAX} bytes; divide the link"
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,245 @@
+//! The status of links: from the catalogue, and from the driver's book where there is one. Lags
+//! count from the last time that was certain, so they grow while nothing is known.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use millrace_engine::catalogue::{ClusterLink, LinkStage, Topology, no_such_link};
+use millrace_engine::mirror::{MirrorFault, Promotion};
+use millrace_proto::v1;
+use millrace_proto::v1::link_status::Stage;
+use millrace_proto::v1::linked_object::State;
+use millrace_types::{Address, ErrorCode, Refusal, ShardId, Wall};
+use prost::Message as _;
+
+use super::book::{Halt, LinkBook};
+use super::not_yet;
+use super::wire::ShardCall;
+use crate::Broker;
+use crate::node::Node;
+use crate::pumps::timestamp;
+
+const OBJECTS_SHOWN_MAX: usize = 1_000;
+const STATUS_WITHIN: Duration = Duration::from_secs(2);
+
+impl Broker {
+    /// The link with a name, or all for an empty one. Never waits for a source.
+    ///
+    /// # Errors
+    /// If there is no such link, or this node has no catalogue.
+    pub async fn link_status(&self, name: &str) -> Result<Vec<v1::LinkStatus>, Refusal> {
+        let node = &self.node;
+        if name.is_empty() && node.known_view().topology()?.links().next().is_none() {
+            return Ok(Vec::new());
+        }
+        let asked = node.mirror_call::<Bytes>(ShardId::METADATA, ShardCall::Status(name.into()));
+        let reply = node.limited(STATUS_WITHIN, "no answer", asked).await;
+        let decode = |it| v1::LinkStatusResponse::decode(it).map_err(|it| not_yet(it.to_string()));
+        match reply.and_then(decode) {
+            Ok(reply) => Ok(reply.links),
+            Err(refusal) if refusal.code == ErrorCode::InvalidArgument => Err(refusal),
+            Err(Refusal { message, .. }) => {
+                let mut links = node.links_here(name)?.links;
+                for link in links.iter_mut().filter(|it| it.stage() != Stage::Promoted) {
+                    link.problem = format!("the broker that copies cannot be asked: {message}");
+                }
+                Ok(links)
+            }
+        }
+    }
+}
+
+impl Node {
+    pub(super) fn links_here(&self, name: &str) -> Result<v1::LinkStatusResponse, Refusal> {
+        let (view, now) = (self.known_view(), self.time_of_day().wall);
+        let (topology, mut links) = (view.topology()?, Vec::new());
+        for link in topology
+            .links()
+            .filter(|it| name.is_empty() || it.name == name)
+        {
+            let book = self
+                .mirrors
+                .books
+                .borrow()
+                .get(&link.epoch)
+                .cloned()
+                .unwrap_or_default();
+            links.push(status(topology, link, &book.borrow(), now));
+        }
+        match links.is_empty() && !name.is_empty() {
+            true => Err(no_such_link(name)),
+            false => Ok(v1::LinkStatusResponse {
+                links,
+                ..Default::default()
+            }),
+        }
+    }
+}
+
+/// The objects that a link has made mirrors, or has promoted.
+pub(super) fn members(topology: &Topology, link: &ClusterLink) -> Vec<Address> {
+    let is_promoted = matches!(link.stage, LinkStage::Promoted(_));
+    let roles = topology
+        .roles()
+        .filter_map(|(address, role)| Some((address, role.source.as_ref()?)));
+    let own = roles.filter(|(_, it)| it.link == link.name && it.promoted.is_some() == is_promoted);
+    own.map(|(address, _)| address.clone()).collect()
+}
+
+/// The patterns as the catalogue stores them.
+pub(super) fn patterns(spec: &v1::LinkSpec) -> Vec<String> {
+    let topics = spec.topics.iter().map(|it| format!("topic/{it}"));
+    topics
+        .chain(spec.queues.iter().map(|it| format!("queue/{it}")))
+        .collect()
+}
+
+pub(super) fn status(
+    topology: &Topology,
+    link: &ClusterLink,
+    book: &LinkBook,
+    now: Wall,
+) -> v1::LinkStatus {
+    let (mut objects, is_promoted) = (
+        objects(topology, link, book),
+        matches!(link.stage, LinkStage::Promoted(_)),
+    );
+    let object_count = u32::try_from(objects.len()).unwrap_or(u32::MAX);
+    objects.sort_by_key(|it| (it.problem.is_empty(), Reverse(it.lag_messages)));
+    objects.truncate(OBJECTS_SHOWN_MAX);
+    let age = |known: Wall| {
+        let age = Duration::from_millis(now.millis_since(known.max(link.synced_at)));
+        prost_types::Duration::try_from(age)
+            .ok()
+            .filter(|_| !is_promoted)
+    };
+    let of_kind = |kind: &str| {
+        Vec::from_iter(
+            link.patterns
+                .iter()
+                .filter_map(|it| it.strip_prefix(kind).map(Into::into)),
+        )
+    };
+    // Clients that hear of a promotion have to find the objects writable.
+    let is_applied = || {
+        members(topology, link)
+            .iter()
+            .all(|it| topology.is_applied(it))
+    };
+    let stage = match link.stage {
+        LinkStage::Copying => Stage::Copying,
+        LinkStage::Paused => Stage::Paused,
+        LinkStage::Promoted(_) if is_applied() => Stage::Promoted,
+        LinkStage::Promoted(_) | LinkStage::Promoting | LinkStage::Cancelling => Stage::Promoting,
+    };
+    v1::LinkStatus {
+        spec: Some(v1::LinkSpec {
+            name: link.name.clone(),
+            source: link.address.clone(),
+            topics: of_kind("topic/"),
+            queues: of_kind("queue/"),
+        }),
+        stage: stage.into(),
+        source_cluster_id: link.source_cluster.clone(),
+        epoch: link.epoch,
+        forced: link.stage == LinkStage::Promoted(Promotion::Forced),
+        problem: problem(link, book).unwrap_or_default(),
+        lag_messages: book
+            .logs
+            .values()
+            .map(|it| it.lag())
+            .fold(0, u64::saturating_add),
+        lag: age(book.synced),
+        progress_lag: age(book.progressed),
+        last_contact: book.contact.map(timestamp),
+        objects,
+        object_count,
+        missed_messages: book
+            .logs
+            .values()
+            .map(|it| it.lost)
+            .fold(0, u64::saturating_add),
+        rounds: book.rounds,
+        rounds_at_limit: book.rounds_at_limit,
+        busy_groups: book.busy_groups.iter().cloned().collect(),
+    }
+}
+
+fn problem(link: &ClusterLink, book: &LinkBook) -> Option<String> {
+    if link.stage == LinkStage::Paused {
+        return Some("this cluster was restored; the link waits until it is resumed".into());
+    }
+    let of_log = || {
+        let mut logs = book.logs.values();
+        logs.find_map(|it| Some(format!("{}: {}", it.pair.address, it.problem.as_ref()?)))
+    };
+    let is_empty = book.objects.as_ref().is_some_and(BTreeMap::is_empty);
+    let nothing = "the source has nothing that matches the patterns and that the link may browse";
+    (book.source_problem.clone().or_else(of_log))
+        .or_else(|| book.round_problem.clone())
+        .or_else(|| book.first_halt().map(|it| it.text.clone()))
+        .or_else(|| is_empty.then(|| nothing.into()))
+}
+
+fn objects(topology: &Topology, link: &ClusterLink, book: &LinkBook) -> Vec<v1::LinkedObject> {
+    let mut all = BTreeMap::new();
+    for address in members(topology, link) {
+        let (state, problem) = match link.stage {
+            LinkStage::Promoted(_) => (State::Promoted, ""),
+            _ if !link.matches(&address) => (State::SourceMissing, "the patterns leave it out now"),
+            _ if book.objects.is_none() => (State::Copying, ""),
+            _ => (
+                State::SourceMissing,
+                "the source has deleted it, or the link may not browse it",
+            ),
+        };
+        all.insert(address.clone(), object(&address, state, problem));
+    }
+    for (address, halt) in book.objects.iter().flatten() {
+        let copying = || object(address, State::Copying, "");
+        all.insert(
+            address.clone(),
+            halt.as_ref().map_or_else(copying, |it| halted(address, it)),
+        );
+    }
+    for copy in book.logs.values() {
+        if let Some(object) = all.get_mut(&*copy.pair.address) {
+            object.lag_messages = object.lag_messages.saturating_add(copy.lag());
+            if let Some(problem) = &copy.problem {
+                object.problem.clone_from(problem);
+            }
+        }
+    }
+    all.into_values().collect()
+}
+
+fn object(address: &Address, state: State, problem: &str) -> v1::LinkedObject {
+    v1::LinkedObject {
+        address: address.to_string(),
+        state: state.into(),
+        problem: problem.into(),
+        ..v1::LinkedObject::default()
+    }
+}
+
+fn halted(address: &Address, halt: &Halt) -> v1::LinkedObject {
+    let state = match halt.fault {
+        Some(MirrorFault::Diverged(_)) => State::Diverged,
+        Some(MirrorFault::SourceReplaced) => State::SourceReplaced,
+        Some(MirrorFault::TombstoneMissed) | None => State::Stopped,
+    };
+    let only_here = halt
+        .only_here
+        .iter()
+        .map(|(partition, offsets)| v1::LinkOffsets {
+            partition: *partition,
+            start: offsets.start.get(),
+            end: offsets.end.get(),
+        });
+    v1::LinkedObject {
+        only_here: only_here.collect(),
+        ..object(address, state, &halt.text)
+    }
+}

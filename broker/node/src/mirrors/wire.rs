@@ -1,0 +1,161 @@
+//! What the two clusters of a link say to each other: a version, and then a value in postcard.
+//! Variants keep their positions; any other change needs a new version.
+
+use bytes::Bytes;
+use millrace_engine::catalogue::SourceObject;
+use millrace_engine::group::{GroupCursors, GroupName};
+use millrace_engine::mirror::{Demotion, MirrorAppend, ProgressPage};
+use millrace_types::{Address, LogId, Offset, Refusal, ShardId};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::invalid;
+
+const VERSION: u8 = 1;
+/// Upper bound of the logs or objects in one call, so that it does not block a worker.
+pub(super) const NAMES_MAX: usize = 1_000;
+/// A page ends with the item that passes this size.
+pub(super) const PAGE_BYTES: usize = 1 << 20;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct SourceRequest<T> {
+    /// Id of the source; empty at the first contact.
+    pub(super) source: String,
+    /// Id of the calling cluster.
+    pub(super) receiver: String,
+    pub(super) patterns: Vec<String>,
+    pub(super) call: T,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum SourceCall {
+    /// Reply: `u64`, the present topology revision.
+    Revision,
+    /// The objects after an address. Reply: `ObjectPage`.
+    Describe(Option<Address>),
+    /// Reply: a `MirrorFacts` for each log that exists and may be browsed.
+    Facts(NamedLogs),
+    /// Reply: a `QueuePage` for each of the first queues.
+    Progress(NamedLogs),
+    /// The groups of a shard after a name, and those of later shards. Reply: `GroupPage`.
+    Groups(ShardId, Option<GroupName>),
+    /// Waits for the messages that are on their way to linked objects. Reply: as `Revision`.
+    Flush(FlushFor),
+    /// Without a stage, only checks the permissions. Reply: `()`.
+    Demote(Vec<Address>, Option<Demotion>),
+    /// Takes the receiver's demotions back. Reply: `u64`, their number.
+    Reinstate,
+}
+
+/// A call of any node to the leader of a shard in its own cluster. Replies are encoded.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum ShardCall {
+    Facts(Vec<LogId>),
+    Progress(Vec<LogPosition>),
+    Groups(Vec<String>, Option<GroupName>),
+    /// Reply: the `Ticket`s of the transactions that are open in sealed partitions.
+    Flush(Vec<String>, FlushFor),
+    /// About this many bytes. Reply: a `LogChunk` for each log with news; none after a second.
+    Read(Vec<LogPosition>, u64),
+    /// Of the link with this name, or of all. Reply: `millrace.v1.LinkStatusResponse` as `Bytes`.
+    Status(String),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum FlushFor {
+    Pass,
+    /// Also aborts the transactions in sealed partitions, and is refused while exchanges delay.
+    Promotion,
+}
+
+/// Logs of one shard of the source, with the objects for which permissions are checked.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct NamedLogs {
+    pub(super) shard: ShardId,
+    pub(super) logs: Vec<(Address, LogPosition)>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct LogPosition {
+    pub(super) log: LogId,
+    pub(super) from: Offset,
+    /// The `SourceMark::life` and `SourceMark::first` that the receiver knows.
+    pub(super) life: Option<u64>,
+    pub(super) first: Offset,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct ObjectPage {
+    pub(super) cluster: String,
+    pub(super) revision: u64,
+    pub(super) objects: Vec<OfferedObject>,
+    pub(super) has_more: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct OfferedObject {
+    pub(super) object: SourceObject,
+    /// A bound topic or dead-letter target that the patterns leave out.
+    pub(super) outside: Option<Address>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct QueuePage {
+    pub(super) page: ProgressPage,
+    pub(super) has_more: bool,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct GroupPage {
+    pub(super) groups: Vec<(GroupName, GroupCursors)>,
+    /// Number of groups that the caller may not browse.
+    pub(super) hidden: u64,
+    /// True if an open transaction may still move a cursor.
+    pub(super) is_pending: bool,
+    pub(super) next: Option<(ShardId, Option<GroupName>)>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct LogChunk {
+    /// Without the receiver's log and epoch.
+    pub(crate) append: MirrorAppend,
+    pub(crate) body: Bytes,
+    pub(super) size: LogSize,
+}
+
+/// How far a log of the source reaches.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(super) struct LogSize {
+    pub(super) end: Offset,
+    pub(super) messages: u64,
+}
+
+impl LogPosition {
+    pub(super) fn start(log: LogId) -> Self {
+        Self {
+            log,
+            ..Self::default()
+        }
+    }
+}
+
+pub(super) fn encode<T: Serialize>(value: &T) -> Bytes {
+    let mut bytes = Vec::with_capacity(1 + encoded_bytes(value));
+    bytes.push(VERSION);
+    let encoded = postcard::to_extend(value, bytes);
+    encoded.expect("every collection knows its length").into()
+}
+
+pub(super) fn encoded_bytes<T: Serialize>(value: &T) -> usize {
+    postcard::experimental::serialized_size(value).unwrap_or(0)
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Refusal> {
+    let Some((&VERSION, rest)) = bytes.split_first() else {
+        return Err(invalid(format!(
+            "a frame of a link is not of version {VERSION}"
+        )));
+    };
+    let value = postcard::from_bytes(rest);
+    value.map_err(|error| invalid(format!("a frame of a link cannot be read: {error}")))
+}
