@@ -32,14 +32,19 @@ const CHANGES: [&str; 16] = [
     "Restore",
 ];
 
-/// The calls of `Backups` that act, and their names in the log.
-const BACKUP_CHANGES: [(&str, &str); 6] = [
+/// The calls of other services that act, and their names in the log.
+const NAMED_CHANGES: [(&str, &str); 11] = [
     ("/millrace.v1.Policies/Put", "PutPolicy"),
     ("/millrace.v1.Policies/Delete", "DeletePolicy"),
     ("/millrace.v1.Backups/Start", "StartBackup"),
     ("/millrace.v1.Backups/CheckBucket", "CheckBucket"),
     ("/millrace.v1.Backups/Cancel", "CancelBackup"),
     ("/millrace.v1.Backups/Resume", "ResumeCluster"),
+    ("/millrace.v1.Links/Create", "CreateLink"),
+    ("/millrace.v1.Links/Delete", "DeleteLink"),
+    ("/millrace.v1.Links/Promote", "PromoteLink"),
+    ("/millrace.v1.Links/Discard", "DiscardLink"),
+    ("/millrace.v1.Links/Reclaim", "ReclaimLink"),
 ];
 
 /// What the layer needs.
@@ -84,9 +89,9 @@ pub(crate) async fn record(
 
 /// The name of a call in the log; `None` for a routine call.
 fn change(path: &str) -> Option<&str> {
-    let of_backups = BACKUP_CHANGES.iter().find(|(known, _)| *known == path);
+    let named = NAMED_CHANGES.iter().find(|(known, _)| *known == path);
     let method = path.rsplit('/').next().filter(|it| CHANGES.contains(it));
-    of_backups.map(|(_, name)| *name).or(method)
+    named.map(|(_, name)| *name).or(method)
 }
 
 #[cfg(test)]

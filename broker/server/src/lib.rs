@@ -24,6 +24,7 @@ mod http;
 mod lifecycle;
 mod link_dialer;
 mod link_transport;
+mod links;
 mod listeners;
 mod memory;
 mod mesh;

@@ -358,6 +358,7 @@ fn credentials(
         backups: crate::backups::BackupsService::new(cluster, broker, &config.data_dir),
         certificates: CertificatesService::new(certificate, broker, mesh),
         keys: AccessKeyStore::open(&config.data_dir, cluster.access()),
+        links: crate::links::LinksService::new(cluster, config),
     }
 }
 

@@ -15,6 +15,7 @@ use millrace_proto::v1::access_server::AccessServer;
 use millrace_proto::v1::backups_server::BackupsServer;
 use millrace_proto::v1::certificates_server::CertificatesServer;
 use millrace_proto::v1::cluster_server::ClusterServer;
+use millrace_proto::v1::links_server::LinksServer;
 use millrace_proto::v1::policies_server::PoliciesServer;
 use millrace_types::{ErrorCode, Refusal};
 use tonic::Request;
@@ -36,6 +37,7 @@ use crate::founding::alone::AloneService;
 use crate::founding::asking::Asking;
 use crate::founding::seat::Seat;
 use crate::founding::service as founding;
+use crate::links::LinksService;
 use crate::mesh::Mesh;
 use crate::peer_calls::PeerCalls;
 use crate::start_error::StartError;
@@ -118,6 +120,7 @@ pub(crate) struct Credentials {
     pub(crate) backups: BackupsService,
     pub(crate) certificates: CertificatesService,
     pub(crate) keys: AccessKeyStore,
+    pub(crate) links: LinksService,
 }
 
 /// The control port: the topology of the cluster, decisions about rights, the node's certificate,
@@ -147,6 +150,7 @@ pub(crate) fn control(
         .add_service(guarded(deciding, guard))
         .add_service(guarded(policies, guard))
         .add_service(guarded(BackupsServer::new(credentials.backups), guard))
+        .add_service(guarded(LinksServer::new(credentials.links), guard))
         .add_service(guarded(certificates, guard));
     routes = match seat {
         Some(seat) => routes.add_service(membership(seat, guard)),
@@ -180,6 +184,12 @@ const LISTS: [&str; 4] = [
     "/millrace.v1.Monitor/Brokers",
 ];
 
+/// Paths of the calls by which `link discard` saves messages. They check rights as for a client.
+const READS: [&str; 2] = [
+    "/millrace.v1.Consumer/Peek",
+    "/millrace.v1.StreamReader/Read",
+];
+
 /// The services of the client port, of which the control port has the lists.
 #[derive(Clone)]
 struct Lists {
@@ -192,8 +202,9 @@ struct Lists {
 async fn list(State(lists): State<Lists>, request: HttpRequest, next: Next) -> Response {
     let authorization = request.headers().get("authorization");
     let authorization = authorization.map(|value| value.as_bytes());
-    let is_list = LISTS.contains(&request.uri().path());
-    if is_list && lists.guard.has_token() && lists.guard.check(authorization).is_ok() {
+    let path = request.uri().path();
+    let is_served = READS.contains(&path) || (LISTS.contains(&path) && lists.guard.has_token());
+    if is_served && lists.guard.check(authorization).is_ok() {
         let Ok(response) = lists.services.oneshot(request).await;
         return response;
     }

@@ -10,6 +10,7 @@ mod backups;
 mod details;
 mod fronts;
 mod groups;
+mod links;
 mod live;
 mod peers;
 mod process;
@@ -27,7 +28,7 @@ use millrace_access::Access;
 use millrace_cluster::NamespaceUse;
 use millrace_front::Services;
 use millrace_peers::PeerStatus;
-use millrace_proto::v1::BackupStatus;
+use millrace_proto::v1::{BackupStatus, LinkStatus};
 use millrace_types::Address;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
@@ -110,9 +111,13 @@ impl Metrics {
             }
             None => None,
         };
-        let (groups, transactions) = match cluster {
+        let (groups, transactions, links) = match cluster {
             Some(cluster) => {
-                tokio::join!(GroupFigures::of(cluster), TransactionFigures::of(cluster))
+                tokio::join!(
+                    GroupFigures::of(cluster),
+                    TransactionFigures::of(cluster),
+                    async { cluster.link_status("").await.unwrap_or_default() }
+                )
             }
             None => Default::default(),
         };
@@ -132,6 +137,7 @@ impl Metrics {
             access: access::Counts::of(&self.access),
             quotas: cluster.map(|it| it.quota_use()).unwrap_or_default(),
             backups: cluster.and_then(|it| it.backup_status().ok()),
+            links,
             groups,
             transactions,
             live,
@@ -179,6 +185,7 @@ struct Scrape {
     quotas: Vec<NamespaceUse>,
     /// `None` while the catalogue is not known.
     backups: Option<BackupStatus>,
+    links: Vec<LinkStatus>,
     groups: GroupFigures,
     transactions: TransactionFigures,
     live: LiveMetrics,
@@ -216,6 +223,7 @@ impl Collector for Scrape {
         access::figures(&mut encoder, &self.access)?;
         quotas::figures(&mut encoder, &self.quotas)?;
         backups::figures(&mut encoder, self.backups.as_ref())?;
+        links::figures(&mut encoder, &self.links)?;
         self.groups.encode(&mut encoder)?;
         self.transactions.encode(&mut encoder)?;
         self.live.encode(&mut encoder)?;

@@ -86,6 +86,22 @@ groups:
       ) / 86400 < $limit
     summary: >-
       A certificate of {{ $labels.broker_cluster }} for {{ $labels.certificate }} has {{ $value | printf "%.0f" }} days left.
+  - name: LinkLags
+    severity: warning
+    for: 2m
+    limit: 60
+    expr: |-
+      max by (namespace, broker_cluster, link) (millrace_link_lag_seconds) > $limit
+      or max by (namespace, broker_cluster, link) (millrace_link_progress_lag_seconds) > 15 * $limit
+    summary: The link {{ $labels.link }} of {{ $labels.broker_cluster }} is {{ $value | humanizeDuration }} behind its source.
+  - name: LinkStopped
+    severity: warning
+    for: 2m
+    limit: 0
+    expr: |-
+      max by (namespace, broker_cluster, link) (millrace_link_stopped_objects) > $limit
+      or max by (namespace, broker_cluster, link) (delta(millrace_link_missed_messages_total[15m])) > 0
+    summary: The link {{ $labels.link }} of {{ $labels.broker_cluster }} has stopped objects, or has missed messages.
   # Every broker reports the backups of the whole cluster.
   - name: BackupFailing
     severity: warning

@@ -97,6 +97,26 @@ groups:
     annotations:
       summary: "A certificate of {{ $labels.broker_cluster }} for {{ $labels.certificate }} has {{ $value | printf \"%.0f\" }} days left."
       runbook_url: "docs/runbooks.md#certificateexpires"
+  - alert: MillraceLinkLags
+    expr: |-
+      max by (namespace, broker_cluster, link) (millrace_link_lag_seconds) > 60
+      or max by (namespace, broker_cluster, link) (millrace_link_progress_lag_seconds) > 15 * 60
+    for: 2m
+    labels:
+      severity: warning
+    annotations:
+      summary: "The link {{ $labels.link }} of {{ $labels.broker_cluster }} is {{ $value | humanizeDuration }} behind its source."
+      runbook_url: "docs/runbooks.md#linklags"
+  - alert: MillraceLinkStopped
+    expr: |-
+      max by (namespace, broker_cluster, link) (millrace_link_stopped_objects) > 0
+      or max by (namespace, broker_cluster, link) (delta(millrace_link_missed_messages_total[15m])) > 0
+    for: 2m
+    labels:
+      severity: warning
+    annotations:
+      summary: "The link {{ $labels.link }} of {{ $labels.broker_cluster }} has stopped objects, or has missed messages."
+      runbook_url: "docs/runbooks.md#linkstopped"
   - alert: MillraceBackupFailing
     expr: |-
       max by (namespace, broker_cluster, series) (millrace_backup_failures) > 0

@@ -45,6 +45,15 @@ broker_with() {
   await is_ready || { cat .broker.log; return 1; }
 }
 
+brokers_east_and_west() {
+  millrace serve --data-dir .east --client-objects 9 --listen 127.0.0.2:7070 \
+    --control-listen 127.0.0.2:7071 --metrics-listen 127.0.0.2:7072 2>.east.log &
+  disown
+  await is_ready 2 && broker_with &&
+    millrace declare queue/shop/orders --server http://127.0.0.2:7070 &&
+    millrace publish queue/shop/orders --message hello --server http://127.0.0.2:7070
+}
+
 broker_with_page() {
   openssl rand -hex 32 >support.token
   cat >access.yaml <<END

@@ -258,6 +258,40 @@ tests:
         runbook_url: docs/runbooks.md#backupfailing
   - {eval_time: 20m, alertname: MillraceBackupFailing, exp_alerts: []}
 
+- name: the source of a link is silent, an object stops, and retention overtakes the link
+  interval: 1m
+  input_series:
+  - series: millrace_link_lag_seconds{namespace="infra", broker_cluster="main", instance="main-0", link="east"}
+    values: 0+60x5 1x15
+  - series: millrace_link_stopped_objects{namespace="infra", broker_cluster="main", instance="main-0", link="east"}
+    values: 1x4 0x15
+  - series: millrace_link_missed_messages_total{namespace="infra", broker_cluster="main", instance="main-0", link="east"}
+    values: 0x9 7x10
+  alert_rule_test:
+  - {eval_time: 3m, alertname: MillraceLinkLags, exp_alerts: []}
+  - {eval_time: 8m, alertname: MillraceLinkStopped, exp_alerts: []}
+  - eval_time: 5m
+    alertname: MillraceLinkLags
+    exp_alerts:
+    - exp_labels: {severity: warning, namespace: infra, broker_cluster: main, link: east}
+      exp_annotations:
+        summary: The link east of main is 5m 0s behind its source.
+        runbook_url: docs/runbooks.md#linklags
+  - eval_time: 3m
+    alertname: MillraceLinkStopped
+    exp_alerts:
+    - exp_labels: {severity: warning, namespace: infra, broker_cluster: main, link: east}
+      exp_annotations:
+        summary: The link east of main has stopped objects, or has missed messages.
+        runbook_url: docs/runbooks.md#linkstopped
+  - eval_time: 14m
+    alertname: MillraceLinkStopped
+    exp_alerts:
+    - exp_labels: {severity: warning, namespace: infra, broker_cluster: main, link: east}
+      exp_annotations:
+        summary: The link east of main has stopped objects, or has missed messages.
+        runbook_url: docs/runbooks.md#linkstopped
+
 - name: a backup is not ordered, is ordered in time, or still runs
   interval: 1m
   input_series:

@@ -32,6 +32,7 @@ const LISTS = {
   route: "route",
   connections: "connections",
   sessions: "sessions",
+  links: "links",
   brokers: "brokers",
   find: href("find", { q: "i" }),
 };

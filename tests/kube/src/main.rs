@@ -49,6 +49,7 @@ fn run(options: Options) -> anyhow::Result<ExitCode> {
         Suite::Storage => story::STORAGE,
         Suite::Restore => story::RESTORE,
         Suite::Backup => story::BACKUP,
+        Suite::Link => story::LINK,
         Suite::Helm => story::HELM,
         Suite::Deletion => story::DELETION,
         Suite::Crash => story::CRASH,

@@ -12,7 +12,7 @@ pub(crate) struct Options {
     /// tests disks; `restore` restores claims from copies; `helm` tests releases with Helm 3 and 4;
     /// `backup` restores a deleted namespace from a bucket; `keda` scales workers, and looks at
     /// verdicts and the page; `measure` measures waiting times. `deletion`, `crash` and `scale`
-    /// need no nodes
+    /// need no nodes; `link` fails over to a second cluster
     #[arg(long, default_value = "short")]
     pub(crate) suite: Suite,
     /// Kind of the cluster, which determines how images are loaded and nodes are stopped
@@ -97,6 +97,8 @@ pub(crate) enum Suite {
     Restore,
     /// Backups to MinIO, and the restore of a namespace that was deleted.
     Backup,
+    /// The manual's failover drill with two clusters.
+    Link,
     /// Releases with data that are upgraded, scaled and uninstalled, with Helm 3 and 4.
     Helm,
     /// Objects that are deleted while the operator, the brokers or the Secret are missing.
@@ -125,7 +127,7 @@ impl Suite {
             // Enough to move a pod to another node, and few enough for two processors.
             Self::Main | Self::Storage | Self::Restore => 2,
             Self::Short | Self::Replicas | Self::Lifecycle | Self::Measure => 3,
-            Self::Backup | Self::Helm | Self::Keda => 1,
+            Self::Backup | Self::Link | Self::Helm | Self::Keda => 1,
             Self::Deletion | Self::Crash | Self::Scale => 0,
         }
     }

@@ -17,6 +17,7 @@ mod install;
 mod issuers;
 mod keda;
 mod lifecycle;
+mod link;
 mod many;
 mod measure;
 mod page;
@@ -103,3 +104,6 @@ pub(crate) const RESTORE: &[&[Case]] = &[restore::CASES];
 
 /// Backups to a bucket, and their restore.
 pub(crate) const BACKUP: &[&[Case]] = &[backup::CASES];
+
+/// Two clusters, of which one copies the other.
+pub(crate) const LINK: &[&[Case]] = &[link::CASES];

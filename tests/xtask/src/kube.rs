@@ -36,7 +36,7 @@ const UPGRADING: [&str; 2] = ["main", "lifecycle"];
 #[derive(Default, clap::Args)]
 pub(crate) struct Options {
     /// Suite to run: short, main, replicas, lifecycle, storage, restore, backup, helm, keda,
-    /// measure, deletion, crash or scale
+    /// link, measure, deletion, crash or scale
     #[arg(long, default_value = "short")]
     suite: String,
     /// Version of Kubernetes in the project's own test cluster
@@ -220,7 +220,8 @@ fn suite_command(house: &House, options: &Options) -> Result<Command> {
     }
     // Only one case runs this test program, and it takes long to build.
     let only = options.only.as_deref();
-    let may_run_it = has_nodes && !["short", "keda", "backup"].contains(&options.suite.as_str());
+    let may_run_it =
+        has_nodes && !["short", "keda", "backup", "link"].contains(&options.suite.as_str());
     if may_run_it && only.is_none_or(|only| only.contains("verdict")) {
         suite.arg("--verdict").arg(test_program(house, "verdict")?);
     }

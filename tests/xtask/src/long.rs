@@ -34,6 +34,8 @@ pub(crate) enum Area {
     KubeStorage,
     /// Kubernetes: backups to MinIO, and the restore of a deleted namespace
     KubeBackup,
+    /// Kubernetes: the manual's failover drill with two clusters
+    KubeLink,
     /// Kubernetes: Helm 3 and 4, and the oldest version of Kubernetes that the charts accept
     KubeInstall,
     /// Kubernetes: workers that KEDA scales, verdicts in status, and the page
@@ -66,6 +68,8 @@ pub(crate) enum Area {
     Everyday,
     /// Backups to MinIO under load and faults, restored to one broker and to three
     Backup,
+    /// Links between two clusters of three over a slow line, with faults and promotions
+    Link,
     /// The `console` blocks of the README and the guides, against real brokers
     Manual,
     /// The packages of a release, installed outside the clone, and the workflow that makes them
@@ -101,6 +105,7 @@ impl Area {
             Self::KubeCrash => kube_suites(house, report, &["crash"]),
             Self::KubeStorage => kube_suites(house, report, &["storage", "restore"]),
             Self::KubeBackup => kube_backup(house, report),
+            Self::KubeLink => kube_suites(house, report, &["link"]),
             Self::KubeInstall => {
                 kube_suites(house, report, &["helm"]);
                 let oldest = kube::Options::of_suite("short").on_oldest_kubernetes();
@@ -142,6 +147,7 @@ impl Area {
                 _ = report.run("everyday", &[], || nextest::run(house, Group::Everyday))
             }
             Self::Backup => _ = report.run("backup", &[], || nextest::run(house, Group::Backup)),
+            Self::Link => _ = report.run("link", &[], || nextest::run(house, Group::Link)),
             Self::Packages => package::test(house, report),
             Self::Manual => {
                 let needs = [Need::Python, Need::Java, Need::Namespaces];

@@ -35,6 +35,8 @@ pub(crate) enum Group {
     Everyday,
     /// Backups and restores with MinIO, under load and faults, and of a cluster that has grown.
     Backup,
+    /// Links between two clusters, under faults.
+    Link,
     /// The `console` blocks of the README and the guides.
     Manual,
     /// The benchmarks at a small size. They keep all cores busy.
@@ -91,6 +93,7 @@ const GROUPS: &[(Group, &str)] = &[
         Group::Backup,
         "binary(suite) & test(/^backup::(long::|grown::a_busy_cluster_)/)",
     ),
+    (Group::Link, "binary(suite) & test(/^link::long::/)"),
     (Group::JmsClients, "binary(suite) & test(/^jms_clients::/)"),
     (Group::Manual, "binary(suite) & test(/^manual::/)"),
     (Group::Languages, "binary(suite) & test(/^prepare::/)"),
@@ -129,7 +132,7 @@ const NEEDS: [(Need, &str); 13] = [
     ),
     (
         Need::Python,
-        "python|^fronts::(kafka|mqtt)::|^(page|backup)::long::|(^|:)sqs(_clients)?::",
+        "python|^fronts::(kafka|mqtt)::|^(page|backup|link)::long::|(^|:)sqs(_clients)?::",
     ),
     (Need::Helm, "^monitoring::(chart::|long::alerts)"),
     (
@@ -139,7 +142,10 @@ const NEEDS: [(Need, &str); 13] = [
     (Need::Minio, "^backup::long::"),
     (Need::Postgresql, "postgresql"),
     (Need::Shellcheck, "shellcheck"),
-    (Need::Mounts, "^full_disk::|^name_lookup::"),
+    (
+        Need::Mounts,
+        "^full_disk::|^link::.*full_disk|^name_lookup::",
+    ),
     (Need::LoopDevices, "^power::"),
     (
         Need::Fuse,
@@ -174,7 +180,7 @@ impl Group {
         match self {
             // These install what they need, or start several unoptimised brokers under load.
             Self::Released | Self::SqsClients | Self::KafkaClients | Self::Benchmarks => 1,
-            Self::Page | Self::MqttClients | Self::JmsClients | Self::Backup => 1,
+            Self::Page | Self::MqttClients | Self::JmsClients | Self::Backup | Self::Link => 1,
             // Many of these wait for registries, and none depends on time.
             Self::Languages => cores + cores / 2,
             _ => cores,

@@ -68,11 +68,11 @@ pub(super) async fn run(args: Args, control: &Control) -> Result<(), Failure> {
     let stopped = control.discard_link(order(false)).await.map_err(failed)?;
     let mut saved = 0_u64;
     for object in chosen(&stopped, &addresses)? {
-        for mut left in object.only_here.iter().copied() {
+        for (address, mut left) in ranges(object) {
             while left.start < left.end {
-                let lines = page(control, &object.address, &mut left).await;
+                let lines = page(control, &address, &mut left).await;
                 for mut line in lines.map_err(failed)? {
-                    line["address"] = object.address.as_str().into();
+                    line["address"] = address.as_str().into();
                     writeln!(file, "{line}").map_err(unwritten)?;
                     saved += 1;
                 }
@@ -101,6 +101,19 @@ fn chosen<'a>(
         found.ok_or_else(|| Failure::not_found(format!("{address:?} {text}")))
     };
     addresses.iter().map(find).collect()
+}
+
+/// What to save. The other side may have dropped any message of a queue, or any dead letter.
+fn ranges(object: &LinkedObject) -> Vec<(String, LinkOffsets)> {
+    let address = &object.address;
+    if !address.starts_with("queue/") {
+        return Vec::from_iter(object.only_here.iter().map(|it| (address.clone(), *it)));
+    }
+    let all = LinkOffsets {
+        end: u64::MAX,
+        ..LinkOffsets::default()
+    };
+    vec![(address.clone(), all), (format!("{address}/dead"), all)]
 }
 
 /// Reads the first messages of a range, and removes them from it.

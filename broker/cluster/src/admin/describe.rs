@@ -55,7 +55,26 @@ impl AdminLayer {
         let mut described = encoded::description(described, routes)?;
         described.governed = self.governed(address);
         described.summary.get_or_insert_default().activity = activity;
+        described.link_role = self.link_role(address);
         Ok(described)
+    }
+
+    fn link_role(&self, address: &Address) -> Option<v1::LinkRole> {
+        let view = self.broker().catalogue().borrow().clone();
+        let role = view.topology().ok()?.role(address)?;
+        let (kind, link, other) = match role.mirror() {
+            Some(it) => (v1::link_role::Kind::Mirror, it.link.clone(), &it.cluster),
+            None => (
+                v1::link_role::Kind::Demoted,
+                String::new(),
+                &role.demoted.as_ref()?.to,
+            ),
+        };
+        Some(v1::LinkRole {
+            kind: kind.into(),
+            link,
+            other_cluster: other.clone(),
+        })
     }
 
     /// Describes one queue or topic in full. The leader of a queue describes it, because only the

@@ -123,12 +123,28 @@ impl AdminLayer {
         let overview = replies.share(request.encode_to_vec(), assembled).await?;
         // Backups have all namespaces. The hold explains to everybody why nothing is delivered.
         let sees_backups = Box::pin(self.admit_to_brokers(caller)).await.is_ok();
+        let links = match sees_backups {
+            true => self.link_status("").await.unwrap_or_default(),
+            false => Vec::new(),
+        };
         Ok(v1::OverviewResponse {
             filtered,
             backups: sees_backups.then(|| self.backup_status().ok()).flatten(),
             held: self.broker().is_held(),
+            links,
             ..overview
         })
+    }
+
+    /// The links to other clusters, which have all namespaces.
+    ///
+    /// # Errors
+    /// As `brokers`.
+    #[crate::boxed]
+    pub async fn visible_links(&self, caller: &Caller) -> Result<Vec<v1::LinkStatus>, Refusal> {
+        let caller = &self.admit_known(caller).await?;
+        self.admit_to_brokers(caller).await?;
+        self.link_status("").await
     }
 
     /// What a caller may browse in all namespaces that have objects.

@@ -123,6 +123,7 @@ impl Frame<'_> {
                 (entry("connections", "Connections", all.filter(is_whole).map(connections)))
                 (entry("sessions", "MQTT sessions", None))
                 (entry("brokers", "Brokers", all.map(|it| u64::from(it.brokers))))
+                (entry("links", "Links", None))
                 small { "Times are in UTC" }
             }
         }

@@ -4,6 +4,7 @@ mod advice;
 mod backups;
 mod brokers;
 mod chart;
+mod cluster_links;
 mod connections;
 mod findings;
 mod flow;
@@ -61,6 +62,7 @@ const SECTIONS: &[(&str, &str)] = &[
     ("sessions", "sessions"),
     ("session", "sessions"),
     ("brokers", "brokers"),
+    ("links", "links"),
     ("find", ""),
     ("message", ""),
     ("payload", ""),
@@ -172,6 +174,7 @@ fn content<'a>(visit: &'a Visit<'_>, name: &str) -> BoxFuture<'a, Result<Page, F
         "sessions" => sessions::page(visit).boxed(),
         "session" => session::page(visit).boxed(),
         "brokers" => brokers::page(visit).boxed(),
+        "links" => cluster_links::page(visit).boxed(),
         _ => {
             let fault = Fault::new(StatusCode::NOT_FOUND, "There is no such page.");
             std::future::ready(Err(fault)).boxed()

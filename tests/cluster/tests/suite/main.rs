@@ -25,6 +25,7 @@ mod journey;
 mod kafka_clients;
 mod kafka_transactions;
 mod lifecycle;
+mod link;
 mod lost_shards;
 mod manual;
 mod monitoring;

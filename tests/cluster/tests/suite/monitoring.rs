@@ -27,7 +27,7 @@ const RUNBOOKS: &str = "docs/runbooks.md";
 /// Commands that only `kubectl millrace` has.
 const PLUGIN_VERBS: [&str; 2] = ["status", "report"];
 /// Commands that have commands of their own.
-const NESTED_VERBS: [&str; 2] = ["backup", "groups"];
+const NESTED_VERBS: [&str; 3] = ["backup", "groups", "link"];
 
 fn text(file: &str) -> Result<String> {
     fs::read_to_string(cache::source(file)).with_context(|| format!("cannot read {file}"))

@@ -260,12 +260,12 @@ fn afterwards(world: &mut World) -> Result<Verdict> {
 }
 
 /// Runs kubectl in the cluster's namespace, with arguments that are separated by spaces.
-fn kubectl(world: &World, arguments: &str) -> Result<String> {
+pub(super) fn kubectl(world: &World, arguments: &str) -> Result<String> {
     let arguments: Vec<&str> = arguments.split(' ').chain(["-n", SHOP]).collect();
     world.shell.kubectl(&arguments)
 }
 
-fn plugin(world: &World, arguments: &str) -> Result<String> {
+pub(super) fn plugin(world: &World, arguments: &str) -> Result<String> {
     shell::run(&mut millrace(world, arguments.split(' '))?)
 }
 
@@ -275,7 +275,7 @@ fn patch(world: &World, object: &str, spec: &Value) -> Result<()> {
 }
 
 /// The uids of the broker pods.
-fn pods(world: &World) -> Result<String> {
+pub(super) fn pods(world: &World) -> Result<String> {
     kubectl(world, "get pods -o jsonpath={.items[*].metadata.uid}")
 }
 
@@ -284,7 +284,7 @@ fn template(world: &World) -> Result<String> {
 }
 
 /// Waits until a condition has this reason, and prints its message.
-fn wait_reason(world: &World, object: &str, type_: &str, reason: &str) -> Result<()> {
+pub(super) fn wait_reason(world: &World, object: &str, type_: &str, reason: &str) -> Result<()> {
     let message = wait::until(&format!("{object} says {reason}"), STEP_LIMIT, || {
         let condition = find_condition(&world.get(SHOP, object)?["status"], type_)?;
         ensure!(condition["reason"] == reason, "{condition}");

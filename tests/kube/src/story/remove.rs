@@ -155,7 +155,10 @@ fn reinstalled(world: &mut World) -> Result<Verdict> {
         .shell
         .helm(["uninstall", RELEASE, "-n", SYSTEM, "--wait"])?;
     let kept = world.definitions()?.len();
-    ensure!(kept == 4, "{kept} definitions are left");
+    ensure!(
+        kept == millrace_crds::crds().len(),
+        "{kept} definitions are left"
+    );
     wait_pod_ready(world).context("the broker did not outlive the operator")?;
     // The definitions still belong to the first release. Helm refuses to take them over unless the
     // user agrees.
@@ -260,7 +263,10 @@ fn second_uninstalled(world: &mut World) -> Result<Verdict> {
         .shell
         .helm(["uninstall", RELEASE, "-n", SECOND, "--wait"])?;
     let kept = world.definitions()?.len();
-    ensure!(kept == 4, "{kept} definitions are left");
+    ensure!(
+        kept == millrace_crds::crds().len(),
+        "{kept} definitions are left"
+    );
     Ok(Verdict::Holds)
 }
 

@@ -63,6 +63,9 @@ fn uninstalled(world: &mut World) -> Result<Verdict> {
         Ok(true)
     })?;
     let kept = world.definitions()?.len();
-    ensure!(kept == 4, "{kept} definitions are left");
+    ensure!(
+        kept == millrace_crds::crds().len(),
+        "{kept} definitions are left"
+    );
     Ok(Verdict::Holds)
 }

@@ -331,6 +331,9 @@ pub(super) fn settings(address: &Address, described: &v1::DescribeResponse) -> M
 pub(super) fn warnings(described: &v1::DescribeResponse) -> Markup {
     let is_orphan = described.summary.as_ref().is_some_and(|it| it.orphaned);
     html! {
+        @if let Some(role) = &described.link_role {
+            section.why { h2.is { "Read-only" } p { "Role: " (Plain(&role.to_string())) "." } }
+        }
         @if is_orphan {
             section.why.warn {
                 h2.is { "Orphaned" }

@@ -1,0 +1,240 @@
+//! Links between two single brokers, managed by the command line. `long` has clusters and faults.
+
+mod long;
+mod wan;
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use millrace_client::Settle;
+use millrace_test_kit::broker::{Broker, Node};
+use millrace_test_kit::ports;
+use millrace_test_kit::program::{self, Said};
+use millrace_test_kit::wait::until;
+use serde_json::Value;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use crate::given::{self, SOON, assert_has};
+
+const QUEUE: &str = "queue/default/orders";
+const ALL: &str = "--topics default/* --queues default/*";
+
+/// Runs a command at the port of the broker that it needs.
+async fn run(broker: &Broker, line: &str, stdin: &str) -> Result<Said> {
+    let line = match line.starts_with("link ") {
+        true => format!("{line} --control http://{}", broker.addresses().control),
+        false => format!("{line} --server {}", broker.url()),
+    };
+    program::run(program::command(&line)?, stdin).await
+}
+
+async fn says(broker: &Broker, line: &str) -> Result<String> {
+    let said = run(broker, line, "").await?;
+    ensure!(said.code == Some(0), "{line}: {said:?}");
+    Ok(said.lines.join("\n"))
+}
+
+async fn refuses(broker: &Broker, line: &str, why: &str) -> Result<()> {
+    let said = run(broker, line, "").await?;
+    ensure!(
+        said.code > Some(0) && said.stderr.contains(why),
+        "{line}: no {why:?} in {said:?}"
+    );
+    Ok(())
+}
+
+/// Repeats a command until it prints a text.
+async fn soon_says(broker: &Broker, line: &str, text: &str) -> Result<()> {
+    let mut last = String::new();
+    let look = async || {
+        last = run(broker, line, "").await?.lines.join("\n");
+        Ok(last.contains(text).then_some(()))
+    };
+    let found = until(text, 3 * SOON, look).await;
+    found.map_err(|error| error.context(format!("{line}:\n{last}")))
+}
+
+/// Publishes each word to the queue and to the topic.
+async fn publish(broker: &Broker, words: &str) -> Result<()> {
+    for target in [QUEUE, "topic/events --partition 0"] {
+        let line = format!("publish {target} --lines");
+        let said = run(broker, &line, &words.replace(' ', "\n")).await?;
+        ensure!(said.code == Some(0), "{said:?}");
+    }
+    Ok(())
+}
+
+async fn link(from: &Broker, to: &Broker, name: &str) -> Result<String> {
+    says(
+        to,
+        &format!("link create {name} --source {} {ALL}", from.url()),
+    )
+    .await
+}
+
+async fn http(address: std::net::SocketAddr, path: &str) -> Result<String> {
+    let (mut socket, mut reply) = (TcpStream::connect(address).await?, String::new());
+    let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
+    socket.write_all(request.as_bytes()).await?;
+    socket.read_to_string(&mut reply).await?;
+    Ok(reply)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn consumers_go_on_after_a_planned_promotion_and_after_the_way_back() -> Result<()> {
+    let ((_east, east), (_west, west)) = tokio::try_join!(given::broker(), given::broker())?;
+    let next = "read topic/events --group audit --from earliest --count 1 --format raw";
+    publish(&east, "one two").await?;
+    link(&east, &west, "east").await?;
+    soon_says(&west, "peek queue/orders", "two").await?;
+    refuses(&west, "publish topic/events --message no", "read-only").await?;
+    assert_has(&says(&west, "describe queue/orders").await?, "by link east");
+    assert_has(
+        &says(&west, "link promote east --dry-run").await?,
+        "nothing",
+    );
+
+    let consumes = async |broker: &Broker, word: &str| {
+        let client = broker.client()?;
+        let taken = given::take(&client, QUEUE).await?;
+        assert_eq!(taken.message.payload, word.as_bytes());
+        given::settle(&client, QUEUE, &taken, Settle::Accept).await??;
+        assert_eq!(says(broker, next).await?, word);
+        anyhow::Ok(())
+    };
+    consumes(&east, "one").await?;
+    says(&west, "link promote east").await?;
+    refuses(&east, "publish queue/orders --message no", "read-only").await?;
+    publish(&west, "three").await?;
+    consumes(&west, "two").await?;
+
+    link(&west, &east, "west").await?;
+    says(&east, "link promote west").await?;
+    consumes(&east, "three").await?;
+    let all = "read topic/events --from earliest --format json";
+    assert_eq!(says(&east, all).await?, says(&west, all).await?);
+    says(&west, "link delete east").await?;
+    refuses(&west, "link show east", "has no link").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_way_back_from_a_forced_promotion_saves_what_only_the_old_side_has() -> Result<()> {
+    let (mut disk, east) = given::broker().await?;
+    let page = ports::free()?;
+    let mut west = Node::new("")?.with(["--ui-listen", &page.to_string()]);
+    let west = west.start().await?;
+    publish(&east, "shared").await?;
+    link(&east, &west, "east").await?;
+    soon_says(&west, "peek queue/orders", "shared").await?;
+    soon_says(&west, "read topic/events --from earliest", "shared").await?;
+
+    east.kill();
+    until("the lag to grow", SOON, async || {
+        let shown: Value = serde_json::from_str(&says(&west, "link show east --json").await?)?;
+        Ok(
+            (shown["lag_seconds"].as_f64() > Some(2.0) && shown["problem"].is_string())
+                .then_some(()),
+        )
+    })
+    .await?;
+    let metrics = http(west.addresses().metrics, "/metrics").await?;
+    assert_has(&metrics, "millrace_link_lag_seconds{link=\"east\"}");
+    assert_has(&http(page, "/links").await?, "the source http://");
+    soon_says(&west, "overview", "link/east").await?;
+    assert_has(
+        &says(&west, "link promote east --force").await?,
+        "Lost if forced",
+    );
+    publish(&west, "new").await?;
+
+    let east = disk.start().await?;
+    publish(&east, "stray").await?;
+    link(&west, &east, "west").await?;
+    soon_says(&east, "link discard west --dry-run", "0:1..2").await?;
+    let taken = format!(
+        "link discard west --save {}",
+        disk.file("topology.yaml").display()
+    );
+    refuses(&east, &taken, "nothing was deleted").await?;
+    let file = disk.file("saved.jsonl");
+    says(
+        &east,
+        &format!("link discard west --save {}", file.display()),
+    )
+    .await?;
+    let saved = fs::read_to_string(file)?;
+    assert_eq!(saved.matches("stray").count(), 2, "{saved}");
+    soon_says(&east, "peek queue/orders --format raw", "shared\nnew").await?;
+    soon_says(
+        &east,
+        "read topic/events --from earliest --format raw",
+        "shared\nnew",
+    )
+    .await?;
+    let said = run(&west, "publish queue/orders --lines --format json", &saved).await?;
+    ensure!(said.code == Some(0), "{said:?}");
+    soon_says(&east, "peek queue/orders", "stray").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_address_ca_token_or_pattern_is_named_and_changes_nothing() -> Result<()> {
+    let access = "users: [{name: west, token: right-secret}]\n\
+                  rights: [{users: [west], verbs: [browse], queues: ['*/*'], topics: ['*/*']}]";
+    let certificate = || rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]);
+    let (mut east, own) = (Node::new(given::TOPOLOGY)?, certificate()?);
+    for (option, content) in [
+        ("--auth", access.to_owned()),
+        ("--tls-certificate", own.cert.pem()),
+        ("--tls-key", own.signing_key.serialize_pem()),
+    ] {
+        let file = east.file(option);
+        fs::write(&file, content)?;
+        east.set([option, &file.to_string_lossy()]);
+    }
+    let (east, (disk, west)) = tokio::try_join!(east.start(), given::broker())?;
+    let create = |url: &str| format!("link create east --source {url} {ALL}");
+    let right = create(&east.url().replace("http", "https"));
+    for (line, why) in [
+        (create(&format!("http://{}", ports::free()?)), "refused"),
+        (create(&west.url()), "itself"),
+        (
+            create(&west.url().replace("//", "//me:url-secret@")),
+            "HOST:PORT",
+        ),
+        (
+            create(&format!("http://{}", east.addresses().control)),
+            "not the gRPC port",
+        ),
+        (right.replace("east", "../east"), "lower-case"),
+        (right.replace("default/", ""), "NAMESPACE/NAME"),
+    ] {
+        refuses(&west, &line, why).await?;
+    }
+    let files = disk.data_dir().join("link-credentials/east");
+    fs::create_dir_all(&files)?;
+    for (name, content, why) in [
+        (
+            "ca.crt",
+            certificate()?.cert.pem(),
+            "not in the link's ca.crt",
+        ),
+        ("ca.crt", own.cert.pem(), "token or certificate"),
+        ("token", "two-secret\nlines".to_owned(), "one line"),
+        ("token", "wrong-secret".to_owned(), "token or certificate"),
+    ] {
+        fs::write(files.join(name), content)?;
+        refuses(&west, &right, why).await?;
+    }
+    fs::write(files.join("token"), "right-secret\n")?;
+    assert_has(&says(&west, &format!("{right} --dry-run")).await?, QUEUE);
+    given::publish(&west.client()?, "queue/default/small", "own").await?;
+    refuses(&west, &right, "queue/default/small").await?;
+    assert_eq!(says(&west, "link show --json").await?, "[]");
+
+    let right = right.replace("--queues default/*", "--queues default/orders");
+    says(&west, &right).await?;
+    refuses(&west, &right.replace("east", "other"), "overlap").await?;
+    assert!(!(west.log() + &east.log()).contains("-secret"));
+    Ok(())
+}
