@@ -24,7 +24,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use millrace_engine::Needs;
-use millrace_engine::catalogue::LinkCommand;
+use millrace_engine::catalogue::{Declared, LinkCommand};
 use millrace_engine::group::GroupName;
 use millrace_engine::mirror::LINKS_LEVEL;
 use millrace_types::{Address, ErrorCode, Refusal};
@@ -62,6 +62,11 @@ pub trait LinkTransport: Send + Sync + 'static {
 
     /// Has any node of the source run `Broker::serve_pull`, and read ahead within a window.
     fn pull(&self, to: LinkEndpoint, request: Bytes) -> BoxFuture<'_, Result<LinkFrames, Refusal>>;
+
+    /// False if the encoded form of a source's declaration is malformed, which a node never reads.
+    fn accepts(&self, _declared: &Declared) -> bool {
+        true
+    }
 
     /// Checks the namespace's quota for more bytes, and counts them as memory until the result is
     /// dropped.

@@ -153,9 +153,8 @@ impl Server {
         let (broker, seat, topology) = (opened.broker, opened.seat, opened.topology);
         metrics.watch(&broker);
         let cluster = cluster(&broker, &guard, access, &config);
-        crate::decision_file::start(&config.data_dir, cluster.access(), &pages);
+        watch_state(&broker, &cluster, &config, &pages);
         follow(watch, &cluster, &pages, seat.clone());
-        crate::state_memory::start(&broker, config.memory_limit, &pages);
         certificates.follow(&pages);
         let services = services(&cluster, &metrics, memory_limit(&config), &listeners.others);
         crate::link_transport::start(&broker, &services, &config);
@@ -360,6 +359,12 @@ fn credentials(
         keys: AccessKeyStore::open(&config.data_dir, cluster.access()),
         links: crate::links::LinksService::new(cluster, config),
     }
+}
+
+/// Starts the tasks that save decisions about rights, and that watch the memory of the shards.
+fn watch_state(broker: &Broker, cluster: &Cluster, config: &Config, tasks: &Tasks) {
+    crate::decision_file::start(&config.data_dir, cluster.access(), tasks);
+    crate::state_memory::start(broker, config.memory_limit, tasks);
 }
 
 /// Creates the cluster API. Other nodes are called with the token of the guard.

@@ -8,12 +8,14 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use millrace_cluster::{Budget, Cluster, Kind, Share, Tenant, draining, refusal_in};
+use millrace_engine::catalogue::Declared;
 use millrace_front::Services;
 use millrace_grpc::GRPC_MESSAGE_BYTES_MAX;
 use millrace_node::{Broker, LinkEndpoint, LinkFrames, LinkTransport};
-use millrace_proto::v1::LinkFrame;
 use millrace_proto::v1::link_source_client::LinkSourceClient;
+use millrace_proto::v1::{LinkFrame, TopologyObject};
 use millrace_types::{Address, ErrorCode, Refusal};
+use prost::Message as _;
 use tokio::sync::OnceCell;
 use tonic::Status;
 
@@ -105,6 +107,10 @@ impl LinkTransport for GrpcLinks {
             };
             Ok(frames.map(content).boxed())
         })
+    }
+
+    fn accepts(&self, declared: &Declared) -> bool {
+        TopologyObject::decode(declared.wire.clone()).is_ok()
     }
 
     fn admit(&self, to: Address, bytes: u64) -> BoxFuture<'_, Result<Box<dyn Send>, Refusal>> {

@@ -8,11 +8,9 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use millrace_engine::catalogue::ClusterLink;
 use millrace_engine::mirror::MirrorFacts;
-use millrace_proto::v1;
 use millrace_types::{
     Address, CLUSTER_ID_BYTES_MAX, ErrorCode, LogId, OBJECTS_MAX, Refusal, ShardId,
 };
-use prost::Message as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -94,7 +92,9 @@ impl RemoteSource {
                 .parse::<Address>()
                 .is_ok_and(|parsed| parsed == it.address)
                 && self.link.matches(&it.address)
-                && v1::TopologyObject::decode(it.wire.clone()).is_ok()
+                && self
+                    .transport()
+                    .is_ok_and(|transport| transport.accepts(it))
         });
         let has_id = (1..=CLUSTER_ID_BYTES_MAX).contains(&all.cluster.len())
             && !all.cluster.contains(char::is_control);

@@ -76,7 +76,8 @@ impl LinkDriver {
             book.rounds += 1;
             book.rounds_at_limit += u64::from(is_at_limit);
         });
-        if start.millis_since(applied.recorded) >= RECORD_EVERY_MS {
+        let is_complete = self.book.borrow().synced >= start;
+        if start.millis_since(applied.recorded) >= RECORD_EVERY_MS && is_complete {
             self.source
                 .record(&self.source.link.source_cluster, start)
                 .await?;
@@ -197,7 +198,10 @@ impl LinkDriver {
                 open.map(|it| format!("{} waits for a transaction at the source", it.address));
             self.book.send_modify(|book| book.round_problem = why);
         }
-        self.book.send_modify(|book| book.synced = start);
+        // What a stopped object gets at the source would be lost, too.
+        if self.book.borrow().first_halt().is_none() {
+            self.book.send_modify(|book| book.synced = start);
+        }
         Ok(pairs)
     }
 

@@ -19,6 +19,7 @@ mod hold;
 mod inboxes;
 mod joining;
 mod last_values;
+mod links;
 mod load;
 mod losses;
 mod lost_shards;
@@ -139,6 +140,10 @@ impl Member {
 
 impl Cluster {
     fn new(host: &TestHost, founders: usize, change: fn(&mut NodeOptions)) -> Self {
+        Self::named("ours", host, founders, change)
+    }
+
+    fn named(id: &str, host: &TestHost, founders: usize, change: fn(&mut NodeOptions)) -> Self {
         let members = (0..founders).map(|_| Member::new(host, |_| {}));
         let mut members: Vec<Member> = members.collect();
         let founder = |member: &Member| Founder {
@@ -146,7 +151,7 @@ impl Cluster {
             peer: member.address.clone(),
         };
         let draft = FoundingDraft {
-            cluster_id: "ours".into(),
+            cluster_id: id.into(),
             shards: SHARDS,
             replication: u32::try_from(founders).unwrap(),
             founders: members.iter().map(founder).collect(),
