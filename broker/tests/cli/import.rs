@@ -58,6 +58,13 @@ fn policies_are_folded_in_and_the_rest_is_listed() {
         ("log", "/retention/age", json!("168h")),
         ("log", "/amqpStream", json!(true)),
         ("vhost:Billing_EU", "/internal", json!(true)),
+        ("all", "/applyTo", json!("ClassicQueues")),
+        ("limits", "/defaults/limits/overflow", json!("Reject")),
+        (
+            "operator-cap",
+            "/ceilings/limits/maxBytes",
+            json!("1000000"),
+        ),
         ("scratch", "", Value::Null),
     ] {
         let found = spec(&resources, name).pointer(field).cloned();
@@ -74,7 +81,7 @@ fn policies_are_folded_in_and_the_rest_is_listed() {
     {
         assert!(line.contains(word), "{line}");
     }
-    assert!(list.contains("gets 406") && !list.contains("amqp://"));
+    assert!(!list.contains("amqp://"));
 }
 
 #[test]

@@ -172,3 +172,5 @@ END
 
 # The file that access-file.md shows first.
 access_file() { sed -n '1,/^```$/p' "$MANUAL/operate/access-file.md" | sed '1,/^```yaml/d;$d' >access.yaml; }
+
+policy_file() { sed -n '1,/^```$/p' "$MANUAL/guides/policies.md" | sed '1,/^```yaml/d;$d' >policy.yaml; }

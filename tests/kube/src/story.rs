@@ -24,6 +24,7 @@ mod page;
 mod plugin;
 mod policy;
 mod protocols;
+mod queue_policy;
 mod remove;
 mod replicas;
 mod restore;
@@ -50,6 +51,7 @@ pub(crate) const MAIN: &[&[Case]] = &[
     install::CASES,
     declare::CASES,
     plugin::CASES,
+    queue_policy::CASES,
     figures::CASES,
     tenancy::CASES,
     access::CASES,

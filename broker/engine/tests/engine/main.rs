@@ -43,6 +43,7 @@ mod parked;
 mod partitioners;
 mod policies;
 mod produced_times;
+mod queue_policies;
 mod reference;
 mod refounding;
 mod restored;

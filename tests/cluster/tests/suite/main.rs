@@ -33,6 +33,7 @@ mod mqtt_clients;
 mod name_lookup;
 mod node_client;
 mod page;
+mod policies;
 mod power;
 mod prepare;
 mod python;

@@ -5,17 +5,20 @@ use millrace_proto::DELIVERIES_UNLIMITED;
 use millrace_proto::v1::queue_policy::Target;
 use millrace_proto::v1::queue_rules::{Ordering, Overflow};
 use millrace_proto::v1::queue_spec::DeadLetter;
-use millrace_proto::v1::{PolicySettings, QueueSpec};
-use millrace_types::Address;
+use millrace_proto::v1::{DeletionPolicy, PolicySettings, QueueSpec};
+use millrace_types::{Address, IN_FLIGHT_MAX};
 use prost_types::Duration;
 
 /// The delivery limit of a native declaration that names none.
 const DELIVERIES_DEFAULT: u32 = 20;
+/// The delivery limit of a queue that a JMS client creates by using it.
+const JMS_DELIVERIES: u32 = 10;
 
 /// How a queue was declared, which decides its defaults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum QueueFlavour {
     Native,
+    Jms,
     Classic,
     Quorum,
     /// The queue of a shared subscription, which never refuses and ends with its subscribers.
@@ -24,7 +27,13 @@ pub(super) enum QueueFlavour {
 
 impl QueueFlavour {
     pub(super) fn of(spec: &QueueSpec) -> Self {
+        let delivery = spec.delivery.unwrap_or_default();
+        let has_jms_defaults = delivery.max_deliveries == JMS_DELIVERIES
+            && delivery.max_in_flight == IN_FLIGHT_MAX
+            && spec.deletion_policy() == DeletionPolicy::Delete
+            && spec.rules.is_none();
         match spec.client_arguments.is_empty() {
+            true if has_jms_defaults => Self::Jms,
             true => Self::Native,
             false if has_argument(spec, b"\x0cx-queue-typeS\0\0\0\x06quorum") => Self::Quorum,
             false => Self::Classic,
@@ -33,7 +42,7 @@ impl QueueFlavour {
 
     pub(super) const fn target(self) -> Target {
         match self {
-            Self::Native | Self::Shared => Target::Queues,
+            Self::Native | Self::Jms | Self::Shared => Target::Queues,
             Self::Classic => Target::ClassicQueues,
             Self::Quorum => Target::QuorumQueues,
         }
@@ -58,10 +67,11 @@ pub(super) fn chosen(spec: &QueueSpec, flavour: QueueFlavour) -> PolicySettings 
     own.dead_letter.take_if(|it| {
         let has_limits = it.limits.unwrap_or_default() != Default::default();
         let has_target = it.by_subject || !it.queue.is_empty() || !it.topic.is_empty();
-        !(has_target || has_limits || (it.drop && !flavour.is_amqp()))
+        !(has_target || has_limits || (it.drop && flavour == QueueFlavour::Native))
     });
     let (has_deliveries, has_overflow) = match flavour {
         QueueFlavour::Shared => return PolicySettings::default(),
+        QueueFlavour::Jms => (own.dead_letter.is_some(), false),
         QueueFlavour::Native => (
             own.max_deliveries != DELIVERIES_DEFAULT || own.dead_letter.is_some(),
             own.overflow() != Overflow::Reject,
