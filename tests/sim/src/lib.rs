@@ -19,6 +19,7 @@ mod facts;
 mod guard;
 mod host;
 mod invariants;
+mod links;
 mod message;
 #[cfg(feature = "mutants")]
 pub mod mutants;

@@ -15,7 +15,7 @@ struct Arguments {
     #[arg(long, default_value_t = 1_000)]
     seeds: u64,
     /// The first seed; from 1000000 on with devices, 2000000 with backups, 3000000 with small
-    /// disks, 4000000 with transactions
+    /// disks, 4000000 with transactions, 5000000 with two linked clusters
     #[arg(long, default_value_t = 0)]
     from: u64,
     /// Run only this seed, and print all events

@@ -10,7 +10,9 @@ use millrace_types::mutant::{Mutant, switch_on};
 
 use crate::campaign;
 use crate::guard;
-use crate::plan::{FIRST_BACKUP_SEED, FIRST_DEVICE_SEED, FIRST_TRANSACTION_SEED, generate};
+use crate::plan::{
+    FIRST_BACKUP_SEED, FIRST_DEVICE_SEED, FIRST_LINK_SEED, FIRST_TRANSACTION_SEED, generate,
+};
 use crate::watch::Violation;
 
 /// Number of seeds within which a bug must be found.
@@ -35,6 +37,20 @@ const OF_TRANSACTIONS: [Mutant; 11] = [
     Mutant::CommitIdsForgotten,
     Mutant::PinnedLeaseExpires,
     Mutant::RestoreReleasesPin,
+];
+
+/// Bugs that the seeds with two clusters find.
+const OF_LINKS: [Mutant; 10] = [
+    Mutant::MirroredTwice,
+    Mutant::ProgressBeforeMessages,
+    Mutant::OnePassDespiteHoles,
+    Mutant::LanesNotAwaited,
+    Mutant::OpenRecordMirrored,
+    Mutant::OldEpochAccepted,
+    Mutant::PromotedWithoutJump,
+    Mutant::StandbyExpires,
+    Mutant::MissedTombstoneIgnored,
+    Mutant::RestoredSourceFollowed,
 ];
 
 const fn bound(mutant: Mutant) -> u64 {
@@ -80,6 +96,17 @@ const fn seeds_of_transactions(mutant: Mutant) -> fn(u64) -> bool {
     }
 }
 
+/// Selects the seeds for a bug of links. Only calls between nodes arrive twice; for the other bugs,
+/// two single nodes are faster.
+const fn seeds_of_links(mutant: Mutant) -> fn(u64) -> bool {
+    match mutant {
+        Mutant::MirroredTwice | Mutant::OldEpochAccepted => {
+            |seed| generate::has_several_nodes(seed + 1)
+        }
+        _ => |seed| !generate::has_several_nodes(seed) && !generate::has_several_nodes(seed + 1),
+    }
+}
+
 const fn any_seed(_seed: u64) -> bool {
     true
 }
@@ -90,6 +117,7 @@ fn candidates(mutant: Mutant) -> Range<u64> {
         _ if Mutant::CLIENTS.contains(&mutant) => FIRST_DEVICE_SEED,
         _ if Mutant::BACKUPS.contains(&mutant) => FIRST_BACKUP_SEED,
         _ if OF_TRANSACTIONS.contains(&mutant) => FIRST_TRANSACTION_SEED,
+        _ if OF_LINKS.contains(&mutant) => FIRST_LINK_SEED,
         _ => 0,
     };
     first..first + SEEDS_LOOKED_AT
@@ -110,6 +138,7 @@ pub fn run(jobs: usize, only_several: bool, only: &[String]) -> bool {
     let of_own_seeds = Mutant::CLIENTS.iter().chain(&Mutant::BACKUPS);
     let several = several.chain(of_own_seeds.map(|mutant| (*mutant, any_seed as fn(u64) -> bool)));
     let several = several.chain(OF_TRANSACTIONS.map(|it| (it, seeds_of_transactions(it))));
+    let several = several.chain(OF_LINKS.map(|it| (it, seeds_of_links(it))));
     let (mut found, mut missed, mut skipped) = (0, 0, 0);
     let is_wanted = |mutant: Mutant| only.is_empty() || only.contains(&format!("{mutant:?}"));
     for (mutant, seeds) in alone
@@ -147,7 +176,8 @@ pub fn replay(seed: u64, only: &[String]) -> bool {
         .chain(&Mutant::GROUPS)
         .chain(&Mutant::CLIENTS)
         .chain(&Mutant::BACKUPS)
-        .chain(&OF_TRANSACTIONS);
+        .chain(&OF_TRANSACTIONS)
+        .chain(&OF_LINKS);
     let wanted = all.filter(|mutant| only.contains(&format!("{mutant:?}")));
     wanted.fold(true, |ok, mutant| {
         switch_on(Some(*mutant));

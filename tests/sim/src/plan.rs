@@ -10,6 +10,7 @@ mod exchanges;
 mod features;
 pub mod generate;
 mod groups;
+pub(crate) mod links;
 mod script;
 pub(crate) mod space;
 mod spice;
@@ -24,6 +25,7 @@ pub use devices::{DeviceCall, DeviceShape, FIRST_SEED as FIRST_DEVICE_SEED, Flee
 pub use exchanges::{QUEUES as ROUTED_QUEUES, Routing};
 pub use features::{Asking, Intervention};
 pub use groups::{GroupCall, MEMBERS as GROUP_MEMBERS};
+pub use links::FIRST_SEED as FIRST_LINK_SEED;
 use millrace_engine::catalogue::BindingStart;
 use millrace_engine::spec::{Compaction, QueueRules};
 use millrace_storage::{Fault, Operation};

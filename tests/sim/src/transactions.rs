@@ -44,9 +44,9 @@ const BACKUP_PERCENT: u64 = 20;
 
 /// One client.
 pub(crate) struct Script {
-    state: Arc<ClientState>,
+    pub(crate) state: Arc<ClientState>,
     time: Arc<Time>,
-    random: Random,
+    pub(crate) random: Random,
     pub(crate) backs_up: bool,
 }
 
@@ -73,7 +73,7 @@ impl Script {
         self.note(&(role, ended));
     }
 
-    fn address(&self, object: usize) -> Address {
+    pub(crate) fn address(&self, object: usize) -> Address {
         declared::address(object, &self.state.objects[object])
     }
 
@@ -83,7 +83,7 @@ impl Script {
             .with(|state| change(&mut state.facts.transactions))
     }
 
-    fn note(&self, what: &dyn Debug) {
+    pub(crate) fn note(&self, what: &dyn Debug) {
         let what = format!("{what:?}");
         self.state.watch.tell(&Event::Group { what });
     }
@@ -92,7 +92,7 @@ impl Script {
         self.state.watch.violated("transactions", what);
     }
 
-    async fn sleep(&self, millis: u64) {
+    pub(crate) async fn sleep(&self, millis: u64) {
         let (sender, woken) = oneshot::channel::<()>();
         let at = self.time.now() + Duration::from_millis(millis);
         self.state.again(at, None, Box::new(move |_| drop(sender)));
@@ -111,7 +111,7 @@ impl Script {
 
     /// Repeats a call until it is decided. Its second argument is the time since the first attempt
     /// with an unknown outcome. A refusal after such an attempt has an unknown outcome too.
-    async fn call<T, F>(
+    pub(crate) async fn call<T, F>(
         &self,
         call: impl FnOnce(Broker, Option<u64>) -> F + Clone + Send + 'static,
     ) -> Result<T, Refusal>

@@ -10,6 +10,7 @@ mod devices;
 mod drain;
 mod joining;
 mod life;
+mod linked;
 mod machine;
 mod past;
 mod restoring;
@@ -91,6 +92,10 @@ pub(crate) struct World<'a> {
     calm: bool,
     /// Changes the options with which nodes start.
     tune: fn(&mut NodeOptions),
+    /// The cluster's id if there are two clusters.
+    name: Option<&'static str>,
+    /// While the cluster is a receiver: calls that can arrive again, with their senders.
+    overheard: Option<Vec<(usize, bytes::Bytes)>>,
 }
 
 /// Ends a run early, after a violation or when it cannot continue.
@@ -99,6 +104,9 @@ pub(crate) struct EndOfRun;
 /// Runs a plan. If `loud`, prints every event.
 #[must_use]
 pub fn run(plan: &Plan, loud: bool) -> Report {
+    if crate::plan::links::are_in(plan.seed) {
+        return linked::run(plan, loud);
+    }
     let mut world = World::new(plan, loud);
     world.guarded(World::play);
     world.into_report()
@@ -106,7 +114,10 @@ pub fn run(plan: &Plan, loud: bool) -> Report {
 
 impl<'a> World<'a> {
     fn new(plan: &'a Plan, loud: bool) -> Self {
-        let time = Time::new();
+        Self::at(Time::new(), plan, loud)
+    }
+
+    fn at(time: Arc<Time>, plan: &'a Plan, loud: bool) -> Self {
         let drifts = plan.cluster.drifts.iter();
         let clocks: Vec<Arc<Clock>> = drifts.map(|drift| Clock::new(&time, *drift)).collect();
         let watch = Watch::new(&time, clocks.clone(), loud);
@@ -136,6 +147,8 @@ impl<'a> World<'a> {
             wiped: false,
             calm: false,
             tune,
+            name: None,
+            overheard: None,
         }
     }
 

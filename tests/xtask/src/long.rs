@@ -201,6 +201,8 @@ fn simulation(house: &House, report: &mut Report) {
     report.run("simulation of backups", &[], || sim::run(house, &seeds));
     let seeds = sim::Options::of_small_disks(4..60);
     report.run("simulation of small disks", &[], || sim::run(house, &seeds));
+    let seeds = sim::Options::of_links(0..40);
+    report.run("simulation of links", &[], || sim::run(house, &seeds));
     let seeds = sim::Options::of_transactions(0..200);
     report.run("simulation of transactions", &[], || {
         sim::run(house, &seeds)

@@ -16,6 +16,7 @@ const FIRST_DEVICE_SEED: u64 = 1_000_000;
 const FIRST_BACKUP_SEED: u64 = 2_000_000;
 const FIRST_SPACE_SEED: u64 = 3_000_000;
 const FIRST_TRANSACTION_SEED: u64 = 4_000_000;
+const FIRST_LINK_SEED: u64 = 5_000_000;
 
 /// Options of `cargo xtask sim`.
 #[derive(Default, clap::Args)]
@@ -24,7 +25,7 @@ pub(crate) struct Options {
     #[arg(long)]
     seeds: Option<u64>,
     /// The first seed; from 1000000 on with devices, 2000000 with backups, 3000000 with small
-    /// disks, 4000000 with transactions
+    /// disks, 4000000 with transactions, 5000000 with two linked clusters
     #[arg(long)]
     from: Option<u64>,
     /// Run only this seed, and print all events
@@ -78,6 +79,11 @@ impl Options {
     /// Runs these of the seeds that have transactions.
     pub(crate) fn of_transactions(seeds: Range<u64>) -> Self {
         Self::of_seeds(FIRST_TRANSACTION_SEED + seeds.start..FIRST_TRANSACTION_SEED + seeds.end)
+    }
+
+    /// Runs these of the seeds that have two linked clusters.
+    pub(crate) fn of_links(seeds: Range<u64>) -> Self {
+        Self::of_seeds(FIRST_LINK_SEED + seeds.start..FIRST_LINK_SEED + seeds.end)
     }
 
     /// Runs nine nodes with uneven loads.

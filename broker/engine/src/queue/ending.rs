@@ -38,9 +38,10 @@ impl Queue {
     }
 
     pub(crate) fn manage(&mut self, change: &Change, stamp: Stamp) -> Outcome {
-        if !matches!(change, Change::Arrived { .. } | Change::TakeBack { .. })
-            && let Err(refusal) = self.check_writable()
-        {
+        // A planned promotion waits for messages that a pause keeps out.
+        let helps_to_drain = matches!(change, Change::Arrived { .. } | Change::TakeBack { .. })
+            || (matches!(change, Change::Pause(_)) && !self.is_resting());
+        if !helps_to_drain && let Err(refusal) = self.check_writable() {
             return Outcome::Refused(refusal);
         }
         match change {

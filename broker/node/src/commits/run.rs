@@ -53,6 +53,8 @@ impl<'a> CommitRun<'a> {
         let commit = self.commit;
         if commit.when_full == WhenFull::Refuse {
             self.check_targets(&inputs).await?;
+        } else {
+            self.check_roles()?;
         }
         let mut decision = Box::new(CommitDecision {
             id: self.id(),
@@ -104,6 +106,17 @@ impl<'a> CommitRun<'a> {
             has_arrived,
             routes: Vec::new(),
         })
+    }
+
+    /// Messages may wait for a full queue, but not for the promotion of a standby.
+    fn check_roles(&self) -> Result<(), Refusal> {
+        let view = self.node.catalogue.view.borrow().clone();
+        for (address, _) in self.commit.copies.shares.values() {
+            if let Some(role) = view.topology()?.role(address) {
+                role.check_writable(address)?;
+            }
+        }
+        Ok(())
     }
 
     async fn check_targets(&self, inputs: &ShardInputs) -> Result<(), Refusal> {

@@ -7,8 +7,8 @@ use millrace_storage::Operation;
 
 use super::features::Feature;
 use super::{
-    Asking, backups, by_clients, cluster, compaction, devices, exchanges, features, groups, script,
-    space, spice, transactions,
+    Asking, backups, by_clients, cluster, compaction, devices, exchanges, features, groups, links,
+    script, space, spice, transactions,
 };
 use super::{
     Bound, Cluster, End, Fleet, From, LEASE_MS_MIN, Loss, NodeShape, Plan, QueueShape, Shape, Step,
@@ -66,6 +66,10 @@ pub fn plan(seed: u64) -> Plan {
         fleet: Fleet::default(),
         steps,
     };
+    if links::are_in(seed) {
+        links::take_over(&mut plan);
+        return plan;
+    }
     if transactions::are_in(seed) {
         transactions::take_over(&mut plan);
         return plan;

@@ -106,7 +106,7 @@ impl World<'_> {
         }
         self.net.know(ids);
         let draft = FoundingDraft {
-            cluster_id: "sim".into(),
+            cluster_id: self.name.unwrap_or("sim").into(),
             shards: self.plan.node.shards,
             replication: REPLICATION,
             founders,
@@ -117,6 +117,7 @@ impl World<'_> {
     /// Delivers the messages that have arrived.
     pub(super) fn deliver(&mut self, now: Duration) {
         while let Some(packet) = self.net.arrived(now) {
+            self.overhear(&packet);
             self.take(packet);
         }
     }

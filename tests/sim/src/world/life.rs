@@ -181,6 +181,7 @@ impl World<'_> {
         let founding = founding.filter(|_| self.nodes[node].is_founder);
         let mut options = NodeOptions {
             founding,
+            cluster_id: self.name.map(Into::into),
             ..options(&self.plan.node)
         };
         (self.tune)(&mut options);
