@@ -3795,6 +3795,682 @@ impl DeclaredBy {
         }
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueuePolicy {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// 1 to 255 bytes.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// A regular expression of at most 1024 bytes, which is searched for in each name.
+    #[prost(string, tag = "3")]
+    pub pattern: ::prost::alloc::string::String,
+    /// Of the matching policies that have `defaults`, the one with the highest priority gives them, and
+    /// likewise for `alerts`. Among equals, the first name wins.
+    #[prost(int32, tag = "4")]
+    pub priority: i32,
+    #[prost(enumeration = "queue_policy::Target", tag = "5")]
+    pub apply_to: i32,
+    /// For what the client has not set. Of two limits, the lower one counts.
+    #[prost(message, optional, tag = "6")]
+    pub defaults: ::core::option::Option<PolicySettings>,
+    /// Limits only. The ceilings of all matching policies hold.
+    #[prost(message, optional, tag = "7")]
+    pub ceilings: ::core::option::Option<PolicySettings>,
+    /// For queues without alerts of their own, and for groups.
+    #[prost(message, optional, tag = "8")]
+    pub alerts: ::core::option::Option<QueueAlerts>,
+    /// Set by the broker alone.
+    #[prost(enumeration = "DeclaredBy", tag = "9")]
+    pub declared_by: i32,
+    /// What the front of another protocol keeps with the policy; at most 2 KiB.
+    #[prost(string, tag = "10")]
+    pub client_data: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `QueuePolicy`.
+pub mod queue_policy {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Target {
+        Queues = 0,
+        /// Only queues that were declared over AMQP with that type.
+        ClassicQueues = 1,
+        QuorumQueues = 2,
+        /// Consumer groups, which take only `alerts`.
+        Groups = 3,
+    }
+    impl Target {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Queues => "QUEUES",
+                Self::ClassicQueues => "CLASSIC_QUEUES",
+                Self::QuorumQueues => "QUORUM_QUEUES",
+                Self::Groups => "GROUPS",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "QUEUES" => Some(Self::Queues),
+                "CLASSIC_QUEUES" => Some(Self::ClassicQueues),
+                "QUORUM_QUEUES" => Some(Self::QuorumQueues),
+                "GROUPS" => Some(Self::Groups),
+                _ => None,
+            }
+        }
+    }
+}
+/// The fields mean the same as in `QueueSpec`. Unset or 0: the policy says nothing.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PolicySettings {
+    #[prost(message, optional, tag = "1")]
+    pub ttl: ::core::option::Option<::prost_types::Duration>,
+    #[prost(uint64, tag = "2")]
+    pub max_messages: u64,
+    #[prost(uint64, tag = "3")]
+    pub max_bytes: u64,
+    #[prost(uint32, tag = "4")]
+    pub max_deliveries: u32,
+    #[prost(message, optional, tag = "5")]
+    pub unused_ttl: ::core::option::Option<::prost_types::Duration>,
+    /// The others are no limits.
+    #[prost(bool, tag = "6")]
+    pub bury_expired: bool,
+    #[prost(enumeration = "queue_rules::Overflow", optional, tag = "7")]
+    pub overflow: ::core::option::Option<i32>,
+    /// For queues that name no target. Without a target here: each queue's own dead-letter queue.
+    #[prost(message, optional, tag = "8")]
+    pub dead_letter: ::core::option::Option<queue_spec::DeadLetter>,
+}
+/// What policies make of a queue's declaration.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GovernedQueue {
+    #[prost(message, optional, tag = "1")]
+    pub effective: ::core::option::Option<QueueSpec>,
+    #[prost(message, repeated, tag = "2")]
+    pub sources: ::prost::alloc::vec::Vec<SettingSource>,
+    /// The policy that gives the defaults.
+    #[prost(message, optional, tag = "3")]
+    pub policy: ::core::option::Option<QueuePolicy>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SettingSource {
+    /// As in YAML, such as `expiry.after`.
+    #[prost(string, tag = "1")]
+    pub field: ::prost::alloc::string::String,
+    /// For people.
+    #[prost(string, tag = "2")]
+    pub value: ::prost::alloc::string::String,
+    #[prost(enumeration = "setting_source::Kind", tag = "3")]
+    pub kind: i32,
+    /// The name of the policy, with `POLICY` and `CEILING`.
+    #[prost(string, tag = "4")]
+    pub policy: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `SettingSource`.
+pub mod setting_source {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        Protocol = 0,
+        Declaration = 1,
+        Policy = 2,
+        Ceiling = 3,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Protocol => "PROTOCOL",
+                Self::Declaration => "DECLARATION",
+                Self::Policy => "POLICY",
+                Self::Ceiling => "CEILING",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "PROTOCOL" => Some(Self::Protocol),
+                "DECLARATION" => Some(Self::Declaration),
+                "POLICY" => Some(Self::Policy),
+                "CEILING" => Some(Self::Ceiling),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListPoliciesRequest {
+    /// Empty: all namespaces.
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListPoliciesResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub policies: ::prost::alloc::vec::Vec<QueuePolicy>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PutPolicyRequest {
+    #[prost(message, optional, tag = "1")]
+    pub policy: ::core::option::Option<QueuePolicy>,
+    #[prost(bool, tag = "2")]
+    pub dry_run: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeletePolicyRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub dry_run: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PolicyOutcome {
+    /// A policy of this name was there before.
+    #[prost(bool, tag = "1")]
+    pub existed: bool,
+    /// The change is stored, but has not reached all queues yet. The brokers go on by themselves.
+    #[prost(bool, tag = "2")]
+    pub pending: bool,
+    /// The rest is for a dry run. The number of queues whose settings would change.
+    #[prost(uint64, tag = "3")]
+    pub changed_queues: u64,
+    /// Those among them whose shard gave no figures, so that `total` lacks their messages.
+    #[prost(uint64, tag = "4")]
+    pub uncounted_queues: u64,
+    #[prost(message, optional, tag = "5")]
+    pub total: ::core::option::Option<PolicyImpact>,
+    /// At most 100 queues, those that lose most first.
+    #[prost(message, repeated, tag = "6")]
+    pub queues: ::prost::alloc::vec::Vec<PolicyImpact>,
+}
+/// What a change would do to the messages that are stored now. A new `ttl` holds only for later ones.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PolicyImpact {
+    /// Empty in a sum.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub messages: u64,
+    /// Beyond the new limits, and displaced by the next publish. For `max_bytes`, this is estimated from
+    /// the average size. Includes waiting dead letters that would lose their target.
+    #[prost(uint64, tag = "3")]
+    pub dropped: u64,
+    #[prost(uint64, tag = "4")]
+    pub dead_lettered: u64,
+    /// In a queue without consumers that would get a shorter `unused_ttl`.
+    #[prost(uint64, tag = "5")]
+    pub deleted_if_unused: u64,
+}
+/// Generated client implementations.
+pub mod policies_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Settings for the queues that clients declare, by a pattern of names. Needs feature level 5. On the
+    /// client port, the policies of resources and topology files cannot be changed. On the control port,
+    /// the calls act for resources, and have no dry run.
+    #[derive(Debug, Clone)]
+    pub struct PoliciesClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> PoliciesClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> PoliciesClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            PoliciesClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// The policies for whose names the caller has any right, by namespace and name.
+        pub async fn list(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListPoliciesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListPoliciesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Policies/List",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Policies", "List"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Creates or replaces a policy. For the new and the old one, the caller needs `declare` on all
+        /// names that it can match; with `defaults` or `ceilings` also `consume`, and `publish` at the new
+        /// target of dead letters. A dry run needs only `browse` on those names.
+        pub async fn put(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PutPolicyRequest>,
+        ) -> std::result::Result<tonic::Response<super::PolicyOutcome>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Policies/Put");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Policies", "Put"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Needs the same rights. A policy that does not exist is no error.
+        pub async fn delete(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeletePolicyRequest>,
+        ) -> std::result::Result<tonic::Response<super::PolicyOutcome>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Policies/Delete",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Policies", "Delete"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod policies_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with PoliciesServer.
+    #[async_trait]
+    pub trait Policies: std::marker::Send + std::marker::Sync + 'static {
+        /// The policies for whose names the caller has any right, by namespace and name.
+        async fn list(
+            &self,
+            request: tonic::Request<super::ListPoliciesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListPoliciesResponse>,
+            tonic::Status,
+        >;
+        /// Creates or replaces a policy. For the new and the old one, the caller needs `declare` on all
+        /// names that it can match; with `defaults` or `ceilings` also `consume`, and `publish` at the new
+        /// target of dead letters. A dry run needs only `browse` on those names.
+        async fn put(
+            &self,
+            request: tonic::Request<super::PutPolicyRequest>,
+        ) -> std::result::Result<tonic::Response<super::PolicyOutcome>, tonic::Status>;
+        /// Needs the same rights. A policy that does not exist is no error.
+        async fn delete(
+            &self,
+            request: tonic::Request<super::DeletePolicyRequest>,
+        ) -> std::result::Result<tonic::Response<super::PolicyOutcome>, tonic::Status>;
+    }
+    /// Settings for the queues that clients declare, by a pattern of names. Needs feature level 5. On the
+    /// client port, the policies of resources and topology files cannot be changed. On the control port,
+    /// the calls act for resources, and have no dry run.
+    #[derive(Debug)]
+    pub struct PoliciesServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> PoliciesServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for PoliciesServer<T>
+    where
+        T: Policies,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/millrace.v1.Policies/List" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListSvc<T: Policies>(pub Arc<T>);
+                    impl<
+                        T: Policies,
+                    > tonic::server::UnaryService<super::ListPoliciesRequest>
+                    for ListSvc<T> {
+                        type Response = super::ListPoliciesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListPoliciesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Policies>::list(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Policies/Put" => {
+                    #[allow(non_camel_case_types)]
+                    struct PutSvc<T: Policies>(pub Arc<T>);
+                    impl<
+                        T: Policies,
+                    > tonic::server::UnaryService<super::PutPolicyRequest>
+                    for PutSvc<T> {
+                        type Response = super::PolicyOutcome;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PutPolicyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Policies>::put(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PutSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Policies/Delete" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeleteSvc<T: Policies>(pub Arc<T>);
+                    impl<
+                        T: Policies,
+                    > tonic::server::UnaryService<super::DeletePolicyRequest>
+                    for DeleteSvc<T> {
+                        type Response = super::PolicyOutcome;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeletePolicyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Policies>::delete(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeleteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for PoliciesServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "millrace.v1.Policies";
+    impl<T> tonic::server::NamedService for PoliciesServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// Fields that are not set stay as they are.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChangeTopicRequest {
@@ -4307,6 +4983,9 @@ pub struct DescribeResponse {
     /// Their number, with those that are left out.
     #[prost(uint64, tag = "111")]
     pub exchange_binding_count: u64,
+    /// Set for a queue that a policy matches. `declared` stays what its client has declared.
+    #[prost(message, optional, tag = "130")]
+    pub governed: ::core::option::Option<GovernedQueue>,
     /// Unset for an object that is writable here.
     #[prost(message, optional, tag = "120")]
     pub link_role: ::core::option::Option<LinkRole>,
