@@ -158,9 +158,8 @@ impl Server {
         certificates.follow(&pages);
         let services = services(&cluster, &metrics, memory_limit(&config), &listeners.others);
         crate::link_transport::start(&broker, &services, &config);
-        let front = Front::new(&services);
+        let (front, place) = (Front::new(&services), (&broker, &guard, seat.as_ref()));
         calls.open(&front, ports);
-        let place = (&broker, &guard, seat.as_ref());
         let credentials = credentials(certificates, (&broker, &mesh), &config, &cluster);
         fronts::serve(listeners.others, &config.fronts, &services);
         let readiness = Readiness {

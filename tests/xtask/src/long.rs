@@ -106,12 +106,7 @@ impl Area {
             Self::KubeStorage => kube_suites(house, report, &["storage", "restore"]),
             Self::KubeBackup => kube_backup(house, report),
             Self::KubeLink => kube_suites(house, report, &["link"]),
-            Self::KubeInstall => {
-                kube_suites(house, report, &["helm"]);
-                let oldest = kube::Options::of_suite("short").on_oldest_kubernetes();
-                let needs = [&kube::NEEDS[..], &[Need::Micromamba]].concat();
-                report.run("oldest kubernetes", &needs, || kube::run(house, &oldest));
-            }
+            Self::KubeInstall => kube_install(house, report),
             Self::KubeKeda => kube_suites(house, report, &["keda"]),
             Self::KubeMeasure => kube_suites(house, report, &["measure"]),
             Self::Versions => _ = report.run("versions", &[Need::Go], || released::run(house)),
@@ -177,6 +172,13 @@ fn kube_suites(house: &House, report: &mut Report, suites: &[&str]) {
         let name = format!("kubernetes {suite}");
         report.run(&name, &kube::NEEDS, || kube::run(house, &options));
     }
+}
+
+fn kube_install(house: &House, report: &mut Report) {
+    kube_suites(house, report, &["helm"]);
+    let oldest = kube::Options::of_suite("short").on_oldest_kubernetes();
+    let needs = [&kube::NEEDS[..], &[Need::Micromamba]].concat();
+    report.run("oldest kubernetes", &needs, || kube::run(house, &oldest));
 }
 
 fn kube_backup(house: &House, report: &mut Report) {

@@ -66,7 +66,6 @@ impl Findings {
         listed.extend(all.topics.iter().filter_map(of_object));
         listed.extend(objects);
         listed.extend(all.backups.iter().flat_map(of_backups));
-        listed.extend(all.links.iter().filter_map(of_link));
         for queue in &all.dead_letters {
             listed.extend(of_dead_letters(queue, cause.take()));
         }
@@ -201,8 +200,8 @@ fn of_link(link: &v1::LinkStatus) -> Option<Finding> {
         tone: Tone::Bad,
         title: format!("The link {} does not copy everything", link.name()),
         text: link.trouble()?,
-        href: Href::to("brokers"),
-        link: "See the brokers",
+        href: Href::to("links"),
+        link: "See the links",
     })
 }
 
@@ -270,16 +269,6 @@ fn of_backups(status: &v1::BackupStatus) -> impl Iterator<Item = Finding> {
         text: trouble.text,
         href: Href::to("overview").at("backups"),
         link: "See the backups",
-    })
-}
-
-fn of_link(link: &v1::LinkStatus) -> Option<Finding> {
-    Some(Finding {
-        tone: Tone::Warning,
-        text: link.trouble()?,
-        title: format!("The link “{}” is held up", link.name()),
-        href: Href::to("links"),
-        link: "See the links",
     })
 }
 
