@@ -32,7 +32,7 @@ mod tls;
 mod update;
 
 pub use auth::{AccountTokens, Auth, CertificateAuthority, ClusterOidc};
-pub use listeners::{BrokerOverride, Listener, ListenerStatus, Listeners};
+pub use listeners::{BrokerOverride, Listener, ListenerStatus, Listeners, SchemaRegistry};
 pub use network::{Mesh, NetworkMode, NetworkRules, OperatorNamespace};
 pub use observability::{Backlog, Observability};
 pub use orphans::{ORPHANS_NAMED_MAX, OrphanStatus, OrphansStatus};

@@ -53,8 +53,8 @@ pub use cluster::{
 };
 pub use cluster::{
     BrokerOverride, IfMissing, Listener, ListenerStatus, Mesh, OperatorNamespace, Restore,
-    RestoreStatus, SHARED_NAMED_MAX, SharedSubscriptionStatus, SharedSubscriptionsStatus,
-    TrafficPolicy,
+    RestoreStatus, SHARED_NAMED_MAX, SchemaRegistry, SharedSubscriptionStatus,
+    SharedSubscriptionsStatus, TrafficPolicy,
 };
 pub use common::{ClusterRef, Dedup, DeletionPolicy, Durability, QueueRef, SourceRef, TopicRef};
 pub use documents::BYTES_MAX as FILE_BYTES_MAX;

@@ -208,6 +208,10 @@ pub enum ListenerOption {
     Hosts,
     /// An [`AnonymousAccess`].
     Anonymous,
+    /// The URL of the schema registry by which the web page decodes payloads.
+    SchemaRegistry,
+    /// The directory with the login and the CA for that registry.
+    SchemaRegistryCredentials,
     /// The exchange whose subjects are the topics of MQTT.
     Topic,
     /// The web pages that may open a WebSocket, separated by commas.
@@ -270,6 +274,8 @@ impl ListenerKind {
             ListenerOption::Payloads => "payloads",
             ListenerOption::Hosts => "hosts",
             ListenerOption::Anonymous => "anonymous",
+            ListenerOption::SchemaRegistry => "schema-registry",
+            ListenerOption::SchemaRegistryCredentials => "schema-registry-credentials",
             ListenerOption::Topic => "topic",
             ListenerOption::AllowedOrigins => "allowed-origins",
             ListenerOption::MaxSessionExpiry => "max-session-expiry",

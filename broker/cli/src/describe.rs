@@ -367,7 +367,10 @@ fn topic(fields: &mut FieldTable, spec: &TopicSpec) {
         fields.add("Partitioner", format_args!("{partitioner:?}"));
     }
     for label in &spec.labels {
-        fields.add("Label", format_args!("{}={}", label.name, label.value));
+        let (name, value) = (&label.name, &label.value);
+        let note = millrace_records::ignored_setting(name).map(|why| format!(" ({why})"));
+        let note = note.unwrap_or_default();
+        fields.add("Label", format_args!("{name}={value}{note}"));
     }
     fields.add("Durability", durability(spec.durability()));
     deletion(fields, spec.deletion_policy(), spec.orphan_ttl.as_ref());

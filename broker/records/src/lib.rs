@@ -12,6 +12,7 @@ mod message;
 mod packed;
 mod record;
 pub mod rules;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod wire;
@@ -21,4 +22,5 @@ pub use batch::{KafkaBatch, Limits, ProducerSequence};
 pub use error::BatchError;
 pub use message::timestamp;
 pub use packed::{PackableBatch, PackedMessages, UNPACKED_BYTES_MAX, unpacked_bytes_max};
+pub use settings::ignored_setting;
 pub use writer::BatchWriter;

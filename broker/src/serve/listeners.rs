@@ -2,6 +2,7 @@
 //! `millrace_crds::listeners`.
 
 use std::net::{Ipv6Addr, SocketAddr};
+use std::path::PathBuf;
 
 use clap::builder::{
     NonEmptyStringValueParser, PossibleValuesParser, RangedU64ValueParser, TypedValueParser as _,
@@ -133,7 +134,29 @@ fn page_options(kind: &ListenerKind) -> Vec<Arg> {
                 "What the web UI offers without a login, unless permissions are enforced; `full` \
                  adds payloads and actions [default: full on loopback, otherwise read-only]",
             ),
+        option(kind, ListenerOption::SchemaRegistry, "URL")
+            .value_parser(base_url)
+            .help("Schema registry by which the web UI decodes Avro and Protobuf payloads"),
+        option(kind, ListenerOption::SchemaRegistryCredentials, "DIR")
+            .value_parser(directory)
+            .help("Directory with any of the files username, password, token and ca.crt for it"),
     ]
+}
+
+fn base_url(text: &str) -> Result<String, &'static str> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]~%/".contains(&byte);
+    let url = text.trim_end_matches('/');
+    match url.split_once("://") {
+        Some(("http" | "https", rest)) if !rest.starts_with('/') && rest.bytes().all(is_plain) => {
+            Ok(url.to_owned())
+        }
+        _ => Err("must be http[s]://HOST[:PORT][/PATH], without a login or query"),
+    }
+}
+
+fn directory(text: &str) -> Result<PathBuf, &'static str> {
+    let path = Some(PathBuf::from(text)).filter(|path| path.is_dir());
+    path.ok_or("is no directory")
 }
 
 fn host(text: &str) -> Result<String, &'static str> {
@@ -150,6 +173,12 @@ fn page_settings(matches: &ArgMatches, kind: &ListenerKind) -> PageSettings {
         hides_payloads: given(matches, kind, ListenerOption::Payloads) == Some(false),
         hosts: all_given(matches, kind, ListenerOption::Hosts),
         anonymous: given(matches, kind, ListenerOption::Anonymous),
+        schema_registry: given(matches, kind, ListenerOption::SchemaRegistry),
+        schema_registry_credentials: given(
+            matches,
+            kind,
+            ListenerOption::SchemaRegistryCredentials,
+        ),
     }
 }
 
@@ -435,9 +464,18 @@ mod tests {
             hides_payloads: true,
             hosts: vec!["a.b".to_owned(), "::2".to_owned()],
             anonymous: Some(AnonymousAccess::Full),
+            ..PageSettings::default()
         };
         assert_eq!(page(line).unwrap(), expected);
-        for wrong in ["--ui-hosts=a:80", "--ui-hosts=*", "--sqs-payloads=false"] {
+        for wrong in [
+            "--ui-hosts=a:80",
+            "--ui-hosts=*",
+            "--sqs-payloads=false",
+            "--ui-schema-registry=a:8081",
+            "--ui-schema-registry=http://",
+            "--ui-schema-registry=https://user:secret@a",
+            "--ui-schema-registry-credentials=Cargo.toml",
+        ] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
     }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use super::service::RANGE_FORM;
-use super::{ClientService, HOST_PATTERN, annotations};
+use super::{ClientService, HOST_PATTERN, SUBDOMAIN_PATTERN, annotations};
 use crate::listeners::{Addressing, AnonymousAccess, LISTENERS, ListenerKind, TlsMode};
 use crate::rules::{between, bytes_between};
 use crate::{Size, Span};
@@ -25,6 +25,8 @@ const TOPIC_PATTERN: &str = "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$";
 const VIRTUAL_HOST_PATTERN: &str = "^[^,]+=[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$";
 /// `*`, or a scheme and a host with an optional port, as browsers write them.
 const ORIGIN_PATTERN: &str = r"^(\*|[a-z][-a-z0-9+.]*://[-a-zA-Z0-9._:\[\]]+)$";
+/// A URL without login, query or fragment.
+const URL_PATTERN: &str = r"^https?://[-a-zA-Z0-9._:\[\]]+(/[-a-zA-Z0-9._~%/]*)?$";
 
 /// The listeners that a cluster asks for, in the order of the table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -96,6 +98,10 @@ pub struct Listener {
     /// and actions. The brokers restart when it changes. Default: `ReadOnly`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub anonymous: Option<AnonymousAccess>,
+    /// A registry with Confluent's API, by which the web UI decodes Avro and Protobuf. The brokers
+    /// restart when it changes. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schema_registry: Option<SchemaRegistry>,
     /// The Topic, an exchange, whose subjects are the topics of MQTT, in the namespace of each
     /// client. The brokers restart when it changes. Default: `amq.topic`, which needs no YAML.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -159,6 +165,20 @@ pub struct BrokerOverride {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "annotations")]
     pub annotations: BTreeMap<String, String>,
+}
+
+/// Where the web UI finds the schemas of payloads.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SchemaRegistry {
+    /// Base URL of the API, such as `http://karapace.shop.svc:8081`.
+    #[schemars(length(max = 1024), regex(pattern = URL_PATTERN))]
+    pub url: String,
+    /// Secret in the cluster's namespace with `username` and `password`, or `token`, and with
+    /// `ca.crt`. Each key is optional, and can change without a restart. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = SUBDOMAIN_PATTERN))]
+    pub secret_name: Option<String>,
 }
 
 /// Where clients reach a listener.
@@ -235,7 +255,7 @@ fn narrowed(mut schema: Value, kind: &ListenerKind) -> Value {
             "createQueues" | "virtualHosts" => kind.is_for_amqp(),
             "advertisedHost" | "advertisedPort" => is_single,
             "service" | "brokers" => has_services,
-            "payloads" | "hosts" | "anonymous" => kind.is_for_page(),
+            "payloads" | "hosts" | "anonymous" | "schemaRegistry" => kind.is_for_page(),
             "topic" | "allowedOrigins" | "maxSessionExpiry" | "maxInboxMessages"
             | "maxInboxBytes" | "maxSubscriptions" => kind.is_for_mqtt(),
             "tlsPort" => !has_services,

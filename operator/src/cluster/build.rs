@@ -9,6 +9,7 @@ mod listeners;
 mod network;
 mod pod;
 mod restore;
+mod schema_registry;
 mod services;
 mod spread;
 mod stateful_set;

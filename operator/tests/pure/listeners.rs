@@ -110,6 +110,23 @@ fn the_page_answers_under_the_name_of_its_service_and_the_listed_ones() {
 }
 
 #[test]
+fn the_secret_of_a_schema_registry_is_mounted_and_its_absence_stops_no_broker() {
+    let registry = json!({ "url": "https://schemas:8081", "secretName": "reader" });
+    let spec = json!({ "listeners": { "ui": { "port": 80, "schemaRegistry": registry } } });
+    let desired = validated(&with_spec(spec), claimless());
+    let objects = objects(&desired).into_iter();
+    let text: String = objects.map(|it| it.body.to_string()).collect();
+    for part in [
+        r#""MILLRACE_UI_SCHEMA_REGISTRY","value":"https://schemas:8081""#,
+        r#""MILLRACE_UI_SCHEMA_REGISTRY_CREDENTIALS","value":"/etc/millrace/schemas""#,
+        r#""mountPath":"/etc/millrace/schemas""#,
+        r#""optional":true,"secretName":"reader""#,
+    ] {
+        assert!(text.contains(part), "{part}");
+    }
+}
+
+#[test]
 fn the_listener_for_mqtt_gets_its_topic_its_origins_and_a_port_for_tls() {
     let origins = ["https://a.example", "http://b.example:3000"];
     let mqtt = json!({

@@ -13,6 +13,7 @@ mod checks;
 mod filter;
 mod list;
 mod ranking;
+pub(crate) mod replicas;
 mod report;
 mod reporters;
 mod shared;
@@ -61,6 +62,7 @@ const RETRY_AFTER_MS: u64 = 1_000;
 /// What a node keeps between overviews.
 #[derive(Debug)]
 pub(crate) struct Overviews {
+    lags: replicas::ReplicaLags,
     started_at: SystemTime,
     syncs: Mutex<SyncWindow>,
     /// Of the last revision of the catalogue that was asked for.
@@ -73,6 +75,7 @@ pub(crate) struct Overviews {
 impl Default for Overviews {
     fn default() -> Self {
         Self {
+            lags: replicas::ReplicaLags::default(),
             started_at: SystemTime::now(),
             syncs: Mutex::default(),
             census: Mutex::default(),

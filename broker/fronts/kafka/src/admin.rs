@@ -8,7 +8,10 @@ mod delete;
 mod describe;
 mod fault;
 mod known;
+mod log_dirs;
 mod partitions;
+mod quotas;
+mod reassignments;
 mod settings;
 
 use futures::future::join_all;
@@ -17,8 +20,11 @@ pub(crate) use acls::{create_acls, delete_acls, describe_acls};
 pub(crate) use alter::{alter_configs, incremental_alter_configs};
 pub(crate) use create::{create_topics, topic_object};
 pub(crate) use delete::{delete_records, delete_topics};
-pub(crate) use describe::describe_configs;
+pub(crate) use describe::{ValueSource, describe_configs};
+pub(crate) use log_dirs::describe_log_dirs;
 pub(crate) use partitions::create_partitions;
+pub(crate) use quotas::{alter_quotas, describe_quotas};
+pub(crate) use reassignments::{list_reassignments, reassign};
 pub(crate) use settings::{asked_factor, has_append_time};
 
 /// The `resource_type` of a topic in the APIs for settings.

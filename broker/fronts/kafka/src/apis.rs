@@ -15,9 +15,10 @@ use millrace_cluster::Cluster;
 use millrace_types::TRANSACTIONS_LEVEL;
 
 use crate::call::Call;
-use crate::reader::Reader;
+use crate::reader::{Encoding, Reader};
 use crate::slices::Slices;
-use crate::{admin, fetch, frame, groups, list_offsets, metadata, transactions};
+use crate::writer::Writer;
+use crate::{admin, fetch, frame, groups, list_offsets, metadata, old_versions, transactions};
 
 /// The feature and its level by which clients choose the transactions of KIP-890.
 const TRANSACTION_FEATURE: (&str, i16) = ("transaction.version", 2);
@@ -46,7 +47,8 @@ pub(crate) enum Handler {
 
 /// A row for an `async fn(&Call, &mut Reader) -> Result<Response, Malformed>`, or for the variant
 /// of [`Handler`] that has the name of the API. A handler behind `encoding` gets the
-/// correlation id, and encodes its response itself.
+/// correlation id, and encodes its response itself. Versions `below` a number are written by a
+/// function of `old_versions`.
 macro_rules! api {
     ($key:ident, $versions:expr) => {
         Api {
@@ -62,13 +64,18 @@ macro_rules! api {
             handler: Handler::Plain(|call, body, id| Box::pin($handler(call, body, id))),
         }
     };
-    ($key:ident, $versions:expr, $handler:path) => {
+    ($key:ident, $versions:expr, $handler:path $(, below $first:literal $old:ident)?) => {
         Api {
             key: ApiKey::$key,
             versions: $versions,
             handler: Handler::Plain(|call, body, correlation_id| {
                 Box::pin(async move {
                     let response = $handler(call, body).await?;
+                    $(if call.version < $first {
+                        let mut out = Writer::new(correlation_id, Encoding::Fixed);
+                        old_versions::$old(&mut out, call.version, &response);
+                        return Ok(out.finish());
+                    })?
                     frame::encode(correlation_id, call.version, &response).map(Slices::from)
                 })
             }),
@@ -92,7 +99,7 @@ static APIS: &[Api] = &[
     api!(DescribeTransactions, 0..=0, transactions::describe),
     api!(DescribeProducers, 0..=0, transactions::describe_producers),
     api!(Fetch, 4..=12, encoding fetch::fetch),
-    api!(ListOffsets, 1..=7, list_offsets::list_offsets),
+    api!(ListOffsets, 0..=9, list_offsets::list_offsets, below 1 list_offsets),
     api!(Metadata, 0..=12, metadata::metadata),
     api!(FindCoordinator, 0..=6, groups::find_coordinator),
     api!(JoinGroup, 0..=9, groups::join_group),
@@ -109,27 +116,32 @@ static APIS: &[Api] = &[
         0..=1,
         groups::consumer_group_describe
     ),
-    api!(OffsetCommit, 2..=9, groups::offset_commit),
-    api!(OffsetFetch, 1..=9, groups::offset_fetch),
+    api!(OffsetCommit, 0..=9, groups::offset_commit),
+    api!(OffsetFetch, 0..=9, groups::offset_fetch),
     api!(OffsetDelete, 0..=0, groups::offset_delete),
     api!(ListGroups, 0..=5, groups::list_groups),
     api!(DescribeGroups, 0..=6, groups::describe_groups),
     api!(DeleteGroups, 0..=2, groups::delete_groups),
     api!(DescribeCluster, 0..=2, metadata::describe_cluster),
-    api!(CreateTopics, 2..=7, admin::create_topics),
-    api!(DeleteTopics, 1..=6, admin::delete_topics),
+    api!(CreateTopics, 0..=7, admin::create_topics, below 2 create_topics),
+    api!(DeleteTopics, 0..=6, admin::delete_topics, below 1 delete_topics),
     api!(CreatePartitions, 0..=3, admin::create_partitions),
     api!(DeleteRecords, 0..=2, admin::delete_records),
-    api!(DescribeConfigs, 0..=4, encoding admin::describe_configs),
+    api!(DescribeConfigs, 0..=4, admin::describe_configs, below 1 describe_configs),
     api!(AlterConfigs, 0..=2, admin::alter_configs),
     api!(
         IncrementalAlterConfigs,
         0..=1,
         admin::incremental_alter_configs
     ),
-    api!(DescribeAcls, 1..=3, admin::describe_acls),
-    api!(CreateAcls, 1..=3, admin::create_acls),
-    api!(DeleteAcls, 1..=3, admin::delete_acls),
+    api!(DescribeAcls, 0..=3, admin::describe_acls),
+    api!(CreateAcls, 0..=3, admin::create_acls),
+    api!(DeleteAcls, 0..=3, admin::delete_acls),
+    api!(DescribeLogDirs, 0..=4, admin::describe_log_dirs),
+    api!(DescribeClientQuotas, 0..=1, admin::describe_quotas),
+    api!(AlterClientQuotas, 0..=1, admin::alter_quotas),
+    api!(ListPartitionReassignments, 0..=0, admin::list_reassignments),
+    api!(AlterPartitionReassignments, 0..=0, admin::reassign),
 ];
 
 /// The row of a request. ApiVersions has one in every version, so that it can name the right ones.

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use kafka_protocol::messages::BrokerId;
 use kafka_protocol::protocol::StrBytes;
 use millrace_cluster::NodeDirectory;
 use millrace_types::{ErrorCode, Refusal, ShardId};
@@ -98,13 +99,27 @@ impl Brokers {
     }
 
     /// Ids of the brokers that have a replica of a shard, the leader first.
-    pub(crate) fn replicas_of(&self, shard: ShardId) -> Vec<i32> {
+    ///
+    /// Terraform replaces a topic unless this list has the length that it has `asked` for. Where
+    /// the listener shows fewer brokers, ids repeat: unknown ones would count as offline.
+    pub(crate) fn replicas_of(&self, shard: ShardId, asked: Option<u8>) -> Vec<i32> {
         let leader = self.leader_of(shard).map(|entry| entry.id);
         let replicas = self.directory.replicas.get(&shard);
         let replicas = replicas.filter(|_| self.own != SINGLE_ID).into_iter();
         let ids = replicas.flatten().map(|node| node.cast_signed());
         let others = ids.filter(|id| Some(*id) != leader);
-        leader.into_iter().chain(others).collect()
+        let all: Vec<i32> = leader.into_iter().chain(others).collect();
+        let count = asked.map_or(all.len(), usize::from);
+        all.into_iter().cycle().take(count).collect()
+    }
+
+    /// Removes the replicas that lag. `in_sync` has the numbers of the nodes that do not.
+    pub(crate) fn keep_in_sync(&self, shard: ShardId, ids: &mut Vec<BrokerId>, in_sync: &[u32]) {
+        let leader = self.leader_of(shard).map(|entry| entry.id);
+        match self.own {
+            SINGLE_ID => ids.truncate(in_sync.len().max(1)),
+            _ => ids.retain(|id| Some(id.0) == leader || in_sync.contains(&id.0.cast_unsigned())),
+        }
     }
 
     pub(crate) fn with_id(&self, id: i32) -> Option<&BrokerEntry> {

@@ -25,10 +25,12 @@ pub(crate) fn topic_error(refusal: &Refusal) -> ResponseError {
         | ErrorCode::NoSuchPartition
         | ErrorCode::Orphaned => ResponseError::UnknownTopicOrPartition,
         ErrorCode::MessageTooLarge => ResponseError::MessageTooLarge,
-        ErrorCode::DiskFull
-        | ErrorCode::QueueFull
-        | ErrorCode::Paused
-        | ErrorCode::QuotaExceeded => ResponseError::KafkaStorageError,
+        ErrorCode::DiskFull | ErrorCode::QueueFull | ErrorCode::Paused => {
+            ResponseError::KafkaStorageError
+        }
+        // Kafka's quotas show as throttling and timeouts, too. After THROTTLING_QUOTA_EXCEEDED,
+        // librdkafka and sarama would drop the batch.
+        ErrorCode::QuotaExceeded => ResponseError::RequestTimedOut,
         ErrorCode::OffsetOutOfRange => ResponseError::OffsetOutOfRange,
         ErrorCode::InvalidArgument if field.is_some_and(|it| it == TOPIC_FIELD) => {
             ResponseError::InvalidTopicException

@@ -45,7 +45,7 @@ struct Fetching<'a> {
 
 pub(crate) async fn fetch(call: &Call, body: &mut Reader, id: i32) -> io::Result<Slices> {
     let query = FetchQuery::read(call.version, body)?;
-    if query.session_id != 0 {
+    if query.is_incremental {
         let error = ResponseError::FetchSessionIdNotFound.code();
         return Ok(FetchWriter::new(id, call.version, error, 0).finish());
     }

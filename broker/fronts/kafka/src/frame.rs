@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::{BufMut as _, Bytes};
 use kafka_protocol::messages::{ApiKey, ResponseHeader};
-use kafka_protocol::protocol::{Encodable, HeaderVersion, StrBytes};
+use kafka_protocol::protocol::{Encodable, HeaderVersion, Message, StrBytes};
 use tracing::error;
 
 use crate::reader::{Encoding, Malformed, Reader};
@@ -39,11 +39,13 @@ impl Request {
     }
 }
 
-/// Encodes a response with its length and header.
+/// Encodes a response with its length and header. A version that the library has dropped gets the
+/// layout of its oldest one; `old_versions` has those that differ from it.
 pub(crate) fn encode<R>(correlation_id: i32, version: i16, response: &R) -> io::Result<Bytes>
 where
-    R: Encodable + HeaderVersion,
+    R: Encodable + HeaderVersion + Message,
 {
+    let version = version.max(R::VERSIONS.min);
     let header = ResponseHeader::default().with_correlation_id(correlation_id);
     let header_version = R::header_version(version);
     let encoded = response.compute_size(version).and_then(|body_bytes| {

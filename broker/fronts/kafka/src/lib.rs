@@ -18,6 +18,7 @@ pub mod fuzz;
 mod groups;
 mod list_offsets;
 mod metadata;
+mod old_versions;
 mod produce;
 mod reader;
 mod sasl;

@@ -19,6 +19,9 @@ use crate::reader::{Malformed, Reader};
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
+/// The two positions of tiered storage. All records are local here.
+const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
 /// Number of partitions that are asked together, so that they share a round to the followers.
 const ASKED_AT_ONCE: usize = 16;
 
@@ -45,6 +48,7 @@ pub(crate) fn read_request(
             let index = query.i32()?;
             let _leader_epoch = (version >= 4).then(|| query.i32()).transpose()?;
             let timestamp = query.i64()?;
+            let _offsets_max = (version == 0).then(|| query.i32()).transpose()?;
             query.tags()?;
             Ok(OffsetQuery {
                 index,
@@ -103,7 +107,7 @@ async fn find(
     let time = Wall::from_millis(query.timestamp.try_into().unwrap_or(0));
     let from = match (query.timestamp, is_appended) {
         // This position makes the leader confirm that the range in its answer is current.
-        (LATEST | EARLIEST, _) => Position::Latest,
+        (LATEST | EARLIEST | EARLIEST_LOCAL | LATEST_TIERED, _) => Position::Latest,
         (MAX_TIMESTAMP, false) => Position::LastProduced,
         (MAX_TIMESTAMP, true) => last_stored(call, layout, partition).await?,
         (_, false) => Position::Produced(time),
@@ -115,7 +119,10 @@ async fn find(
         // After a restore the next offset lies far beyond this one. A consumer that reads to the
         // end would never reach that.
         (LATEST, _) => found.with_offset(answer.available.end.get().cast_signed()),
-        (EARLIEST, _) => found.with_offset(answer.available.start.get().cast_signed()),
+        (LATEST_TIERED, _) => found,
+        (EARLIEST | EARLIEST_LOCAL, _) => {
+            found.with_offset(answer.available.start.get().cast_signed())
+        }
         (_, Some(record)) => {
             let time = match is_appended {
                 true => Ok(record.stored_at.as_millis().cast_signed()),
@@ -124,6 +131,9 @@ async fn find(
             let time = time.map_err(|error| crate::fetch::unreadable(&error))?;
             let offset = record.offset.get().cast_signed();
             found.with_offset(offset).with_timestamp(time)
+        }
+        (_, None) if call.version == 0 => {
+            found.with_offset(answer.available.end.get().cast_signed())
         }
         (_, None) => found,
     })

@@ -11,7 +11,7 @@ use kafka_protocol::messages::metadata_response::{
 };
 use kafka_protocol::messages::{BrokerId, DescribeClusterResponse, MetadataResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use millrace_cluster::Layout;
+use millrace_cluster::{InSyncNodes, Layout};
 use millrace_types::{ErrorCode, Refusal};
 use uuid::Uuid;
 
@@ -23,6 +23,13 @@ use crate::{admin, topic_id};
 
 /// The `endpoint_type` of brokers. The other one is that of Kafka's controllers.
 const BROKERS: i8 = 1;
+/// First use never creates Kafka's own topics: a monitor would take an empty one for good news.
+const INTERNAL_TOPICS: [&str; 4] = [
+    "__cluster_metadata",
+    "__consumer_offsets",
+    "__share_group_state",
+    "__transaction_state",
+];
 
 /// A topic that a client asks for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -102,8 +109,9 @@ pub(crate) async fn describe_cluster(
 }
 
 async fn answer(call: &Call, query: MetadataQuery) -> Result<MetadataResponse, Refusal> {
+    let in_sync = call.cluster.in_sync_nodes().await;
     let brokers = call.brokers().await?;
-    let named = |layout: &Layout| found(&brokers, call.name_of(&layout.address), layout);
+    let named = |layout: &Layout| found(&brokers, &in_sync, call.name_of(&layout.address), layout);
     let mut topics = Vec::new();
     let by_id = by_id(call, &brokers, query.topics.as_deref().unwrap_or_default()).await?;
     if query.topics.is_none() {
@@ -112,7 +120,7 @@ async fn answer(call: &Call, query: MetadataQuery) -> Result<MetadataResponse, R
     for wanted in query.topics.unwrap_or_default() {
         topics.push(match wanted {
             WantedTopic::Name(name) => match by_name(call, &name, query.may_create).await {
-                Ok(layout) => found(&brokers, TopicName(name), &layout),
+                Ok(layout) => found(&brokers, &in_sync, TopicName(name), &layout),
                 Err(refusal) => refused(call, TopicName(name), &refusal),
             },
             WantedTopic::Id(id) => by_id.get(&id).map_or_else(|| unknown_id(call, id), named),
@@ -131,7 +139,7 @@ async fn answer(call: &Call, query: MetadataQuery) -> Result<MetadataResponse, R
         .with_topics(topics))
 }
 
-async fn listed(call: &Call) -> Result<Vec<Layout>, Refusal> {
+pub(crate) async fn listed(call: &Call) -> Result<Vec<Layout>, Refusal> {
     let all = call.cluster.topic_layouts(&call.caller, call.namespace());
     let mut all = all.await?;
     all.retain(|layout| is_topic_name(layout.address.name()));
@@ -166,6 +174,9 @@ async fn by_name(call: &Call, name: &str, may_create: bool) -> Result<Layout, Re
         found => return found,
     };
     let address = call.address(name)?;
+    if INTERNAL_TOPICS.contains(&address.name()) {
+        return Err(missing);
+    }
     if call.cluster.was_creation_refused(&address) {
         let message = format!("{address} is not created with defaults: CreateTopics was refused");
         return Err(Refusal { message, ..missing });
@@ -188,16 +199,21 @@ async fn by_name(call: &Call, name: &str, may_create: bool) -> Result<Layout, Re
     }
 }
 
-fn found(brokers: &Brokers, name: TopicName, layout: &Layout) -> MetadataResponseTopic {
+fn found(
+    brokers: &Brokers,
+    in_sync: &InSyncNodes,
+    name: TopicName,
+    layout: &Layout,
+) -> MetadataResponseTopic {
     let asked = admin::asked_factor(layout);
     let partitions = (0..).zip(&layout.partitions).map(|(index, (shard, _))| {
-        let replicas = brokers.replicas_of(*shard).into_iter().map(BrokerId);
-        // Terraform replaces a topic unless this list has the length that it has asked for. Where
-        // the listener shows fewer brokers, ids repeat: unknown ones would count as offline.
-        let count = asked.map_or(replicas.len(), usize::from);
-        let replicas: Vec<BrokerId> = replicas.cycle().take(count).collect();
+        let replicas = brokers.replicas_of(*shard, asked);
+        let replicas: Vec<BrokerId> = replicas.into_iter().map(BrokerId).collect();
         let is_running = |id: &BrokerId| brokers.with_id(id.0).is_some();
-        let (running, offline) = replicas.iter().copied().partition(is_running);
+        let (mut running, offline): (Vec<_>, _) = replicas.iter().copied().partition(is_running);
+        if let Some(nodes) = in_sync.get(shard) {
+            brokers.keep_in_sync(*shard, &mut running, nodes);
+        }
         let (leader, error) = match brokers.leader_of(*shard) {
             Some(leader) => (leader.id, 0),
             None => (-1, ResponseError::LeaderNotAvailable.code()),

@@ -181,19 +181,18 @@ pub(crate) async fn produce(
         let timed = layout.ok().filter(has_append_time).map(|it| it.address);
         topics.push((name, sent, timed));
     }
-    let throttled = producing.throttled.min(THROTTLE_MAX).as_millis();
-    let mut response = ProduceResponse::default();
-    response.throttle_time_ms = throttled.try_into().unwrap_or(0);
+    let (mut throttled, mut response) = (producing.throttled, ProduceResponse::default());
     Ok(Box::pin(async move {
         let _memory = response_memory;
         for (name, sent, timed) in topics {
-            let mut topic = decided(&call, sent, until).await;
+            let mut topic = decided(&call, sent, until, &mut throttled).await;
             if let Some(address) = timed.filter(|_| acks != 0) {
                 add_append_times(&call, &address, &mut topic).await;
             }
             let name = TopicName(StrBytes::from_string(name));
             response.responses.push(topic.with_name(name));
         }
+        response.throttle_time_ms = throttle_ms(throttled);
         let encoded = match acks {
             0 => unanswered(&response),
             _ => frame::encode(correlation_id, call.version, &response),
@@ -234,10 +233,16 @@ async fn response_memory(call: &Call, query: &ProduceQuery) -> Option<Portion> {
     Some(unread.enter(bytes as u64))
 }
 
+fn throttle_ms(throttled: Duration) -> i32 {
+    let millis = throttled.min(THROTTLE_MAX).as_millis();
+    millis.try_into().unwrap_or(0)
+}
+
 async fn decided(
     call: &Call,
     sent: Vec<(i32, Result<Appended, BatchFault>)>,
     until: Instant,
+    throttled: &mut Duration,
 ) -> TopicProduceResponse {
     let mut topic = TopicProduceResponse::default();
     for (index, appended) in sent {
@@ -250,6 +255,9 @@ async fn decided(
             Ok(offset) => partition.with_base_offset(offset.get().cast_signed()),
             Err(fault) => {
                 call.count(&fault.refusal);
+                if fault.refusal.code == ErrorCode::QuotaExceeded {
+                    *throttled = THROTTLE_MAX;
+                }
                 partition
                     .with_base_offset(-1)
                     .with_error_code(fault.error.code())

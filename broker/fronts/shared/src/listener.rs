@@ -104,6 +104,10 @@ pub struct PageSettings {
     pub hosts: Vec<String>,
     /// `None`: `Full` on loopback, and otherwise `ReadOnly`.
     pub anonymous: Option<AnonymousAccess>,
+    /// Base URL of the registry by which payloads are decoded.
+    pub schema_registry: Option<String>,
+    /// Directory with any of the files `username`, `password`, `token` and `ca.crt`.
+    pub schema_registry_credentials: Option<std::path::PathBuf>,
 }
 
 /// A port for clients.

@@ -16,6 +16,7 @@ mod query;
 mod reply;
 mod response;
 mod route;
+mod schemas;
 mod server;
 mod text;
 mod turns;

@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use crate::login::oidc::ProviderCalls;
 use crate::route;
+use crate::schemas::Schemas;
 use crate::turns::Turns;
 
 /// Time limit for the head of a request, and for the pause between two requests.
@@ -38,6 +39,7 @@ struct PageFront(Cluster);
 pub(crate) struct Site {
     pub(crate) cluster: Cluster,
     pub(crate) settings: Arc<ListenerSettings>,
+    pub(crate) schemas: Option<Schemas>,
     /// True if the port is bound to a loopback address.
     pub(crate) is_on_loopback: bool,
     pub(crate) turns: Turns,
@@ -57,6 +59,7 @@ impl Front for PageFront {
         let site = Arc::new(Site {
             cluster: self.0.clone(),
             settings: Arc::clone(listener.settings()),
+            schemas: Schemas::new(&listener.settings().page),
             is_on_loopback: listener.is_on_loopback(),
             turns: Turns::new(),
             provider_calls: ProviderCalls::new(),

@@ -3,10 +3,13 @@
 use millrace_cluster::{Caller, Cluster};
 
 use crate::query::Query;
+use crate::schemas::Schemas;
 
 /// Everything that a page may know about its request.
 pub(crate) struct Visit<'a> {
     pub(crate) cluster: &'a Cluster,
+    /// `None` without a schema registry.
+    pub(crate) schemas: Option<&'a Schemas>,
     pub(crate) caller: Caller,
     pub(crate) query: Query,
     /// The proven identity; `None` in mode `Open`.

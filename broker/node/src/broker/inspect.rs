@@ -134,6 +134,18 @@ impl Broker {
             .collect()
     }
 
+    /// Bytes that partitions keep, from this node's replica if it has one. Empty if the shard does
+    /// not answer.
+    pub async fn partition_bytes(&self, shard: ShardId, logs: Vec<LogId>) -> Vec<(LogId, u64)> {
+        let as_of = match self.node.hosts(shard) {
+            true => AsOf::Applied,
+            false => AsOf::Now,
+        };
+        let facts = self.facts_of(shard, logs, as_of).await.unwrap_or_default();
+        let size = |(log, facts): (&LogId, &LogFacts)| Some((*log, facts.partition()?.bytes));
+        facts.iter().filter_map(size).collect()
+    }
+
     /// Figures of queues and partitions, by log id, with one result for each shard. Asks all shards
     /// concurrently.
     async fn facts_by_shard(

@@ -94,6 +94,14 @@ impl Broker {
         Ok(self.ask_all().await?.0)
     }
 
+    /// The shards that one node leads; none if it does not answer.
+    pub async fn shards_led_by(&self, node: NodeId) -> Vec<ShardStanding> {
+        match node == self.node_id() {
+            true => self.node.standing_here().await,
+            false => self.node.standing_of(node).await.unwrap_or_default(),
+        }
+    }
+
     /// Reasons why a node must not stop now; empty if it can.
     ///
     /// # Errors

@@ -6,6 +6,7 @@ mod backups;
 mod declaring;
 mod guards;
 mod logins;
+mod schemas;
 mod sessions;
 
 use std::fmt::Write as _;

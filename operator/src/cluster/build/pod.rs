@@ -92,7 +92,7 @@ fn unhashed(desired: &Desired) -> PodTemplateSpec {
     pod_labels.extend(labels::common(&desired.key));
     let service_account = desired.pod.service_account_name.clone();
     let service_account = service_account.unwrap_or_else(|| desired.key.service_account());
-    PodTemplateSpec {
+    let mut template = PodTemplateSpec {
         metadata: Some(ObjectMeta {
             labels: Some(pod_labels),
             annotations: some_map(&desired.pod.annotations),
@@ -124,7 +124,9 @@ fn unhashed(desired: &Desired) -> PodTemplateSpec {
             volumes: Some(volumes(desired)),
             ..PodSpec::default()
         }),
-    }
+    };
+    super::schema_registry::add_to(template.spec.get_or_insert_default(), desired);
+    template
 }
 
 fn broker(desired: &Desired) -> Container {

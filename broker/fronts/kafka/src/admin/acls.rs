@@ -15,10 +15,10 @@ const REASON: &str =
 
 /// Counts no refusal: tools ask at intervals to learn whether there are ACLs.
 pub(crate) async fn describe_acls(
-    _call: &Call,
+    call: &Call,
     body: &mut Reader,
 ) -> Result<DescribeAclsResponse, Malformed> {
-    skip_rule(body)?;
+    skip_rule(call, body)?;
     Ok(DescribeAclsResponse::default()
         .with_error_code(ResponseError::SecurityDisabled.code())
         .with_error_message(Some(StrBytes::from_static_str(REASON))))
@@ -31,7 +31,7 @@ pub(crate) async fn create_acls(
     let refused = AclCreationResult::default()
         .with_error_code(ResponseError::SecurityDisabled.code())
         .with_error_message(Some(StrBytes::from_static_str(REASON)));
-    let results = vec![refused; body.array(skip_rule)?.len()];
+    let results = vec![refused; body.array(|it| skip_rule(call, it))?.len()];
     for _ in &results {
         call.count_unsupported(REASON);
     }
@@ -45,7 +45,7 @@ pub(crate) async fn delete_acls(
     let refused = DeleteAclsFilterResult::default()
         .with_error_code(ResponseError::SecurityDisabled.code())
         .with_error_message(Some(StrBytes::from_static_str(REASON)));
-    let results = vec![refused; body.array(skip_rule)?.len()];
+    let results = vec![refused; body.array(|it| skip_rule(call, it))?.len()];
     for _ in &results {
         call.count_unsupported(REASON);
     }
@@ -53,8 +53,9 @@ pub(crate) async fn delete_acls(
 }
 
 /// Skips a rule, or a filter for rules: both have the same fields.
-fn skip_rule(rule: &mut Reader) -> Result<(), Malformed> {
-    let (_resource_type, _name, _pattern_type) = (rule.i8()?, rule.nullable_string()?, rule.i8()?);
+fn skip_rule(call: &Call, rule: &mut Reader) -> Result<(), Malformed> {
+    let (_resource_type, _name) = (rule.i8()?, rule.nullable_string()?);
+    let _pattern_type = (call.version >= 1).then(|| rule.i8()).transpose()?;
     let (_principal, _host) = (rule.nullable_string()?, rule.nullable_string()?);
     let (_operation, _permission) = (rule.i8()?, rule.i8()?);
     rule.tags()

@@ -89,7 +89,7 @@ pub(crate) async fn create_topics(
             settings,
         })
     })?;
-    let (_timeout_ms, is_trial) = (body.i32()?, body.bool()?);
+    let (_timeout_ms, is_trial) = (body.i32()?, call.version >= 1 && body.bool()?);
     let directory = call.directory().await;
     let creation = Creation {
         call,
@@ -129,6 +129,7 @@ impl Creation<'_> {
             let (cluster, caller) = (&self.call.cluster, &self.call.caller);
             cluster.note_creation(caller, &address).await;
         }
+        let text = text.or_else(|| created.as_ref().ok()?.error_message.clone());
         let result = created.unwrap_or_default().with_name(TopicName(topic.name));
         result.with_error_code(code).with_error_message(text)
     }
@@ -149,6 +150,7 @@ impl Creation<'_> {
         let spec = topic.spec(directory)?;
         let replicas = usize::try_from(topic.replicas).unwrap_or(default_replicas(directory));
         let result = CreatableTopicResult::default()
+            .with_error_message(warnings(&spec))
             .with_num_partitions(spec.partitions.cast_signed())
             .with_replication_factor(replicas.try_into().unwrap_or(i16::MAX))
             .with_configs(Some(topic_settings(&spec).map(created_setting).collect()));
@@ -207,6 +209,13 @@ fn replication(asked: i16, directory: &NodeDirectory) -> Result<Option<u32>, Adm
             ))
         }
     }
+}
+
+/// Names the settings without effect. AlterConfigs cannot: sarama takes any text there as an error.
+fn warnings(spec: &v1::TopicSpec) -> Option<StrBytes> {
+    let warning = |it: Shown| Some(format!("{} has {}", it.name, it.warning()?));
+    let all: Vec<String> = topic_settings(spec).filter_map(warning).collect();
+    (!all.is_empty()).then(|| StrBytes::from_string(all.join("; ")))
 }
 
 fn created_setting(shown: Shown) -> CreatableTopicConfigs {

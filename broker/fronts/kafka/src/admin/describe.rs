@@ -1,9 +1,7 @@
 //! DescribeConfigs, for topics and brokers.
 
 use std::collections::BTreeSet;
-use std::io;
 
-use bytes::BufMut as _;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::DescribeConfigsResponse;
 use kafka_protocol::messages::describe_configs_response::{
@@ -11,6 +9,7 @@ use kafka_protocol::messages::describe_configs_response::{
 };
 use kafka_protocol::protocol::StrBytes;
 use millrace_proto::v1;
+use millrace_records::ignored_setting;
 
 use super::create::default_replicas;
 use super::fault::{AdminFault, check_place, verdict};
@@ -18,10 +17,7 @@ use super::known::{MESSAGE_BYTES_DEFAULT, RETENTION_MS_DEFAULT, SETTINGS, ValueT
 use super::{BROKER, TOPIC, settings};
 use crate::brokers::Brokers;
 use crate::call::Call;
-use crate::frame;
-use crate::reader::{Encoding, Malformed, Reader};
-use crate::slices::Slices;
-use crate::writer::Writer;
+use crate::reader::{Malformed, Reader};
 
 /// Upper bound for the resources of one request. The settings of each take about 10 KiB of memory.
 const RESOURCES_MAX: usize = 5000;
@@ -44,7 +40,7 @@ const OF_BROKERS: [(&str, ValueType, &str); 11] = [
 /// Where a value comes from. The numbers are Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
-pub(super) enum ValueSource {
+pub(crate) enum ValueSource {
     Topic = 1,
     Broker = 4,
     Default = 5,
@@ -67,6 +63,27 @@ struct WantedResource {
     keys: Vec<StrBytes>,
 }
 
+impl Shown {
+    /// Why a setting that a client has set does nothing.
+    pub(super) fn warning(&self) -> Option<&'static str> {
+        ignored_setting(self.name).filter(|_| self.source == ValueSource::Topic)
+    }
+
+    /// `kafka-configs.sh` prints synonyms and no documentation, so a warning is one of them.
+    fn synonyms(&self) -> Vec<DescribeConfigsSynonym> {
+        let synonym = |name, value| {
+            DescribeConfigsSynonym::default()
+                .with_name(StrBytes::from_static_str(name))
+                .with_value(Some(value))
+                .with_source(self.source as i8)
+        };
+        let mut all = vec![synonym(self.name, self.value.clone())];
+        let warning = self.warning().map(StrBytes::from_static_str);
+        all.extend(warning.map(|text| synonym("millrace.warning", text)));
+        all
+    }
+}
+
 /// All settings of a topic.
 pub(super) fn topic_settings(spec: &v1::TopicSpec) -> impl Iterator<Item = Shown> {
     SETTINGS.iter().map(move |setting| {
@@ -82,46 +99,12 @@ pub(super) fn topic_settings(spec: &v1::TopicSpec) -> impl Iterator<Item = Shown
             value,
             source,
             kind: setting.kind,
-            documentation: Some(setting.meaning.documentation()),
+            documentation: ignored_setting(setting.name).or(setting.meaning.documentation()),
         }
     })
 }
 
 pub(crate) async fn describe_configs(
-    call: &Call,
-    body: &mut Reader,
-    correlation_id: i32,
-) -> io::Result<Slices> {
-    let response = describe_all(call, body).await?;
-    match call.version {
-        0 => Ok(in_version_0(correlation_id, &response)),
-        version => frame::encode(correlation_id, version, &response).map(Slices::from),
-    }
-}
-
-/// Kafka 4 has dropped this version. Clients that are set to Kafka 1.0 send it without asking.
-fn in_version_0(correlation_id: i32, response: &DescribeConfigsResponse) -> Slices {
-    let mut out = Writer::new(correlation_id, Encoding::Fixed);
-    out.numbers().put_i32(response.throttle_time_ms);
-    out.length(response.results.len());
-    for result in &response.results {
-        out.numbers().put_i16(result.error_code);
-        out.string(result.error_message.as_deref());
-        out.numbers().put_i8(result.resource_type);
-        out.string(Some(&result.resource_name));
-        out.length(result.configs.len());
-        for setting in &result.configs {
-            out.string(Some(&setting.name));
-            out.string(setting.value.as_deref());
-            let is_default = setting.config_source == ValueSource::Default as i8;
-            let flags = [setting.read_only, is_default, setting.is_sensitive];
-            out.numbers().put_slice(&flags.map(u8::from));
-        }
-    }
-    out.finish()
-}
-
-async fn describe_all(
     call: &Call,
     body: &mut Reader,
 ) -> Result<DescribeConfigsResponse, Malformed> {
@@ -144,10 +127,7 @@ async fn describe_all(
         let keys = &wanted.keys;
         found.retain(|it| keys.is_empty() || keys.iter().any(|key| key.as_str() == it.name));
         let entries = found.into_iter().map(|shown| {
-            let synonym = DescribeConfigsSynonym::default()
-                .with_name(StrBytes::from_static_str(shown.name))
-                .with_value(Some(shown.value.clone()))
-                .with_source(shown.source as i8);
+            let synonyms = with_synonyms.then(|| shown.synonyms());
             let documentation = shown.documentation.filter(|_| with_documentation);
             DescribeConfigsResourceResult::default()
                 .with_name(StrBytes::from_static_str(shown.name))
@@ -155,7 +135,7 @@ async fn describe_all(
                 .with_read_only(wanted.kind == BROKER)
                 .with_config_source(shown.source as i8)
                 .with_config_type(shown.kind as i8)
-                .with_synonyms(Vec::from_iter(with_synonyms.then_some(synonym)))
+                .with_synonyms(synonyms.unwrap_or_default())
                 .with_documentation(documentation.map(StrBytes::from_static_str))
         });
         let result = DescribeConfigsResult::default()
@@ -216,7 +196,7 @@ async fn broker_settings(call: &Call, id: &str) -> Result<Vec<Shown>, AdminFault
         value: StrBytes::from_string(value),
         source,
         kind,
-        documentation: None,
+        documentation: ignored_setting(str::trim_start_matches(name, "log.")),
     };
     let common = OF_BROKERS.map(|(name, kind, value)| (name, kind, value.to_owned()));
     let common = common.map(|setting| shown(setting, ValueSource::Default));

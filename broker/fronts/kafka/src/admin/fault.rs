@@ -27,9 +27,13 @@ impl From<Refusal> for AdminFault {
         let field = refusal.metadata.get("field").map_or("", String::as_str);
         let error = match (refusal.code, topic_error(&refusal)) {
             _ if refusal.applied != Applied::No => ResponseError::RequestTimedOut,
-            (ErrorCode::LimitReached | ErrorCode::InUse | ErrorCode::Orphaned, _) => {
-                ResponseError::PolicyViolation
-            }
+            (
+                ErrorCode::LimitReached
+                | ErrorCode::InUse
+                | ErrorCode::Orphaned
+                | ErrorCode::QuotaExceeded,
+                _,
+            ) => ResponseError::PolicyViolation,
             // The cluster API has waited for a leader already, and no other node would do better.
             (_, ResponseError::RequestTimedOut | ResponseError::NotLeaderOrFollower) => {
                 ResponseError::RequestTimedOut

@@ -110,11 +110,11 @@ impl Meaning {
     }
 
     /// The documentation in DescribeConfigs.
-    pub(super) const fn documentation(self) -> &'static str {
-        match self {
+    pub(super) const fn documentation(self) -> Option<&'static str> {
+        Some(match self {
             Self::RetentionAge => "Age of a message, by the broker's clock, at which it is deleted",
             Self::RetentionBytes => "Bytes that each partition keeps, as they are stored",
-            Self::MessageBytes => "Size that a batch as sent, or else each record, may have",
+            Self::MessageBytes => "Size of a batch as sent, or else of each record; up to 16 MiB",
             Self::CleanupPolicy => {
                 "delete applies retention; compact keeps each key's newest record"
             }
@@ -125,8 +125,8 @@ impl Meaning {
             Self::LagMax => "Age at which a record removes the older ones of its key at the latest",
             Self::DirtyRatio => "Share of new bytes at which a partition is compacted",
             Self::TimestampType => "Whose time consumers get: the producer's or the broker's",
-            Self::Kept => "Kept and shown, but without effect in Millrace",
-        }
+            Self::Kept => return None,
+        })
     }
 }
 

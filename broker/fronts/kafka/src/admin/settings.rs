@@ -296,6 +296,14 @@ mod tests {
     }
 
     #[test]
+    fn a_setting_has_a_meaning_or_says_why_it_has_none() {
+        for Setting { name, meaning, .. } in SETTINGS {
+            let reason = millrace_records::ignored_setting(name);
+            assert_eq!(reason.is_some(), *meaning == Meaning::Kept, "{name}");
+        }
+    }
+
+    #[test]
     fn a_list_gets_each_item_once() {
         let (mut spec, name) = (defaults(), "leader.replication.throttled.replicas");
         for one in [

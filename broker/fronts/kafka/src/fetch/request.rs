@@ -13,7 +13,8 @@ pub(crate) struct FetchQuery {
     pub(super) bytes_min: usize,
     pub(super) bytes_max: usize,
     pub(super) isolation: Isolation,
-    pub(super) session_id: i32,
+    /// True if the request continues a session. The epochs -1 and 0 never do, whatever the id.
+    pub(super) is_incremental: bool,
     pub(super) topics: Vec<(StrBytes, Vec<FetchPosition>)>,
 }
 
@@ -31,7 +32,7 @@ impl FetchQuery {
         let wait = Duration::from_millis(body.i32()?.try_into().unwrap_or(0));
         let (bytes_min, bytes_max) = (size(body)?, size(body)?);
         let isolation = read_isolation(body)?;
-        let (session_id, _session_epoch) = match version {
+        let (session_id, session_epoch) = match version {
             7.. => (body.i32()?, body.i32()?),
             _ => (0, -1),
         };
@@ -46,7 +47,7 @@ impl FetchQuery {
             bytes_min,
             bytes_max,
             isolation,
-            session_id,
+            is_incremental: session_id != 0 && !matches!(session_epoch, -1 | 0),
             topics,
         })
     }

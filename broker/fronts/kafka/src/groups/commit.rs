@@ -40,19 +40,20 @@ pub(crate) async fn offset_commit(
     call: &Call,
     body: &mut Reader,
 ) -> Result<OffsetCommitResponse, Malformed> {
-    let (id, generation) = (body.string()?, body.i32()?);
-    let claim = claim(call, body, generation, 7)?;
-    if call.version <= 4 {
+    let (id, mut by) = (body.string()?, None);
+    if call.version >= 1 {
+        let generation = body.i32()?;
+        by = committer(claim(call, body, generation, 7)?, generation);
+    }
+    if (2..=4).contains(&call.version) {
         let _retention_ms = body.i64()?;
     }
-    let topics = read_topics(call, body, 6)?;
-    let stored = commit(
-        call,
-        &id,
-        committer(claim, generation),
-        cursors(call, &topics),
-    )
-    .await;
+    let topics = read_topics(body, |partition| match call.version {
+        1 => partition.i64().map(drop),
+        6.. => partition.i32().map(drop),
+        _ => Ok(()),
+    })?;
+    let stored = commit(call, &id, by, cursors(call, &topics)).await;
     let stored = stored.map_err(|it| commit_error(call, &it));
     let partition = |(index, code)| {
         OffsetCommitResponsePartition::default()
@@ -77,7 +78,10 @@ pub(crate) async fn txn_offset_commit(
         let generation = body.i32()?;
         by = committer(claim(call, body, generation, 3)?, generation);
     }
-    let topics = read_topics(call, body, 2)?;
+    let topics = read_topics(body, |partition| match call.version {
+        2.. => partition.i32().map(drop),
+        _ => Ok(()),
+    })?;
     let (cluster, caller, cursors) = (&call.cluster, &call.caller, cursors(call, &topics));
     let staged = async {
         let group = coordinated(call, &group).await?;
@@ -136,17 +140,14 @@ pub(crate) async fn offset_delete(
     Ok(response.with_topics(topics.into_iter().map(topic).collect()))
 }
 
-/// `epoch_since` is the first version that has leader epochs.
+/// `skip` passes what a version has behind an offset: a time, or a leader epoch.
 fn read_topics(
-    call: &Call,
     body: &mut Reader,
-    epoch_since: i16,
+    skip: impl Fn(&mut Reader) -> Result<(), Malformed>,
 ) -> Result<Vec<TopicOffsets>, Malformed> {
     let partition = |body: &mut Reader| {
         let (index, offset) = (body.i32()?, body.i64()?);
-        if call.version >= epoch_since {
-            let _leader_epoch = body.i32()?;
-        }
+        skip(body)?;
         let text = body.nullable_string()?;
         body.tags().map(|()| CommittedOffset {
             index,

@@ -29,7 +29,7 @@ pub(crate) async fn offset_fetch(
     if call.version < 8 {
         let (id, topics) = (body.string()?, body.nullable_array(topic_partitions)?);
         let group = of_group(call, id, topics, isolation(call, body)?).await;
-        // Version 1 has the error in each partition only.
+        // Versions 0 and 1 have the error in each partition only.
         response.error_code = if call.version >= 2 {
             group.error_code
         } else {

@@ -8,11 +8,12 @@ use millrace_types::Address;
 
 use super::Page;
 use super::parts::{Tone, address_link, aside, card, death_words, heading, nothing, state, table};
-use super::payload::{FETCHED_BYTES, View, header_text, preview};
+use super::payload::{FETCHED_BYTES, View, cell, header_text};
 use crate::actions;
 use crate::format::{bytes, counted, exact, moment, span};
 use crate::links::{self, Href};
 use crate::reply::{Fault, Reply};
+use crate::schemas::{DECODED_BYTES_MAX, Decodings};
 use crate::text::{Lines, Plain, Short};
 use crate::visit::Visit;
 
@@ -66,7 +67,13 @@ const fn state_words(state: State) -> (Tone, &'static str) {
 }
 
 pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
-    let found = locate(visit, Some(FETCHED_BYTES)).await?;
+    let schemas = visit.schemas.filter(|_| visit.shows_payloads);
+    let fetched = schemas.map_or(FETCHED_BYTES, |_| DECODED_BYTES_MAX + 1);
+    let found = locate(visit, Some(fetched)).await?;
+    let decodings = match schemas {
+        Some(schemas) => schemas.decode(&[&found.message], DECODED_BYTES_MAX).await,
+        None => Decodings::new(),
+    };
     let (address, offset) = (&found.address, found.peeked.offset);
     let death = found.message.death.as_ref();
     let origin = death.and_then(|it| it.queue.parse::<Address>().ok());
@@ -98,10 +105,10 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
         (heading(links::object(address).at("tabs"), &path, &title, buttons))
         div.two {
             div.stack {
-                (found.payload(visit)?)
+                (found.payload(visit, &decodings)?)
                 @if visit.shows_payloads { (found.headers()) }
             }
-            div.stack { (found.way()) (found.properties(visit)) }
+            div.stack { (found.way()) (found.properties(visit, &decodings)) }
         }
     };
     Ok(Page::live(title, content).refreshed_if(false))
@@ -152,7 +159,7 @@ impl Located {
         message_href(page, &self.address, self.partition, self.peeked.offset)
     }
 
-    fn payload(&self, visit: &Visit<'_>) -> Result<Markup, Fault> {
+    fn payload(&self, visit: &Visit<'_>, decodings: &Decodings) -> Result<Markup, Fault> {
         let (payload, size) = (&self.message.payload, bytes(self.payload_bytes));
         let plain = |text: &str| card("payload", "Payload", aside(&size), nothing(text));
         if !visit.shows_payloads {
@@ -160,7 +167,9 @@ impl Located {
         } else if self.message.no_payload {
             return Ok(plain("The message has no payload: it deletes its key."));
         }
-        let best = View::best(payload);
+        let decoded = decodings.get(payload);
+        let json = decoded.and_then(|it| it.json.as_deref().ok());
+        let best = json.map_or_else(|| View::best(payload), |_| View::Json);
         let asked = View::ALL
             .into_iter()
             .find(|it| it.1 == visit.query.text("as"));
@@ -169,7 +178,10 @@ impl Located {
             (Some((view, ..)), _) => view,
             (None, _) => return Err(Fault::field("as", "is none of json, text, hex")),
         };
-        let (text, is_whole) = view.show(payload);
+        let (text, is_whole) = match json {
+            Some(json) if view == View::Json => view.show(json.as_bytes()),
+            _ => view.show(payload),
+        };
         let is_whole = is_whole && payload.len() as u64 >= self.payload_bytes;
         let beside = html! {
             small { (size) }
@@ -187,6 +199,12 @@ impl Located {
         };
         let body = html! {
             div.pad {
+                @if let Some(decoded) = decoded {
+                    p id="schema" { small {
+                        "Schema " (decoded.schema) " of the registry."
+                        @if let Err(why) = &decoded.json { " Not decoded: " (Short(why, 300)) }
+                    } }
+                }
                 @if !is_whole {
                     p id="cut" { small { "The payload is cut. Save it to get all " (size) "." } }
                 }
@@ -212,14 +230,14 @@ impl Located {
         card("headers", "Headers", html! {}, body)
     }
 
-    fn properties(&self, visit: &Visit<'_>) -> Markup {
+    fn properties(&self, visit: &Visit<'_>, decodings: &Decodings) -> Markup {
         let message = &self.message;
         let time = |it: Option<prost_types::Timestamp>| it.map(exact).unwrap_or_default();
         let key = message.key_bytes().filter(|_| visit.shows_payloads);
         let origin = message.origin.as_ref().map(|it| it.protocol.clone());
         let all = [
             ("Subject", message.subject.clone()),
-            ("Key", key.map(preview).unwrap_or_default()),
+            ("Key", key.map(|it| cell(it, decodings)).unwrap_or_default()),
             ("Stored", time(self.peeked.enqueued_at)),
             ("Id", message.id.clone()),
             ("Type", message.r#type.clone()),

@@ -7,6 +7,7 @@ use millrace_proto::v1;
 use millrace_proto::v1::header::Value;
 
 use crate::format::exact;
+use crate::schemas::Decodings;
 
 /// The bytes of a payload that the page of a message fetches.
 pub(super) const FETCHED_BYTES: u32 = 32 * 1_024;
@@ -80,7 +81,7 @@ pub(super) fn fitting(text: &str) -> &str {
 }
 
 /// Some bytes on one line: as text, or else in hex.
-pub(super) fn preview(bytes: &[u8]) -> String {
+fn preview(bytes: &[u8]) -> String {
     match as_text(bytes) {
         Some(text) => text.replace(['\n', '\r', '\t'], " "),
         None => {
@@ -88,6 +89,15 @@ pub(super) fn preview(bytes: &[u8]) -> String {
             let more = if bytes.len() > 32 { " …" } else { "" };
             pairs.collect::<Vec<String>>().join(" ") + more
         }
+    }
+}
+
+/// A key or payload in a table: decoded, or else its bytes and why it is not.
+pub(super) fn cell(bytes: &[u8], decodings: &Decodings) -> String {
+    match decodings.get(bytes).map(|it| &it.json) {
+        Some(Ok(json)) => preview(json.as_bytes()),
+        Some(Err(why)) => format!("{} (not decoded: {why})", preview(bytes)),
+        None => preview(bytes),
     }
 }
 

@@ -10,11 +10,12 @@ use millrace_types::Address;
 
 use super::message::{message_href, message_state};
 use super::parts::{self, carried, death_words, field, known, nothing, or_reason, pager, table};
-use super::payload::preview;
+use super::payload::cell;
 use crate::format::{bytes, counted, moment};
 use crate::links::{self, Href};
 use crate::query::Query;
 use crate::reply::Fault;
+use crate::schemas::Decodings;
 use crate::text::Short;
 use crate::visit::Visit;
 
@@ -22,6 +23,8 @@ const MESSAGES_MAX: u32 = 20;
 
 /// Enough of a payload for its cell in the table.
 const PREVIEW_BYTES: u32 = 120;
+/// With a schema registry, the table decodes payloads up to this size.
+const DECODED_BYTES: u32 = 16 << 10;
 
 /// Filters whose results would tell the content of messages.
 const CONTENT_FIELDS: [&str; 4] = ["text", "key", "header", "value"];
@@ -47,14 +50,25 @@ pub(super) async fn card(
         let text = format!("{field}: this page does not show or search the content of messages");
         return Err(Fault::new(StatusCode::FORBIDDEN, text));
     }
-    let request = request(&visit.query, address)?;
+    let mut request = request(&visit.query, address)?;
+    let schemas = visit.schemas.filter(|_| visit.shows_payloads);
+    if schemas.is_some() {
+        request.payload_bytes_max = Some(DECODED_BYTES + 1);
+    }
     let cause = request.cause.clone();
     let found = visit.cluster.search(&visit.caller, request).await;
     let found = found.map_err(Fault::from);
     let is_plain_queue = matches!(address, Address::Queue { .. });
-    let messages = found.iter().flat_map(|it| &it.messages);
-    let mut messages = messages.filter_map(|it| it.peeked.as_ref()?.message.as_ref());
-    let has_letters = is_plain_queue && messages.any(|it| it.death.is_some());
+    let messages: Vec<&v1::Message> = found
+        .iter()
+        .flat_map(|it| &it.messages)
+        .filter_map(|it| it.peeked.as_ref()?.message.as_ref())
+        .collect();
+    let has_letters = is_plain_queue && messages.iter().any(|it| it.death.is_some());
+    let decodings = match schemas {
+        Some(schemas) => schemas.decode(&messages, DECODED_BYTES).await,
+        None => Decodings::new(),
+    };
     let beside = html! {
         @if let Some(cause) = &cause {
             small { (death_words(cause.reason())) ": " code { (Short(&cause.note, 60)) } }
@@ -64,7 +78,7 @@ pub(super) async fn card(
         }
         small { "Looking takes no message" }
     };
-    let results = or_reason(found.map(|it| results(visit, address, &it)))?;
+    let results = or_reason(found.map(|it| results(visit, address, &it, &decodings)))?;
     let body = html! { (form(visit, address)) (results) };
     Ok(parts::card("messages", title, beside, body))
 }
@@ -166,7 +180,12 @@ fn form(visit: &Visit<'_>, address: &Address) -> Markup {
     }
 }
 
-fn results(visit: &Visit<'_>, address: &Address, found: &v1::SearchResponse) -> Markup {
+fn results(
+    visit: &Visit<'_>,
+    address: &Address,
+    found: &v1::SearchResponse,
+    decodings: &Decodings,
+) -> Markup {
     let mut columns = vec!["Offset"];
     columns.push(if address.is_queue() {
         "<State"
@@ -178,7 +197,7 @@ fn results(visit: &Visit<'_>, address: &Address, found: &v1::SearchResponse) -> 
         columns.extend(["<Key", "<Payload"]);
     }
     columns.push("Size");
-    let rows = html! { @for message in &found.messages { (row(visit, address, message)) } };
+    let rows = html! { @for it in &found.messages { (row(visit, address, it, decodings)) } };
     let is_complete = found.next_page_token.is_empty();
     let has_stopped = !is_complete && found.messages.len() < MESSAGES_MAX as usize;
     html! {
@@ -199,7 +218,12 @@ fn results(visit: &Visit<'_>, address: &Address, found: &v1::SearchResponse) -> 
     }
 }
 
-fn row(visit: &Visit<'_>, address: &Address, found: &v1::FoundMessage) -> Markup {
+fn row(
+    visit: &Visit<'_>,
+    address: &Address,
+    found: &v1::FoundMessage,
+    decodings: &Decodings,
+) -> Markup {
     let Some((peeked, Some(message))) = found.peeked.as_ref().map(|it| (it, it.message.as_ref()))
     else {
         return html! {};
@@ -212,8 +236,9 @@ fn row(visit: &Visit<'_>, address: &Address, found: &v1::FoundMessage) -> Markup
             td.l { (known(peeked.enqueued_at.map(moment))) }
             td.l { code { (Short(&message.subject, 32)) } }
             @if visit.shows_payloads {
-                td.l { code { (Short(&preview(message.key_bytes().unwrap_or_default()), 24)) } }
-                td.l.fill { code { (Short(&preview(&message.payload), 200)) } }
+                @let key = message.key_bytes().unwrap_or_default();
+                td.l { code { (Short(&cell(key, decodings), 24)) } }
+                td.l.fill { code { (Short(&cell(&message.payload, decodings), 200)) } }
             }
             td { (bytes(found.payload_bytes)) }
         }

@@ -81,13 +81,13 @@ async fn any_partition_ends_the_wait_once_there_are_enough_bytes() {
         .with_max_wait_ms(1)
         .with_min_bytes(1);
     assert_eq!(consumer.call(12, &nothing).await.session_id, 0);
-    assert_eq!(
-        consumer
-            .call(12, &nothing.with_session_id(5))
-            .await
-            .error_code,
-        70
-    );
+    for (id, epoch, code) in [(5, 1, 70), (5, 0, 0), (5, -1, 0), (-1, -1, 0)] {
+        let request = nothing
+            .clone()
+            .with_session_id(id)
+            .with_session_epoch(epoch);
+        assert_eq!(consumer.call(12, &request).await.error_code, code);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

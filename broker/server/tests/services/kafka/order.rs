@@ -104,8 +104,9 @@ async fn a_batch_that_takes_minutes_of_a_quota_is_acknowledged_first_and_paid_af
 
     // The debt is the namespace's, and holds up only large batches and their successors.
     let hurried = produce("events", 0, large(5_000)).with_timeout_ms(1_000);
-    assert_eq!(produced(&second.call(12, &hurried).await), (56, -1));
-    assert_eq!(produced(&first.call(12, &hurried).await), (56, -1));
+    let held = second.call(12, &hurried).await;
+    assert_eq!((produced(&held), held.throttle_time_ms), ((7, -1), 1_000));
+    assert_eq!(produced(&first.call(12, &hurried).await), (7, -1));
     assert_eq!(first.produce("events", 0, large(10_000)).await, (6, -1));
     assert_eq!(second.produce("events", 0, batch(&["a"])).await, (0, 5_000));
 

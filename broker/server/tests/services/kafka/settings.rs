@@ -154,3 +154,23 @@ async fn settings_are_described_in_version_0() {
     assert!(response.starts_with(b"\0\0\0\x07\0\0\0\0\0\0\0\x01\0\0"));
     assert!(response.ends_with(result), "{response:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_setting_without_effect_is_accepted_and_says_so() {
+    let (_node, mut wire) = open().await;
+    let settings = [("retention.ms", "-1"), ("min.insync.replicas", "2")];
+    let created = create(&mut wire, new_topic("t", &settings)).await;
+    let why = "no effect: a majority of the replicas syncs every record";
+    let warning = text(&format!("min.insync.replicas has {why}"));
+    assert_eq!(
+        (created.error_code, created.error_message),
+        (0, Some(warning))
+    );
+    assert_eq!(wire.produce("t", 0, batch(&["a"])).await, (0, 0));
+
+    let mut warned = describe(&mut wire, 4, TOPIC, "t").await.configs;
+    warned.retain(|it| it.synonyms.len() > 1);
+    assert_eq!(warned.len(), 1);
+    assert_eq!(warned[0].synonyms[1].value.as_deref(), Some(why));
+    assert_eq!(warned[0].documentation.as_deref(), Some(why));
+}

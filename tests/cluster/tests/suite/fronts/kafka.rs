@@ -71,7 +71,7 @@ impl Front for Kafka {
         unauthenticated: "_AUTHENTICATION",
         // The producer tries to create the topic that it does not see.
         unauthorized: "TOPIC_AUTHORIZATION_FAILED",
-        over_quota: "KAFKA_STORAGE_ERROR",
+        over_quota: "REQUEST_TIMED_OUT",
         ..Grpc::HABITS
     };
 
