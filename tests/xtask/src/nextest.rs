@@ -149,7 +149,7 @@ const NEEDS: [(Need, &str); 13] = [
     (Need::LoopDevices, "^power::"),
     (
         Need::Fuse,
-        "^bad_volume::|^quorum::a_followers_full_disk|::the_disks_are_full",
+        "^bad_volume::|^quorum::a_followers_full_disk|::the_disks_are_full|whose_disk_hangs",
     ),
 ];
 

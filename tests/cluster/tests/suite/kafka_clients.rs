@@ -3,6 +3,7 @@
 
 mod across;
 mod chain;
+mod consoles;
 mod frameworks;
 mod verifiable;
 
@@ -87,6 +88,12 @@ async fn a_service_with_kafkajs_for_javascript_works() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_with_sarama_for_go_works() -> Result<()> {
     serve(go("go", &["build"], ".").await?).await
+}
+
+/// The control has to be Kafka 3.
+#[tokio::test(flavor = "multi_thread")]
+async fn services_with_an_old_sarama_and_kafka_go_for_go_work() -> Result<()> {
+    serve(go("older", &["build"], ".").await?).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
