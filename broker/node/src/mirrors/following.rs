@@ -53,12 +53,13 @@ impl RemoteSource {
         let cluster = self.node.cluster_id();
         for pair in &pairs {
             let address = &*pair.address;
-            let Some(own) = here.get(&pair.here.1) else {
+            let is_shown = there.contains_key(&pair.there.1) || pair.there == Default::default();
+            let Some(own) = here.get(&pair.here.1).filter(|_| is_shown) else {
                 if self.is_mirror(topology, address) {
                     // Its shard checks each append again, and the others need not wait for it.
                     continue;
                 }
-                return Err(not_yet(format!("the shard of {address} has not answered")));
+                return Err(not_yet(format!("a shard of {address} has not answered")));
             };
             let checked = match (own.role.mirror(), there.get(&pair.there.1)) {
                 (Some(known), _) if known.cluster != offer.cluster => {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures::future::try_join3;
 use millrace_engine::catalogue::{LinkCommand, LinkStage};
 use millrace_engine::mirror::{Demotion, MirrorFacts, Promotion};
 use millrace_types::{Address, Refusal};
@@ -24,8 +25,9 @@ impl RemoteSource {
     pub(super) async fn check_promotion(&self) -> Result<(), Refusal> {
         let mut all = members(self.node.known_view().topology()?, &self.link);
         all.retain(|it| self.link.matches(it));
-        self.demote(&all, None).await?;
-        self.flush().await
+        try_join3(self.demote(&all, None), self.flush(), self.check_groups())
+            .await
+            .map(drop)
     }
 
     pub(super) async fn set_stage(&self, from: LinkStage, to: LinkStage) -> Result<(), Refusal> {
@@ -54,7 +56,10 @@ impl RemoteSource {
 impl LinkDriver {
     pub(super) async fn promote(&self) -> Result<(), Refusal> {
         // The source serves until the backlog is here.
-        self.round(&mut AppliedProgress::default()).await?;
+        self.pass(|it| it.stable_end).await?;
+        if !self.book.borrow().busy_groups.is_empty() {
+            self.round(&mut AppliedProgress::default()).await?;
+        }
         let copied = self.copied()?;
         self.source.check_promotion().await?;
         self.demote(&copied, Demotion::Draining).await?;
@@ -81,7 +86,7 @@ impl LinkDriver {
         let pairs = self.book.borrow().pairs();
         if self.round(&mut AppliedProgress::default()).await? {
             return Err(not_yet(
-                "a transaction at the source may still commit a group's offsets",
+                "the source still has a transaction on offsets, or has lost a queue",
             ));
         }
         let serving = self
@@ -143,11 +148,13 @@ impl LinkDriver {
             .collect())
     }
 
-    /// An object with such a log at the source.
+    /// An object with such a log at the source, or with one that it does not show.
     async fn find(&self, is_such: fn(&MirrorFacts) -> bool) -> Result<Option<Address>, Refusal> {
         let pairs = self.book.borrow().pairs();
         let facts = self.measure(&pairs).await?;
-        let found = pairs.iter().find(|it| is_such(&facts[&it.there.1]));
+        let found = pairs
+            .iter()
+            .find(|it| facts.get(&it.there.1).is_none_or(is_such));
         Ok(found.map(|it| Address::clone(&it.address)))
     }
 

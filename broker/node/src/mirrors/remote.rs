@@ -104,20 +104,13 @@ impl RemoteSource {
         }
     }
 
-    /// The present state of the source's logs, by their ids there. Fails unless it has all.
+    /// The present state of the source's logs, by their ids there. Some may be deleted.
     pub(super) async fn facts(&self, pairs: &[LogPair]) -> Result<FactsByLog, Refusal> {
         let mut calls = Vec::new();
         for (shard, pairs) in sliced(pairs, |it| it.there.0) {
             calls.push(self.call::<Vec<MirrorFacts>>(SourceCall::Facts(named(shard, &pairs))));
         }
-        let facts = by_log(try_join_all(calls).await?);
-        match pairs.iter().find(|it| !facts.contains_key(&it.there.1)) {
-            Some(pair) => Err(not_yet(format!(
-                "the source does not show {}",
-                pair.address
-            ))),
-            None => Ok(facts),
-        }
+        Ok(by_log(try_join_all(calls).await?))
     }
 
     fn endpoint(&self) -> LinkEndpoint {

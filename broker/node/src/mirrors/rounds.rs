@@ -9,7 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{join_all, try_join, try_join_all};
 use millrace_engine::group::{CURSOR_TEXT_BYTES_MAX, GroupCursor, GroupName};
-use millrace_engine::mirror::{GroupProgress, MirrorChange, ProgressPage, QueueProgress};
+use millrace_engine::mirror::{
+    GroupProgress, MirrorChange, MirrorFacts, ProgressPage, QueueProgress,
+};
 use millrace_engine::outcome::Outcome;
 use millrace_types::{Address, ErrorCode, LogId, Offset, Refusal, ShardId, Wall, mutant};
 use serde::Serialize;
@@ -17,7 +19,7 @@ use serde::Serialize;
 use super::book::{LinkBook, LogPair};
 use super::driver::LinkDriver;
 use super::following::PROPOSALS_MAX;
-use super::remote::{FactsByLog, GATHERED_BYTES_MAX, named, sliced};
+use super::remote::{FactsByLog, GATHERED_BYTES_MAX, RemoteSource, named, sliced};
 use super::wire::{FlushFor, GroupPage, LogSize, NamedLogs, QueuePage, SourceCall, encoded_bytes};
 use super::{invalid, not_yet};
 
@@ -52,8 +54,27 @@ struct ProgressStep {
     change: MirrorChange,
 }
 
+impl RemoteSource {
+    async fn group_pages(&self, bytes: &AtomicUsize) -> Result<GroupPage, Refusal> {
+        let (mut all, mut next) = (GroupPage::default(), Some((ShardId::new(1), None)));
+        while let Some((shard, after)) = next {
+            let page: GroupPage = self.call(SourceCall::Groups(shard, after)).await?;
+            count(bytes, &page)?;
+            all.groups.extend(page.groups);
+            all.hidden = all.hidden.saturating_add(page.hidden);
+            all.is_pending |= page.is_pending;
+            next = page.next;
+        }
+        Ok(all)
+    }
+
+    pub(super) async fn check_groups(&self) -> Result<(), Refusal> {
+        check_hidden(self.group_pages(&AtomicUsize::new(0)).await?.hidden)
+    }
+}
+
 impl LinkDriver {
-    /// Returns true if an open transaction may still move a group's cursor.
+    /// Returns true if a queue was missing, or a transaction may still move a group's cursor.
     pub(super) async fn round(&self, applied: &mut AppliedProgress) -> Result<bool, Refusal> {
         self.await_book(|book| book.revision.is_some()).await;
         let (start, bytes) = (self.now(), AtomicUsize::new(0));
@@ -63,8 +84,10 @@ impl LinkDriver {
         for (shard, pairs) in sliced(&queues, |it| it.there.0) {
             reads.push(self.queue_pages(named(shard, &pairs), &bytes));
         }
-        let (pages, groups) = try_join(try_join_all(reads), self.group_pages(&bytes)).await?;
-        let (hidden, is_pending) = (groups.hidden, groups.is_pending);
+        let (pages, groups) =
+            try_join(try_join_all(reads), self.source.group_pages(&bytes)).await?;
+        let read = BTreeSet::from_iter(pages.iter().flatten().map(|it| it.source.log)).len();
+        let (hidden, is_partial) = (groups.hidden, groups.is_pending || read < queues.len());
         let (pairs, is_at_limit) = self.passes().await?;
         if start.millis_since(applied.refreshed) >= REFRESH_EVERY_MS {
             (applied.changes, applied.refreshed) = (BTreeMap::new(), start);
@@ -83,13 +106,7 @@ impl LinkDriver {
                 .await?;
             applied.recorded = start;
         }
-        match hidden {
-            0 => Ok(is_pending),
-            _ => Err(invalid(format!(
-                "the offsets of {hidden} groups are not copied: the link needs `browse` on groups \
-                 at the source"
-            ))),
-        }
+        check_hidden(hidden).map(|()| is_partial)
     }
 
     async fn await_book(&self, holds: impl FnMut(&LinkBook) -> bool) {
@@ -111,7 +128,9 @@ impl LinkDriver {
             let pages: Vec<QueuePage> = self.source.call(call).await?;
             count(bytes, &pages)?;
             if pages.is_empty() {
-                return Err(not_yet(format!("the source does not show {}", logs[0].0)));
+                // The other queues are deleted.
+                all.retain(|page: &ProgressPage| logs.iter().all(|it| it.1.log != page.source.log));
+                break;
             }
             let mut next = BTreeMap::new();
             for QueuePage { page, has_more } in pages {
@@ -130,19 +149,6 @@ impl LinkDriver {
         Ok(all)
     }
 
-    async fn group_pages(&self, bytes: &AtomicUsize) -> Result<GroupPage, Refusal> {
-        let (mut all, mut next) = (GroupPage::default(), Some((ShardId::new(1), None)));
-        while let Some((shard, after)) = next {
-            let page: GroupPage = self.source.call(SourceCall::Groups(shard, after)).await?;
-            count(bytes, &page)?;
-            all.groups.extend(page.groups);
-            all.hidden = all.hidden.saturating_add(page.hidden);
-            all.is_pending |= page.is_pending;
-            next = page.next;
-        }
-        Ok(all)
-    }
-
     /// Returns the logs of the last pass, and whether that still found a hole.
     async fn passes(&self) -> Result<(Vec<LogPair>, bool), Refusal> {
         if mutant!(ProgressBeforeMessages) {
@@ -151,7 +157,12 @@ impl LinkDriver {
         let mut pairs = Vec::new();
         for _ in 0..PASSES_MAX {
             let holes = self.book.borrow().holes;
-            pairs = self.pass().await?;
+            let start = self.now();
+            pairs = self.pass(|it| it.end).await?;
+            // What a stopped object gets at the source would be lost, too.
+            if self.book.borrow().first_halt().is_none() {
+                self.book.send_modify(|book| book.synced = start);
+            }
             // The work of a hole may have moved on, behind the ends that this pass has read.
             if holes == self.book.borrow().holes || mutant!(OnePassDespiteHoles) {
                 return Ok((pairs, false));
@@ -160,9 +171,11 @@ impl LinkDriver {
         Ok((pairs, true))
     }
 
-    /// Waits until all that the source has now is here, and returns the logs.
-    async fn pass(&self) -> Result<Vec<LogPair>, Refusal> {
-        let start = self.now();
+    /// Waits until the mirrors have reached the present ends of the source. Returns their logs.
+    pub(super) async fn pass(
+        &self,
+        end_of: fn(&MirrorFacts) -> Offset,
+    ) -> Result<Vec<LogPair>, Refusal> {
         let revision = Some(
             self.source
                 .call::<u64>(SourceCall::Flush(FlushFor::Pass))
@@ -172,12 +185,19 @@ impl LinkDriver {
             self.doubt.notify_one();
             self.await_book(|book| book.revision >= revision).await;
         }
-        let pairs = self.book.borrow().pairs();
-        let ends = self.measure(&pairs).await?;
-        let mut left = pairs.clone();
+        let mut pairs = self.book.borrow().pairs();
+        let (mut ends, mut left) = (self.measure(&pairs).await?, pairs.clone());
         loop {
             let has_all = |book: &LinkBook| {
-                while left.pop_if(|pair| has_arrived(book, pair, &ends)).is_some() {}
+                let is_done = |pair: &mut LogPair| {
+                    book.logs.get(&pair.here.1).is_none_or(|copy| {
+                        let there = ends.get(&pair.there.1);
+                        there.is_some_and(|it| {
+                            copy.life == Some(it.mark.life) && copy.end >= end_of(it)
+                        })
+                    })
+                };
+                while left.pop_if(is_done).is_some() {}
                 left.is_empty()
             };
             tokio::select! {
@@ -185,36 +205,41 @@ impl LinkDriver {
                 () = self.await_book(has_all) => break,
                 () = self.node.host.sleep(MEASURE_EVERY) => {}
             }
-            if left
-                .iter()
-                .any(|it| !self.book.borrow().logs.contains_key(&it.here.1))
-            {
-                return Err(not_yet("an object has stopped during a round"));
+            let (now, mut why) = (self.measure(&pairs).await?, None);
+            for LogPair { address, there, .. } in &left {
+                if let Some(now) = now.get(&there.1)
+                    && now.stable_end < end_of(ends.entry(there.1).or_insert_with(|| now.clone()))
+                {
+                    why = Some(format!("{address} waits for a transaction at the source"));
+                }
             }
-            let now = self.measure(&pairs).await?;
-            let is_open = |it: &&LogPair| now[&it.there.1].stable_end < ends[&it.there.1].end;
-            let open = left.iter().find(is_open);
-            let why =
-                open.map(|it| format!("{} waits for a transaction at the source", it.address));
             self.book.send_modify(|book| book.round_problem = why);
         }
-        // What a stopped object gets at the source would be lost, too.
-        if self.book.borrow().first_halt().is_none() {
-            self.book.send_modify(|book| book.synced = start);
+        let book = self.book.borrow();
+        let is_copied = |it: &LogPair| {
+            book.objects
+                .as_ref()
+                .is_some_and(|all| all.get(&*it.address) == Some(&None))
+        };
+        if pairs
+            .iter()
+            .any(|it| is_copied(it) && !book.logs.contains_key(&it.here.1))
+        {
+            return Err(not_yet("a mirror was made anew during a round"));
         }
+        pairs.retain(is_copied);
         Ok(pairs)
     }
 
     pub(super) async fn measure(&self, pairs: &[LogPair]) -> Result<FactsByLog, Refusal> {
         let facts = self.source.facts(pairs).await?;
         for pair in pairs {
-            let there = &facts[&pair.there.1];
-            self.note(pair, |it| {
-                it.source = LogSize {
-                    end: there.end,
-                    messages: there.messages,
+            match facts.get(&pair.there.1) {
+                Some(&MirrorFacts { end, messages, .. }) => {
+                    self.note(pair, |it| it.source = LogSize { end, messages })
                 }
-            });
+                None => self.doubt.notify_one(),
+            }
         }
         Ok(facts)
     }
@@ -335,9 +360,14 @@ impl LinkDriver {
     }
 }
 
-fn has_arrived(book: &LinkBook, pair: &LogPair, ends: &FactsByLog) -> bool {
-    let (copy, there) = (book.logs.get(&pair.here.1), &ends[&pair.there.1]);
-    copy.is_some_and(|it| it.life == Some(there.mark.life) && it.end >= there.end)
+fn check_hidden(hidden: u64) -> Result<(), Refusal> {
+    match hidden {
+        0 => Ok(()),
+        _ => Err(invalid(format!(
+            "the offsets of {hidden} groups are not copied: the link needs `browse` on groups \
+                 at the source"
+        ))),
+    }
 }
 
 fn count(bytes: &AtomicUsize, more: &impl Serialize) -> Result<(), Refusal> {

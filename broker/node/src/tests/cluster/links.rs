@@ -459,6 +459,41 @@ fn a_lost_right_deletes_nothing_and_prevents_a_planned_promotion() {
 }
 
 #[test]
+fn rounds_go_on_while_queues_come_and_go_and_one_that_is_made_anew_stops() {
+    sites(10, |east, west| async move {
+        west.follows().await;
+        let name = |number: u32| format!("queue/shop/brief-{number}");
+        for number in (1..30).chain([20]) {
+            let new = queue_with(&name(number), |it| it.deletion = DeletionPolicy::Delete);
+            let Declared { address, uid, .. } = queue(&name(number.saturating_sub(5)));
+            let leader = east
+                .0
+                .broker(east.0.leader(ShardId::METADATA, &[0, 1, 2]).await);
+            let base_revision = leader.catalogue().borrow().resources_revision();
+            let delta = TopologyDelta {
+                cluster_id: None,
+                base_revision,
+                upserts: vec![new],
+                removals: vec![Removed { address, uid }],
+            };
+            leader.apply_topology(delta).await.unwrap();
+            east.0.host.sleep(3 * ROUND_TRIP).await;
+        }
+
+        west.shows(|it| {
+            assert!(it.progress_lag.unwrap().seconds < 4, "{it:?}");
+            true
+        })
+        .await;
+        let status = west
+            .shows(|it| shown(it, &name(20)).state() == State::SourceReplaced)
+            .await;
+        assert_eq!(shown(&status, &name(10)).state(), State::SourceMissing);
+        west.shows(|it| it.lag.unwrap().seconds >= 5).await;
+    });
+}
+
+#[test]
 fn garbled_frames_stop_no_broker() {
     sites(9, |east, west| async move {
         west.follows().await;
