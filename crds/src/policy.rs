@@ -4,6 +4,10 @@
     unreachable_pub,
     reason = "the derive repeats the types inside functions"
 )]
+#![expect(
+    clippy::duplicated_attributes,
+    reason = "several printer columns have the same type"
+)]
 
 pub(crate) mod compile;
 

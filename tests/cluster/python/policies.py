@@ -9,6 +9,7 @@ from typing import Any
 import paho.mqtt.client as mqtt
 import pika
 from amqp_cases import Channel, case, drain, main, publish, ready, refused, until
+from paho.mqtt.enums import CallbackAPIVersion
 
 AMQP, HTTP, SQS, MQTT, UI = map(int, sys.argv[1].split(","))
 URL, MILLRACE = sys.argv.pop(3), sys.argv.pop(2)
@@ -159,7 +160,7 @@ def queues_of_sqs_read_back_as_declared_and_keep_their_order() -> None:
 def a_shared_subscription_takes_limits_and_alerts_and_never_refuses() -> None:
     defaults = "defaults: {unusedTTL: 1ms, limits: {maxMessages: 2, overflow: Reject}}"
     apply("shared", f"pattern: '^share:', {defaults}, alerts: {{oldest: 26h}}")
-    device, acks = mqtt.Client(mqtt.CallbackAPIVersion.VERSION2, "d", clean_session=False), []
+    device, acks = mqtt.Client(CallbackAPIVersion.VERSION2, "d", clean_session=False), []
     device.on_subscribe = lambda *ack: acks.append(ack)
     device.connect("127.0.0.1", MQTT)
     device.subscribe("$share/g/t", 1)

@@ -53,13 +53,13 @@ metadata:
     helm.sh/chart: millrace-0.4.0
 rules:
   - apiGroups: [millrace.dev]
-    resources: [brokerclusters, brokerbackups]
+    resources: [brokerclusters, brokerbackups, clusterlinks]
     verbs: [get, list, watch]
   - apiGroups: [millrace.dev]
-    resources: [queues, topics]
+    resources: [queues, topics, queuepolicies]
     verbs: [list, watch]
   - apiGroups: [millrace.dev]
-    resources: [brokerclusters/status, brokerbackups/status, queues/status, topics/status]
+    resources: [brokerclusters/status, brokerbackups/status, clusterlinks/status, queues/status, topics/status, queuepolicies/status]
     verbs: [patch]
   - apiGroups: [millrace.dev]
     resources: [brokerclusters/finalizers]

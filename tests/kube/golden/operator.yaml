@@ -55,10 +55,10 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [millrace.dev]
-  resources: [brokerclusters, brokerbackups, queues, topics]
+  resources: [brokerclusters, brokerbackups, clusterlinks, queues, topics, queuepolicies]
   verbs: [get, list, watch]
 - apiGroups: [millrace.dev]
-  resources: [brokerclusters/status, brokerclusters/scale, brokerbackups/status, queues/status, topics/status]
+  resources: [brokerclusters/status, brokerclusters/scale, brokerbackups/status, clusterlinks/status, queues/status, topics/status, queuepolicies/status]
   verbs: [get]
 ---
 # Source: millrace/templates/aggregated.yaml
@@ -78,7 +78,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [millrace.dev]
-  resources: [brokerclusters, brokerbackups, queues, topics]
+  resources: [brokerclusters, brokerbackups, clusterlinks, queues, topics]
   verbs: [create, update, patch, delete, deletecollection]
 - apiGroups: [millrace.dev]
   resources: [brokerclusters/scale]
@@ -102,6 +102,9 @@ rules:
 - apiGroups: [millrace.dev]
   resources: [queues/messages, topics/messages, groups/members]
   verbs: [publish, consume, browse, declare, manage]
+- apiGroups: [millrace.dev]
+  resources: [queuepolicies]
+  verbs: [create, update, patch, delete, deletecollection]
 ---
 # Source: millrace/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -118,13 +121,13 @@ metadata:
     helm.sh/chart: millrace-0.4.0
 rules:
   - apiGroups: [millrace.dev]
-    resources: [brokerclusters, brokerbackups]
+    resources: [brokerclusters, brokerbackups, clusterlinks]
     verbs: [get, list, watch]
   - apiGroups: [millrace.dev]
-    resources: [queues, topics]
+    resources: [queues, topics, queuepolicies]
     verbs: [list, watch]
   - apiGroups: [millrace.dev]
-    resources: [brokerclusters/status, brokerbackups/status, queues/status, topics/status]
+    resources: [brokerclusters/status, brokerbackups/status, clusterlinks/status, queues/status, topics/status, queuepolicies/status]
     verbs: [patch]
   - apiGroups: [millrace.dev]
     resources: [brokerclusters/finalizers]
