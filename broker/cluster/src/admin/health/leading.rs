@@ -280,6 +280,7 @@ impl LedShard {
             let own = first..first + group.moves.len();
             first = own.end;
             let (mut seen, marks) = group.observation(&lags[own]);
+            seen.alerts = round.cluster.group_alerts(name.namespace(), name.name());
             seen.is_on_hold = round.view.is_held();
             self.marks.insert(name.clone(), marks);
             self.trackers.observe(WatchedName::Group(name), seen, time);
