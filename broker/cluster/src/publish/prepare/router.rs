@@ -51,6 +51,12 @@ impl<'a> Router<'a> {
             };
             return refused(ErrorCode::Orphaned, why);
         }
+        // No queue would refuse a delayed message before it is acknowledged.
+        if exchange.is_delayed
+            && let Some(role) = view.topology()?.role(address)
+        {
+            role.check_writable(address)?;
+        }
         if exchange.is_internal {
             let why = "is internal: it takes messages from other exchanges, and none from clients";
             return refused(ErrorCode::NotAllowed, why);
