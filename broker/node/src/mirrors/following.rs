@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use millrace_engine::catalogue::{LinkCommand, SourceObject, Topology};
-use millrace_engine::mirror::{MirrorFacts, MirrorFault};
+use millrace_engine::mirror::{MirrorAppend, MirrorChange, MirrorFacts, MirrorFault};
 use millrace_types::{Address, ErrorCode, Refusal, Wall};
 use tokio_util::sync::DropGuard;
 
@@ -20,6 +20,8 @@ use super::wire::{ObjectPage, OfferedObject, SourceCall};
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Permissions and the messages of stopped objects change without a revision.
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
+/// More offsets than a source gives between two comparisons.
+const OUT_OF_REACH: u64 = 1 << 40;
 const COMPARE_PAUSE: Duration = Duration::from_millis(50);
 /// Upper bound of the proposals that a driver makes at a time for objects or progress.
 pub(super) const PROPOSALS_MAX: usize = 64;
@@ -47,9 +49,11 @@ impl RemoteSource {
             }
             halts.insert(offered.object.declared.address.clone(), halt);
         }
-        let there = self.facts(&pairs).await?;
+        let shared = pairs.len();
         pairs.extend(beyond);
         let here = self.node.own_facts(&pairs).await;
+        // Read last, so that no sound source ends before its mirror.
+        let there = self.facts(&pairs[..shared]).await?;
         let cluster = self.node.cluster_id();
         for pair in &pairs {
             let address = &*pair.address;
@@ -65,7 +69,12 @@ impl RemoteSource {
                 (Some(known), _) if known.cluster != offer.cluster => {
                     Err(MirrorFault::SourceReplaced)
                 }
-                (_, Some(source)) => own.check_source(&source.mark, &cluster),
+                (_, Some(source)) => match own.check_source(&source.mark, &cluster) {
+                    Ok(()) if self.has_gone_back(pair, own, source).await? => {
+                        Err(MirrorFault::SourceReplaced)
+                    }
+                    checked => checked,
+                },
                 (_, None) if own.is_unused => Ok(()),
                 (Some(_), None) => Err(MirrorFault::SourceReplaced),
                 (None, None) => Err(MirrorFault::Diverged(own.mark.first)),
@@ -76,6 +85,40 @@ impl RemoteSource {
             }
         }
         Ok(halts)
+    }
+
+    /// True if the source's log ends before its mirror: a broker without peers cannot know that its
+    /// disk is an old copy. The mirror then skips so far ahead that the source never reaches it.
+    async fn has_gone_back(
+        &self,
+        pair: &LogPair,
+        own: &MirrorFacts,
+        source: &MirrorFacts,
+    ) -> Result<bool, Refusal> {
+        if own.followed.is_none() {
+            return Ok(false);
+        }
+
+        let (from, to, behind) = (
+            own.end,
+            own.end.plus(2 * OUT_OF_REACH),
+            source.end.until(own.end),
+        );
+        if (1..OUT_OF_REACH).contains(&behind) {
+            let skip = MirrorChange::Append(MirrorAppend {
+                log: pair.here.1,
+                epoch: own.role.mirror().map_or(0, |it| it.epoch),
+                source: source.mark.clone(),
+                from,
+                to,
+                skips: Vec::from_iter(Some(from..to)),
+                runs: Vec::new(),
+            });
+            self.node
+                .order(pair.here.0, skip.into(), Default::default())
+                .await?;
+        }
+        Ok(behind > 0)
     }
 
     fn is_mirror(&self, topology: &Topology, address: &Address) -> bool {

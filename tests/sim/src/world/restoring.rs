@@ -95,11 +95,7 @@ impl World<'_> {
     }
 
     /// Restarts a node that goes on from its replicas of some shards. Returns the order's time.
-    pub(super) fn go_on_from(
-        &mut self,
-        node: usize,
-        shards: Vec<ShardId>,
-    ) -> Result<Wall, EndOfRun> {
+    fn go_on_from(&mut self, node: usize, shards: Vec<ShardId>) -> Result<Wall, EndOfRun> {
         let Some(broker) = self.client(node).map(|client| client.broker.clone()) else {
             return Err(EndOfRun);
         };

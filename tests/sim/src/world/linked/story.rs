@@ -227,21 +227,34 @@ impl LinkedWorlds<'_> {
         })
     }
 
+    /// The source's disk comes back from an old copy, with or without its knowledge.
     fn restore_source(&mut self) -> Result<(), EndOfRun> {
         self.stop_clients()?;
-        let source = &mut self.sides[SOURCE];
+        self.eventually("publishing", async |source, _| Ok(source.feed(NEW).await?))?;
+        self.link(State::Stopped)?;
+        let (source, is_known) = (&mut self.sides[SOURCE], self.random.percent(50));
         source
             .state
             .watch
             .with(|it| it.facts.damage.restored = true);
         let copy = source.nodes[0].copy.take().ok_or(EndOfRun)?;
         source.put_back(0, copy);
+        source.nodes[0].is_old = Default::default();
         source.start(0)?;
-        source.go_on_from(0, (0..=source.plan.node.shards).map(ShardId::new).collect())?;
+        let shards = source.plan.node.shards;
+        for shard in (0..=shards).filter(|_| is_known).map(ShardId::new) {
+            self.eventually("renumbering", async |source, _| {
+                let begun = source
+                    .script
+                    .call(move |it, _| async move { it.begin_anew(shard, it.wall()).await });
+                Ok(begun.await?)
+            })?;
+        }
         self.eventually("restored source", async |source, receiver| {
             let status = status(receiver).await?;
+            let is_followed = is_known && is_in(&status, State::Copying);
             ensure!(
-                is_in(&status, State::SourceReplaced) && !is_in(&status, State::Copying),
+                is_in(&status, State::SourceReplaced) && !is_followed,
                 "{status:?}"
             );
             let kept = receiver.holdings().await?;
