@@ -97,8 +97,9 @@ spec:
                       - ConsumersStuck
                       - Failing
                       - FallsBehind
+                      - Dropping
                       type: string
-                    maxItems: 7
+                    maxItems: 8
                     type: array
                   oldest:
                     description: |-

@@ -108,13 +108,13 @@ spec:
                     description: |-
                       Clients that are refused at once, and whose connections end:
                       `system:serviceaccount:NAMESPACE:NAME`, `tls:AUTHORITY:NAME` for the user of a certificate,
-                      `jti:ID` with the id of a token, or `serial:HEX` with the number of a certificate. At most
-                      100.
+                      `oidc:NAME`, `jti:ID` with the id of a token, or `serial:HEX` with the number of a
+                      certificate. At most 100.
                     items:
                       maxLength: 340
                       minLength: 1
                       pattern: >-
-                        ^(system:serviceaccount:[a-z0-9-]{1,63}:[a-z0-9.-]{1,253}|tls:[a-z0-9.-]{1,253}:.{1,253}|jti:[A-Za-z0-9._-]{1,128}|serial:[0-9a-f]{2,64})$
+                        ^(system:serviceaccount:[a-z0-9-]{1,63}:[a-z0-9.-]{1,253}|tls:[a-z0-9.-]{1,253}:.{1,253}|oidc[a-z0-9.-]{0,32}:.{1,259}|jti:[A-Za-z0-9._-]{1,128}|serial:[0-9a-f]{2,64})$
                       type: string
                     maxItems: 100
                     type: array
@@ -134,13 +134,13 @@ spec:
                         duration('1m') && duration(self) <= duration('720h')
                   managers:
                     description: |-
-                      Clients that may do everything: `system:serviceaccount:NAMESPACE:NAME`, or
+                      Clients that may do everything: `system:serviceaccount:NAMESPACE:NAME`, `oidc:NAME`, or
                       `tls:AUTHORITY:NAME` for the user of a certificate. At most 32.
                     items:
                       maxLength: 340
                       minLength: 1
                       pattern: >-
-                        ^(system:serviceaccount:[a-z0-9-]{1,63}:[a-z0-9.-]{1,253}|tls:[a-z0-9.-]{1,253}:.{1,253})$
+                        ^(system:serviceaccount:[a-z0-9-]{1,63}:[a-z0-9.-]{1,253}|tls:[a-z0-9.-]{1,253}:.{1,253}|oidc[a-z0-9.-]{0,32}:.{1,259})$
                       type: string
                     maxItems: 32
                     type: array
@@ -155,6 +155,126 @@ spec:
                     - Audit
                     - Enforce
                     type: string
+                  oidc:
+                    description: |-
+                      The OpenID Connect provider whose users can log in. RoleBindings name them as the User
+                      `oidc:NAME` or the Group `oidc:GROUP`. Default: none.
+                    properties:
+                      audiences:
+                        description: |-
+                          Audiences of which the token of a client must have one. At most 8. Default: no client is
+                          accepted by a token of the provider.
+                        items:
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        maxItems: 8
+                        type: array
+                      ca:
+                        description: |-
+                          Certificates in PEM of the CAs that sign the provider's TLS certificate. Default: the CAs of
+                          the system.
+                        maxLength: 16384
+                        minLength: 1
+                        type: string
+                      clientSecretName:
+                        description: |-
+                          Secret whose key `client-secret` has the client secret of `webLogin`. Another name restarts
+                          the brokers; another content does not. Default: the web UI is a public client.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                        type: string
+                      groupFilter:
+                        description: |-
+                          The groups that count, without the prefix; `*` stands for any characters. At most 64.
+                          Default: all.
+                        items:
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        maxItems: 64
+                        type: array
+                      groupsClaim:
+                        default: groups
+                        description: "The claim with the user's groups, or a path such as `realm_access.roles`. Default: `groups`."
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      issuer:
+                        description: >-
+                          URL of the provider, exactly as in the claim `iss`. It needs `https`, except on
+                          loopback.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: >-
+                          ^(https://[^/?#@
+                          ]+|http://(localhost|127[.]0[.]0[.][0-9]{1,3})(:[0-9]{1,5})?)(/[^?# ]*)?$
+                        type: string
+                      prefix:
+                        default: "oidc:"
+                        description: |-
+                          Beginning of the names of all users and groups of the provider. It starts with `oidc` and
+                          ends with a colon. Default: `oidc:`.
+                        maxLength: 37
+                        pattern: ^oidc[a-z0-9.-]{0,32}:$
+                        type: string
+                      userClaim:
+                        default: email
+                        description: |-
+                          The claim with the user's name, which users must not be able to choose. A token without it
+                          is the user `oidc:sub:SUBJECT`. Default: `email`.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      webLogin:
+                        description: "Lets people log in to the web UI at the provider. Default: they cannot."
+                        properties:
+                          clientId:
+                            description: Id under which the web UI is registered at the provider.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          redirectUrl:
+                            description: >-
+                              URL of the web UI as browsers reach it, followed by `/oidc`. Register it at the
+                              provider.
+                            maxLength: 512
+                            minLength: 1
+                            pattern: ^https?://[^?#@ ]+/oidc$
+                            type: string
+                          scopes:
+                            default:
+                            - email
+                            - profile
+                            description: "Scopes to ask for besides `openid`. At most 16. Default: `email` and `profile`."
+                            items:
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            maxItems: 16
+                            type: array
+                          sessionLifetime:
+                            default: 8h
+                            description: |-
+                              How long a login lasts, with the groups that it began with. A duration, 1m to 12h, default
+                              8h.
+                            maxLength: 20
+                            type: string
+                            x-kubernetes-validations:
+                            - message: >-
+                                must be 1m to 12h, in hours, minutes and seconds like 36h, 1h30m or 500ms (a
+                                day is 24h, a week 168h)
+                              rule: >-
+                                self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
+                                duration('1m') && duration(self) <= duration('12h')
+                        required:
+                        - clientId
+                        - redirectUrl
+                        type: object
+                    required:
+                    - issuer
+                    type: object
                   sameNamespace:
                     default: Allow
                     description: |-
@@ -353,6 +473,16 @@ spec:
                         maximum: 65535.0
                         minimum: 1.0
                         type: integer
+                      virtualHosts:
+                        description: |-
+                          Namespaces of virtual hosts, such as `my_app=shop`; also for the HTTP API. The brokers
+                          restart when it changes. At most 256. Default: the namespace follows from the host's name.
+                        items:
+                          maxLength: 319
+                          pattern: ^[^,]+=[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$
+                          type: string
+                        maxItems: 256
+                        type: array
                     required:
                     - port
                     type: object
@@ -692,6 +822,43 @@ spec:
                         maximum: 1048576.0
                         minimum: 1.0
                         type: integer
+                      maxInboxBytes:
+                        description: |-
+                          Most bytes that wait for an absent client, as a quantity. The brokers restart when it
+                          changes. 1Ki to 1Gi. Default: 16Mi.
+                        maxLength: 21
+                        x-kubernetes-int-or-string: true
+                        x-kubernetes-validations:
+                        - message: must be 1Ki to 1Gi, as a number of bytes like 512Mi or 10G, without a B
+                          rule: >-
+                            string(self).matches('^[0-9]{1,19}([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$') && quantity(string(self)).compareTo(quantity('1Ki')) >= 0 && quantity(string(self)).compareTo(quantity('1Gi')) <= 0
+                      maxInboxMessages:
+                        description: |-
+                          Most messages that wait for an absent client; older ones are dropped. The brokers restart
+                          when it changes. 1 to 100000. Default: 1000.
+                        maximum: 100000.0
+                        minimum: 1.0
+                        type: integer
+                      maxSessionExpiry:
+                        description: |-
+                          Longest time for which a persistent session outlasts its connection. The brokers restart
+                          when it changes. 1s to 10 years. Default: 168h.
+                        maxLength: 20
+                        type: string
+                        x-kubernetes-validations:
+                        - message: >-
+                            must be 1s to 87600h, in hours, minutes and seconds like 36h, 1h30m or 500ms (a
+                            day is 24h, a week 168h)
+                          rule: >-
+                            self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
+                            duration('1s') && duration(self) <= duration('87600h')
+                      maxSubscriptions:
+                        description: |-
+                          Most subscriptions of a persistent session. The brokers restart when it changes. 1 to 10000.
+                          Default: 10000.
+                        maximum: 10000.0
+                        minimum: 1.0
+                        type: integer
                       port:
                         description: >-
                           Port of the Service that clients connect to. Can be changed at any time. 1 to
@@ -892,6 +1059,27 @@ spec:
                           type: string
                         maxItems: 32
                         type: array
+                      schemaRegistry:
+                        description: |-
+                          A registry with Confluent's API, by which the web UI decodes Avro and Protobuf. The brokers
+                          restart when it changes. Default: none.
+                        properties:
+                          secretName:
+                            description: |-
+                              Secret in the cluster's namespace with `username` and `password`, or `token`, and with
+                              `ca.crt`. Each key is optional, and can change without a restart. Default: none.
+                            maxLength: 253
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                            type: string
+                          url:
+                            description: Base URL of the API, such as `http://karapace.shop.svc:8081`.
+                            maxLength: 1024
+                            pattern: ^https?://[-a-zA-Z0-9._:\[\]]+(/[-a-zA-Z0-9._~%/]*)?$
+                            type: string
+                        required:
+                        - url
+                        type: object
                       tls:
                         description: Whether clients have to use TLS.
                         enum:

@@ -103,8 +103,9 @@ spec:
                       - ConsumersStuck
                       - Failing
                       - FallsBehind
+                      - Dropping
                       type: string
-                    maxItems: 7
+                    maxItems: 8
                     type: array
                   oldest:
                     description: |-

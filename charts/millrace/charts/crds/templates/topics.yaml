@@ -82,6 +82,11 @@ spec:
                 required:
                 - name
                 type: object
+              amqpStream:
+                description: |-
+                  Whether clients of RabbitMQ see this stored topic as a queue of type `stream`. Default:
+                  false.
+                type: boolean
               bindings:
                 description: |-
                   Exchanges of this namespace that pass messages on to this topic, which may be an exchange
@@ -510,6 +515,9 @@ spec:
             - fieldPath: .storage
               message: must be Log with compaction
               rule: "!has(self.storage) || self.storage == 'Log' || !has(self.compaction)"
+            - fieldPath: .storage
+              message: must be Log with amqpStream
+              rule: "!has(self.storage) || self.storage == 'Log' || !has(self.amqpStream)"
             - fieldPath: .subjects
               message: needs storage None and type Topic
               rule: "!has(self.subjects) || (has(self.storage) && self.storage == 'None' && (!has(self.type) || self.type == 'Topic'))"
