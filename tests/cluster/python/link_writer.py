@@ -21,6 +21,7 @@ def main() -> None:
             "transactional.id": "writer",
             "compression.type": "lz4",
             "enable.metrics.push": False,
+            "log_level": 2,
         }
     )
     producer.init_transactions()

@@ -138,6 +138,23 @@ async fn records(client: &Client, topic: &str) -> Result<Vec<StoredMessage>> {
     Ok(all)
 }
 
+/// The end of the first partition of `EVENTS`, unless that has no leader.
+async fn end(client: &Client) -> Option<u64> {
+    let options = ReadOptions {
+        partition: 0,
+        from: Position::Latest,
+        messages_max: 1,
+        bytes_max: 0,
+    };
+    Some(client.reader(EVENTS).read(options).await.ok()?.next)
+}
+
+/// The lowest offset from this one on that a queue has.
+async fn first(client: &Client, queue: &str, from: usize) -> Option<usize> {
+    let (page, _) = client.peek(queue, from as u64, 1).await.ok()?;
+    page.first()?.offset.try_into().ok()
+}
+
 async fn compacted(client: &Client) -> Result<Vec<StoredMessage>> {
     let look = async || {
         Ok(records(client, PRICES)
@@ -160,13 +177,8 @@ async fn mirrors_stay_equal_under_faults_and_java_goes_on_with_the_next_record()
         .await?;
     let (mut writer, committed) = east.writer().await?;
     let gets_more = async |client: &Client| {
-        let wanted = committed.load(Ordering::Relaxed) + 5 * RECORDS;
-        let look = async || {
-            Ok(records(client, EVENTS)
-                .await
-                .ok()
-                .filter(|it| it.len() >= wanted))
-        };
+        let now = until("the source", LIMIT, async || Ok(end(&source).await)).await?;
+        let look = async || Ok(end(client).await.filter(|it| *it > now + RECORDS as u64));
         until("new records", LIMIT, look).await.map(drop)
     };
 
@@ -174,6 +186,7 @@ async fn mirrors_stay_equal_under_faults_and_java_goes_on_with_the_next_record()
     for node in 0..3 {
         for (name, region) in [("source", &mut east), ("receiver", &mut west)] {
             gets_more(&mirror).await?;
+            println!("{name} {node} is killed");
             region.nodes.kill(node);
             gets_more(&mirror)
                 .await
@@ -265,11 +278,8 @@ async fn forced_promotions_under_a_chain_of_queues_miss_no_work() -> Result<()> 
             wan.url
         );
         west.says(&create).await?;
-        let waiting = async || jobs(&standby, &chain[0]).await.ok().map(|it| it.len());
-        until("all jobs", LIMIT, async || {
-            Ok(waiting().await.filter(|it| *it == JOBS))
-        })
-        .await?;
+        let last = async || Ok(first(&standby, &chain[0], JOBS - 1).await);
+        until("all jobs", LIMIT, last).await?;
 
         // The worst moment is just after the standby has dropped settled jobs.
         let fail_over = async {
@@ -277,8 +287,8 @@ async fn forced_promotions_under_a_chain_of_queues_miss_no_work() -> Result<()> 
                 west.nodes.kill(round % 3);
                 west.nodes.start(round % 3).await?;
             }
-            let left = JOBS - round % 5 * 20;
-            let look = async || Ok(waiting().await.filter(|it| *it < left));
+            let is_settled = |oldest: Option<usize>| oldest.is_none_or(|it| it > round % 5 * 20);
+            let look = async || Ok(is_settled(first(&standby, &chain[0], 0).await).then_some(()));
             until("settlements", LIMIT, look).await?;
             wan.is_cut.send_replace(round % 3 != 2);
             west.says("link promote east --force").await.map(drop)
