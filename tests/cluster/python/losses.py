@@ -1,0 +1,107 @@
+"""Loses messages in every way with real clients, and expects exactly these findings.
+
+Arguments: the command line's binary, the broker's URL, and its ports for AMQP, Kafka and MQTT.
+"""
+
+import json
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+
+import pika
+from confluent_kafka import Consumer
+from paho.mqtt.client import Client
+from paho.mqtt.enums import CallbackAPIVersion
+
+BINARY, URL, AMQP, KAFKA, MQTT = sys.argv[1:]
+QUEUES: dict[str, dict[str, object]] = {
+    "short": {"x-max-length": 1},
+    "nightly-short": {"x-max-length": 1},
+    "brief": {"x-message-ttl": 100},
+    "stray": {"x-message-ttl": 100, "x-dead-letter-exchange": "amq.direct"},
+    "retry": {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "rejected"},
+    "rejected": {},
+    "failing": {"x-queue-type": "quorum", "x-delivery-limit": 1},
+}
+EXPECTED = {
+    "short": ": 3 made way",
+    "brief": ": 4 expired unread",
+    "stray": ": 4 found no route",
+    "failing": ": 4 failed too often",
+    "later": ": 4 matched no binding",
+    "amq.topic": ": 50 did not fit",
+    "daily": "had not read",
+    "hung": "had never committed",
+}
+channel = pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", int(AMQP))).channel()
+
+
+def command(line: str, stdin: str = "") -> str:
+    return subprocess.check_output([BINARY, *line.split(), "--server", URL], input=stdin, text=True)
+
+
+def until(is_done: Callable[[], object]) -> None:
+    end = time.monotonic() + 120
+    while not is_done():
+        assert time.monotonic() < end, command("overview --rows 100")
+        channel.connection.sleep(0.3)  # polls
+
+
+def apply_policies() -> None:
+    alerts = {"disabled": ["NobodyConsumes", "Missed", "Dropping"]}
+    for kind in ["Queues", "Groups"]:
+        spec = {"pattern": "^nightly", "applyTo": kind, "alerts": alerts}
+        head = {"apiVersion": "millrace.dev/v1alpha1", "kind": "QueuePolicy"}
+        with tempfile.NamedTemporaryFile("w") as file:
+            json.dump({**head, "metadata": {"name": kind.lower()}, "spec": spec}, file)
+            file.flush()
+            command(f"policy apply {file.name}")
+
+
+def lose_in_queues() -> None:
+    for name, arguments in QUEUES.items():
+        channel.queue_declare(name, durable=True, arguments=arguments)
+    channel.exchange_declare("later", "x-delayed-message", arguments={"x-delayed-type": "direct"})
+    channel.queue_bind("rejected", "later", "right")
+    channel.basic_consume("rejected", lambda it, got, *_: it.basic_reject(got.delivery_tag, False))
+    channel.basic_consume("failing", lambda it, got, *_: it.basic_reject(got.delivery_tag, True))
+    for _ in range(4):
+        for name in QUEUES:
+            channel.basic_publish("", name, b"x", pika.BasicProperties(expiration="600000"))
+        channel.basic_publish("later", "wrong", b"x", pika.BasicProperties(headers={"x-delay": 99}))
+
+
+def lose_in_an_inbox() -> None:
+    device, backend = (Client(CallbackAPIVersion.VERSION2, it, clean_session=False) for it in "db")
+    device.on_subscribe = lambda *_: device.disconnect()
+    device.connect("127.0.0.1", int(MQTT))
+    device.subscribe("commands", 1)
+    device.loop_forever()
+    backend.connect("127.0.0.1", int(MQTT))
+    backend.loop_start()
+    sent = [backend.publish("commands", "x", 1) for _ in range(1050)]
+    until(sent[-1].is_published)
+
+
+def has_all_findings() -> bool:
+    command("publish topic/events --lines", "x\n" * 10)
+    findings = json.loads(command("overview --json --rows 100"))["findings"]
+    found = {it["about"].split("/")[-1]: it["evidence"] for it in findings}
+    return found.keys() == EXPECTED.keys() and all(EXPECTED[it] in found[it] for it in found)
+
+
+command("declare topic/events --set retention.messages=20")
+apply_policies()
+lose_in_queues()
+lose_in_an_inbox()
+for group in ["daily", "nightly", "console-consumer-7"]:
+    command(f"groups reset {group} --topic topic/events --to earliest")
+hung = Consumer(
+    {"bootstrap.servers": f"127.0.0.1:{KAFKA}", "group.id": "hung", "enable.auto.commit": False}
+)
+hung.subscribe(["events"])
+until(lambda: hung.poll(0) or hung.assignment())
+until(has_all_findings)
+hung.close()
