@@ -285,11 +285,11 @@ export async function declaring() {
 
 export async function transactionsAndConnections() {
   const page = await signedOn();
-  const options = { transactionalId: "shop/<import>", transactionTimeout: 600_000 };
+  const options = { transactionalId: "<import>", transactionTimeout: 600_000 };
   const importer = await producer(bearer(await clientToken(page)), options);
   const transaction = await importer.transaction();
   await transaction.send(RECORD);
-  await follow(page, "Transactions");
+  await page.goto(`${home}transactions`);
   assert.match(await page.innerText("#list tbody"), /<import>\s+Open.*orders 1 partition/s);
   await look(page, "transactions");
   await transaction.commit();
