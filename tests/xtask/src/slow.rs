@@ -36,6 +36,7 @@ pub(crate) const EXHAUSTIVE: &str = "\
         | test(::ten_thousand_bindings_are_made_one_by_one_)) \
     | package(millrace-node) & ( \
         test(::a_receiver_that_crashes_anywhere_) \
+        | test(/cluster::links::(a_promotion_can|garbled|rounds_go_on)/) \
         | test(::clients_that_do_not_read_stay_within_a_budget_) \
         | test(::ten_thousand_sessions_return_from_a_dead_node_)) \
     | package(millrace-server) & ( \

@@ -58,6 +58,8 @@ pub(super) struct LogCopy {
     pub(super) life: Option<u64>,
     pub(super) source: LogSize,
     pub(super) lost: u64,
+    /// While the source has more: when it stored the last message that has arrived.
+    pub(super) reached: Option<Wall>,
     /// Why the last attempt to copy has failed.
     pub(super) problem: Option<String>,
 }
@@ -139,6 +141,7 @@ impl LinkBook {
                 life: None,
                 source: LogSize::default(),
                 lost: 0,
+                reached: None,
                 problem: None,
             });
             self.logs.insert(copy.pair.here.1, copy);

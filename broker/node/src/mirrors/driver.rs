@@ -138,6 +138,7 @@ impl LinkDriver {
 
     async fn run_stage(self: Arc<Self>, stage: LinkStage) {
         let mut applied = AppliedProgress::default();
+        self.book.send_modify(|it| it.round_problem = None);
         loop {
             let done = match stage {
                 LinkStage::Promoting => self.promote().await,

@@ -170,6 +170,11 @@ impl LinkDriver {
         self.note(pair, |it| it.source = size);
         (append.log, append.epoch) = (pair.here.1, self.source.link.epoch);
         let (to, life) = (append.to, Some(append.source.life));
+        let reached = append
+            .runs
+            .last()
+            .map(|it| it.stored_at)
+            .filter(|_| to < size.end);
         let is_overtaken = append.source.first > append.from;
         if pair.address.is_queue() && (records(&append) as u64) < append.from.until(to) {
             // Counted before it is stored, so that no pass can see the new end without it.
@@ -193,7 +198,9 @@ impl LinkDriver {
         {
             return Err(not_yet("an earlier attempt has stored messages meanwhile"));
         }
-        self.note(pair, |it| (it.end, it.life, it.problem) = (to, life, None));
+        self.note(pair, |it| {
+            (it.end, it.life, it.reached, it.problem) = (to, life, reached, None);
+        });
         if is_overtaken {
             for own in self
                 .node

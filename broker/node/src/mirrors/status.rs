@@ -109,8 +109,11 @@ pub(super) fn status(
     let object_count = u32::try_from(objects.len()).unwrap_or(u32::MAX);
     objects.sort_by_key(|it| (it.problem.is_empty(), Reverse(it.lag_messages)));
     objects.truncate(OBJECTS_SHOWN_MAX);
+    // The first copy lacks messages that are older than the link.
+    let behind = book.logs.values().filter(|it| it.lag() > 0);
+    let reached = behind.filter_map(|it| it.reached).min().unwrap_or(now);
     let age = |known: Wall| {
-        let age = Duration::from_millis(now.millis_since(known.max(link.synced_at)));
+        let age = Duration::from_millis(now.millis_since(known.max(link.synced_at).min(reached)));
         prost_types::Duration::try_from(age)
             .ok()
             .filter(|_| !is_promoted)
@@ -122,18 +125,6 @@ pub(super) fn status(
                 .filter_map(|it| it.strip_prefix(kind).map(Into::into)),
         )
     };
-    // Clients that hear of a promotion have to find the objects writable.
-    let is_applied = || {
-        members(topology, link)
-            .iter()
-            .all(|it| topology.is_applied(it))
-    };
-    let stage = match link.stage {
-        LinkStage::Copying => Stage::Copying,
-        LinkStage::Paused => Stage::Paused,
-        LinkStage::Promoted(_) if is_applied() => Stage::Promoted,
-        LinkStage::Promoted(_) | LinkStage::Promoting | LinkStage::Cancelling => Stage::Promoting,
-    };
     v1::LinkStatus {
         spec: Some(v1::LinkSpec {
             name: link.name.clone(),
@@ -141,7 +132,7 @@ pub(super) fn status(
             topics: of_kind("topic/"),
             queues: of_kind("queue/"),
         }),
-        stage: stage.into(),
+        stage: stage(topology, link).into(),
         source_cluster_id: link.source_cluster.clone(),
         epoch: link.epoch,
         forced: link.stage == LinkStage::Promoted(Promotion::Forced),
@@ -164,6 +155,21 @@ pub(super) fn status(
         rounds: book.rounds,
         rounds_at_limit: book.rounds_at_limit,
         busy_groups: book.busy_groups.iter().cloned().collect(),
+    }
+}
+
+fn stage(topology: &Topology, link: &ClusterLink) -> Stage {
+    // Clients that hear of a promotion have to find the objects writable.
+    let is_applied = || {
+        members(topology, link)
+            .iter()
+            .all(|it| topology.is_applied(it))
+    };
+    match link.stage {
+        LinkStage::Copying => Stage::Copying,
+        LinkStage::Paused => Stage::Paused,
+        LinkStage::Promoted(_) if is_applied() => Stage::Promoted,
+        LinkStage::Promoted(_) | LinkStage::Promoting | LinkStage::Cancelling => Stage::Promoting,
     }
 }
 

@@ -39,6 +39,7 @@ pub(crate) const CONFIGURE_BYTES_MAX: usize = 1 << 20;
 
 /// A question to another node. Variants keep their positions.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "a question is not kept")]
 pub(crate) enum Question {
     /// Propose a command to a data shard. Its records follow the question. Answer: `Outcome`.
     Propose {

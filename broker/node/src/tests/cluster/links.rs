@@ -336,7 +336,8 @@ fn a_settlement_waits_for_what_its_worker_has_published() {
         east.set(Fault::PullsCut);
         east.publish(BOUND, "result").await.unwrap();
         east.accept_one(JOBS).await;
-        west.shows(|it| it.lag.unwrap().seconds >= 5).await;
+        let status = west.shows(|it| it.lag.unwrap().seconds >= 5).await;
+        assert_eq!(status.lag_messages, 1, "{status:#?}");
 
         assert_eq!(west.promote(Mode::Forced).await.unwrap().lag_messages, 1);
 
