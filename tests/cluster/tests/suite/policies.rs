@@ -59,7 +59,10 @@ async fn comes_to_hold(broker: &Broker, queue: &str, is_right: fn(u64) -> bool) 
         let said = run(broker, &format!("describe {queue} -o json"), "").await?;
         let shown: serde_json::Value =
             serde_json::from_str(&said.lines.concat()).unwrap_or_default();
-        Ok(shown["ready"].as_u64().is_some_and(is_right).then_some(()))
+        Ok(shown["queue"]["ready"]
+            .as_u64()
+            .is_some_and(is_right)
+            .then_some(()))
     })
     .await
 }
@@ -222,5 +225,28 @@ async fn policies_need_feature_level_five() -> Result<()> {
     )
     .await?;
     assert!(said.stderr.contains("feature level 5"), "{}", said.stderr);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn alerts_reach_a_queue_and_a_group_that_exist_already() -> Result<()> {
+    let mut node = Node::new("")?.with(["--verdict-hold", "1s"]);
+    let broker = node.start().await?;
+    for address in ["queue/app", "topic/t"] {
+        printed(&broker, &format!("declare {address}"), "").await?;
+        printed(&broker, &format!("publish {address} --lines"), "a\nb\nc\n").await?;
+    }
+    printed(&broker, "read topic/t --group app --count 1", "").await?;
+    let alerts = "pattern: ^app, alerts: {backlog: 1, disabled: [NobodyConsumes]}";
+    let both = policy("q", alerts) + &policy("g", &format!("{alerts}, applyTo: Groups"));
+    printed(&broker, "policy apply -", &both).await?;
+    for line in ["describe queue/app", "groups describe app"] {
+        wait::until(line, LIMIT, async || {
+            Ok(printed(&broker, line, "")
+                .await?
+                .find("The limit alerts.backlog is 1"))
+        })
+        .await?;
+    }
     Ok(())
 }
