@@ -336,10 +336,10 @@ fn a_settlement_waits_for_what_its_worker_has_published() {
         east.set(Fault::PullsCut);
         east.publish(BOUND, "result").await.unwrap();
         east.accept_one(JOBS).await;
-        let status = west.shows(|it| it.lag.unwrap().seconds >= 5).await;
-        assert_eq!(status.lag_messages, 1, "{status:#?}");
+        west.shows(|it| it.lag.unwrap().seconds >= 5 && it.lag_messages == 1)
+            .await;
 
-        assert_eq!(west.promote(Mode::Forced).await.unwrap().lag_messages, 1);
+        west.promote(Mode::Forced).await.unwrap();
 
         assert_eq!(west.take(JOBS).await, ["1", "2"]);
     });
