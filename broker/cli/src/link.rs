@@ -20,6 +20,8 @@ use crate::tell;
 
 /// Pause between two looks at a promotion.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Time that `create` waits for a new link to list its objects.
+const LISTED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Options of `millrace link`.
 #[derive(Debug, clap::Args)]
@@ -215,7 +217,7 @@ async fn create(args: CreateLinkArgs, control: &Control) -> Result<(), Failure> 
         resume: false,
     };
     let status = control.create_link(request).await;
-    let status = status.map_err(|it| args.link.failed(&it))?;
+    let mut status = status.map_err(|it| args.link.failed(&it))?;
     if status.stage() == Stage::Promoted {
         let text = "copies nothing; delete it before you create it again";
         return Err(Failure::failed(format!(
@@ -225,6 +227,12 @@ async fn create(args: CreateLinkArgs, control: &Control) -> Result<(), Failure> 
     }
     if args.dry_run {
         tell::line("dry run: nothing was changed");
+    }
+    let deadline = Instant::now() + LISTED_WITHIN;
+    let is_blank = |it: &LinkStatus| it.object_count == 0 && it.problem.is_empty();
+    while !args.dry_run && is_blank(&status) && Instant::now() < deadline {
+        sleep(CHECK_INTERVAL).await;
+        status = args.link.status(control).await.unwrap_or(status);
     }
     shown::one(&status, &args.format)
 }
