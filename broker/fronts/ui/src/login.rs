@@ -171,6 +171,8 @@ pub(crate) async fn log_out(
     };
     let cluster = &browser.site.cluster;
     cluster.browser_logout(&visitor.caller, cookie).await?;
+    // A renewed cookie must not go out with its own removal.
+    extra.retain(|(name, _)| *name != "set-cookie");
     extra.push(set_cookie(browser, head, ""));
     let content = html! {
         header { div { h1 { "Logged out" } } }

@@ -2,6 +2,7 @@
 
 use hyper::StatusCode;
 use maud::{Markup, html};
+use millrace_cluster::ExchangeOwner;
 use millrace_proto::v1;
 use millrace_proto::v1::topology_object::Spec;
 use millrace_types::Address;
@@ -16,6 +17,8 @@ pub(super) struct Declared {
     pub(super) address: Address,
     pub(super) spec: Spec,
     pub(super) summary: v1::Summary,
+    /// True for the exchanges `amq.*`, unless YAML declares them.
+    pub(super) is_builtin: bool,
 }
 
 impl Declared {
@@ -26,7 +29,11 @@ impl Declared {
             .await?;
         let spec = described.declared.and_then(|it| it.spec);
         let spec = spec.filter(|_| !matches!(address, Address::DeadLetter { .. }));
+        let is_builtin = !address.is_queue()
+            && visit.cluster.exchange(&visit.caller, &address).await?.owner
+                == ExchangeOwner::Builtin;
         Ok(Self {
+            is_builtin,
             spec: spec.ok_or_else(|| Fault::field("address", "has no declaration of its own"))?,
             summary: described.summary.unwrap_or_default(),
             address,
@@ -36,6 +43,7 @@ impl Declared {
     /// The place to change, if YAML owns the object.
     pub(super) fn owner(&self) -> Option<&'static str> {
         match self.summary.declared_by() {
+            _ if self.is_builtin => None,
             v1::DeclaredBy::Resource => Some("A Kubernetes resource"),
             v1::DeclaredBy::File => Some("A topology file"),
             v1::DeclaredBy::Client | v1::DeclaredBy::Unspecified => None,

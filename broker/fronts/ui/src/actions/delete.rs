@@ -57,6 +57,12 @@ async fn page(visit: &Visit<'_>, object: &Declared, fault: Option<Fault>) -> Res
         (false, false) => "Delete the topic",
         (false, true) => "Delete the exchange",
     };
+    if object.is_builtin {
+        return Err(Fault::field(
+            "address",
+            "is built in, and cannot be deleted",
+        ));
+    }
     if let Some(owner) = object.owner() {
         return Ok(target.page(visit, title, fault.as_ref(), removal(object, owner)?));
     }

@@ -86,6 +86,9 @@ async fn objects_of_clients_are_made_bound_and_deleted_only_with_the_right() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_clients_may_not_change_is_shown_as_yaml() {
     let node = allowing(0).await;
+    get(&node, "delete?address=topic/test/amq.topic", ADMIN)
+        .await
+        .is(400, "built in");
     let (create, bind) = ("create?kind=queue", format!("bind?address={QUEUE}"));
     let typed = |last: (&'static str, &'static str)| [last, ("ns", "test"), ("name", "q")];
     let refused = submit(&node, create, &typed(("messages", "7")), ADMIN).await;
