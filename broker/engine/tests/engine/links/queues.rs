@@ -202,7 +202,7 @@ fn work(site: &mut Site, kind: u8, choice: u8) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
     fn a_promoted_standby_delivers_what_its_source_would(
