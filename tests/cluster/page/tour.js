@@ -34,6 +34,7 @@ const LISTS = {
   sessions: "sessions",
   links: "links",
   brokers: "brokers",
+  policies: "policies",
   find: href("find", { q: "i" }),
 };
 

@@ -85,7 +85,7 @@ fn binding(form: &Query, source: &Address) -> Result<v1::Binding, Fault> {
         ));
     }
     let headers = lines.filter(|line| !line.is_empty()).map(|line| {
-        let mut parts = line.splitn(2, '=').map(|it| it.trim().to_owned());
+        let mut parts = line.splitn(2, ':').map(|it| it.trim().to_owned());
         v1::HeaderMatch {
             name: parts.next().unwrap_or_default(),
             value: parts.next(),
@@ -134,8 +134,10 @@ fn page(
                 }
                 (input(form, "selector", "Selector, such as region = 'eu'", Some("None")))
                 label {
-                    "Headers, each on a line as NAME or NAME=VALUE"
-                    textarea name="headers" rows="2" { (form.text("headers")) }
+                    "Headers, one on each line; a name alone takes any value"
+                    textarea name="headers" rows="2" placeholder="name: value" {
+                        (form.text("headers"))
+                    }
                 }
                 (checkbox("any", "One matching header is enough"))
                 (checkbox("earliest", "Also copy the messages that a topic has stored so far"))

@@ -5,6 +5,7 @@ use millrace_cluster::{Deletion, ExchangeDeletion};
 use millrace_proto::v1;
 use millrace_proto::v1::summary::Stats;
 use millrace_proto::v1::topology_object::Spec;
+use millrace_types::Applied;
 
 use super::declared::{Declared, input, require_right, yaml};
 use super::{Target, spend_ticket, ticket};
@@ -37,7 +38,11 @@ pub(super) async fn run(visit: &Visit<'_>, form: &Query) -> Result<Reply, Fault>
         true => cluster.delete_exchange(caller, address, bindings).await,
         false => cluster.delete(caller, &names, messages).await.map(drop),
     };
-    if let Err(fault) = target.audited(visit, "delete", deleted) {
+    let is_kept = deleted.as_ref().is_err_and(|it| it.applied == Applied::No);
+    if let Err(mut fault) = target.audited(visit, "delete", deleted) {
+        if is_kept {
+            fault.text.push_str("; nothing was deleted");
+        }
         return page(visit, &object, Some(fault)).await;
     }
     let list = if address.is_queue() {

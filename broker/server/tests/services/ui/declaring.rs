@@ -58,7 +58,7 @@ async fn objects_of_clients_are_made_bound_and_deleted_only_with_the_right() {
         let typed = [
             ("kind", kind),
             ("name", name),
-            ("headers", "b=1\r\na"),
+            ("headers", "b: 1\r\na"),
             ("selector", "n>1"),
         ];
         needs_right(
