@@ -71,5 +71,6 @@ pub(super) fn commands() -> Vec<Command> {
             session: Default::default(),
             offsets: Vec::new(),
         },
+        Command::Mirror { mirror: None },
     ]
 }
