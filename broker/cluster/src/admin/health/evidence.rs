@@ -37,7 +37,8 @@ pub(super) fn of_cause(kind: Kind, it: &Situation<'_>) -> String {
         Kind::Rebalancing => [Some(rebalances(it)), waiting(it), None],
         Kind::Unspecified | Kind::NoLeader | Kind::KeepsUp | Kind::Idle => return of_calm(it),
     };
-    join(sentences)
+    let hides_loss = kind != Kind::Dropping && it.course.losses.last.is_some();
+    join([Some(join(sentences)), hides_loss.then(|| dropped(it)), None])
 }
 
 /// The evidence of an object without a cause.

@@ -59,7 +59,7 @@ pub struct WatchedObject {
     pub consumers: u32,
     /// True if it was used within the last hour.
     pub is_recent: bool,
-    /// What it has dropped, until an hour after the last message.
+    /// The dropped messages, until an hour after the last message.
     pub losses: Vec<v1::Loss>,
     /// The time of the oldest message of a queue, or of the oldest one that a group has not read.
     pub(crate) oldest: Option<Wall>,
