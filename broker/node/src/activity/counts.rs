@@ -11,7 +11,7 @@ pub enum Counted {
     Published,
     /// A binding has copied it from a topic. For a group: one of its topics has stored it.
     Copied,
-    /// It has come from another queue, as a dead letter or by a redrive.
+    /// It has come from another queue, as a dead letter or by a redrive, or over a link.
     Arrived,
     /// Its publish was refused, because the queue was full or the exchange had no route.
     Refused,

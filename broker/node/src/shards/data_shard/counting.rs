@@ -3,6 +3,7 @@
 
 use millrace_engine::Way;
 use millrace_engine::command::{Command, Settle, Settlement};
+use millrace_engine::mirror::MirrorChange;
 use millrace_engine::outcome::Outcome;
 use millrace_types::{ErrorCode, LogId, Refusal};
 use tokio::sync::oneshot;
@@ -67,6 +68,12 @@ impl DataShard {
                 if refusal.code == ErrorCode::QueueFull && Way::of_source(*source) == Way::Copy =>
             {
                 tallies.add(*queue, Counted::Deferred, 1);
+            }
+            (Command::Mirror { .. }, Outcome::Done) => {
+                if let Some(MirrorChange::Append(it)) = command.mirror_change() {
+                    let copies = it.runs.iter().map(|run| u64::from(run.batch.count));
+                    tallies.add(it.log, Counted::Arrived, copies.sum());
+                }
             }
             (Command::Acquire { queue, .. }, Outcome::Acquired(deliveries)) => {
                 tallies.delivered(*queue, deliveries);
