@@ -13,5 +13,4 @@ mod holdings;
 mod line;
 
 pub(crate) use clients::{CLIENT_KINDS, GROUP, JobLedger, LinkClient};
-pub(crate) use holdings::Holdings;
 pub(crate) use line::Line;

@@ -34,7 +34,7 @@ pub enum Role {
 }
 
 pub(crate) const fn are_in(seed: u64) -> bool {
-    seed >= FIRST_SEED && !super::links::are_in(seed)
+    seed >= FIRST_SEED
 }
 
 /// True if backups are made while transactions end.
