@@ -416,6 +416,7 @@ mod tests {
         registry.register_collector(Box::new(Scrape {
             groups: GroupFigures::default(),
             transactions: TransactionFigures::default(),
+            links: Vec::new(),
             live: LiveMetrics::default(),
             state: State::Serving,
             node: Labels::new(),
