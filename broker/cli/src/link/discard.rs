@@ -21,7 +21,7 @@ const PAGE_MESSAGES: u32 = 1000;
 /// Options of `millrace link discard`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// New file for the messages that only this cluster has, as lines of JSON
+    /// New file for lines of JSON: all messages of queues, and of topics those that are only here
     #[arg(long, value_name = "FILE", required_unless_present = "dry_run")]
     save: Option<PathBuf>,
     /// An address as `link show` prints it. May be repeated [default: all that are Diverged]
@@ -44,6 +44,17 @@ pub(super) async fn run(args: Args, control: &Control) -> Result<(), Failure> {
     addresses.sort();
     addresses.dedup();
     if addresses.is_empty() {
+        // Such a copy may be all that is left of its messages, so it is never chosen by default.
+        let others = shown::objects(
+            status
+                .stopped()
+                .filter(|it| it.state() != State::SourceMissing),
+        );
+        if !others.is_empty() {
+            output::text(&others)?;
+            let text = "these are stopped, but not Diverged: choose them with --only";
+            return Err(Failure::failed(format!("{text}; nothing was deleted")));
+        }
         return output::text("no queue or topic of the link has diverged");
     }
     output::text(&shown::objects(chosen(&status, &addresses)?))?;

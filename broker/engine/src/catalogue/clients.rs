@@ -182,6 +182,14 @@ impl Catalogue {
             Some(old) if old.wire == *before => {}
             _ => return Err(changed_meanwhile(address, "is declared in another way")),
         }
+        // The link would undo the change, but not bring back what a lower limit has removed.
+        if let Some(role) = self
+            .topology
+            .role(address)
+            .filter(|it| it.mirror().is_some())
+        {
+            role.check_writable(address)?;
+        }
         check::objects(self, objects, &BTreeSet::new())?;
         if let Some(quota) = quota {
             self.check_partitions(address.namespace(), objects, quota)?;

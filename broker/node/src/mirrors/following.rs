@@ -28,8 +28,8 @@ pub(super) const PROPOSALS_MAX: usize = 64;
 
 #[derive(Default)]
 struct FollowedObjects {
-    /// As the catalogue was last told.
-    told: BTreeMap<Address, SourceObject>,
+    /// As the catalogue was last told, and the mirror that it made. Clients can rebind that.
+    told: BTreeMap<Address, (SourceObject, Option<SourceObject>)>,
     pulls: BTreeMap<Vec<LogPair>, DropGuard>,
     /// This cluster's revision at the last comparison, and its time.
     compared: Option<(u64, Instant)>,
@@ -196,7 +196,7 @@ impl LinkDriver {
         followed
             .told
             .retain(|address, _| halts.get(address) == Some(&None));
-        for object in followed.told.values() {
+        for (object, _) in followed.told.values() {
             pairs.extend(LogPair::all_of(object, view.topology()?));
         }
         let slices = sliced(&pairs, |it| it.there.0);
@@ -227,8 +227,9 @@ impl LinkDriver {
         // Topics come last in an offer, and have to be declared first.
         for OfferedObject { object, .. } in offer.objects.iter().rev() {
             let address = &object.declared.address;
-            let is_told = followed.told.get(address) == Some(object)
-                && self.source.is_mirror(topology, address);
+            let is_told = followed.told.get(address).is_some_and(|(told, made)| {
+                told == object && *made == topology.source_object(address)
+            }) && self.source.is_mirror(topology, address);
             if !is_told && halts.get(address) == Some(&None) {
                 changed.push(object);
             }
@@ -249,7 +250,10 @@ impl LinkDriver {
                     Ok(_) => {
                         has_new_exchange |=
                             object.logs.is_empty() && view.lookup(&address).is_none();
-                        followed.told.insert(address, SourceObject::clone(object));
+                        let made = self.node.known_view().topology()?.source_object(&address);
+                        followed
+                            .told
+                            .insert(address, (SourceObject::clone(object), made));
                     }
                     Err(it) if it.code.is_retryable() && it.code != ErrorCode::LimitReached => {
                         followed.told.clear();

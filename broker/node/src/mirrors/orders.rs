@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use millrace_engine::catalogue::{ClusterLink, LinkCommand, LinkStage, no_such_link};
+use millrace_engine::catalogue::{ClusterLink, LinkCommand, LinkStage, Topology, no_such_link};
 use millrace_engine::mirror::{Demotion, MirrorFault, Promotion};
 use millrace_proto::v1;
 use millrace_proto::v1::promote_link_request::Mode;
@@ -62,6 +62,7 @@ impl Broker {
             };
             let halts = source.compare(&offer).await?;
             self.check_new_objects(&offer, &halts, known.as_ref())?;
+            check_exchanges(&offer, link, topology)?;
             if asked.dry_run {
                 let book = LinkBook {
                     objects: Some(halts),
@@ -334,6 +335,23 @@ impl RemoteSource {
         }
         Ok(())
     }
+}
+
+/// Refuses new copies that would lack bindings. A running link copies such objects all the same,
+/// since their messages matter more.
+fn check_exchanges(offer: &ObjectPage, link: &ClusterLink, here: &Topology) -> Result<(), Refusal> {
+    for object in offer.objects.iter().map(|it| &it.object) {
+        let address = &object.declared.address;
+        if here.role(address).is_none()
+            && let Some(lacking) = object.lacks(link, here)
+        {
+            return Err(invalid(format!(
+                "{address} needs {lacking}, which the link's patterns leave out; nothing was \
+                 changed"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Refuses if a planned promotion would wait for a person.

@@ -178,6 +178,39 @@ async fn the_way_back_from_a_forced_promotion_saves_what_only_the_old_side_has()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn copies_keep_the_bindings_and_settings_of_their_source() -> Result<()> {
+    let mut east = Node::new("")?.with(["--client-objects", "10"]);
+    let mut west = Node::new("")?.with(["--client-objects", "10"]);
+    let (east, west) = tokio::try_join!(east.start(), west.start())?;
+    says(&east, "declare topic/fan --exchange fanout").await?;
+    says(&east, "declare queue/work topic/log").await?;
+    says(&east, "bind queue/work topic/fan").await?;
+    let queues = format!(
+        "link create east --source {} --queues default/*",
+        east.url()
+    );
+    refuses(&west, &queues, "needs topic/default/fan").await?;
+    link(&east, &west, "east").await?;
+    let route = "route topic/fan --subject any";
+    soon_says(&west, route, "queue/default/work").await?;
+    soon_says(&west, "link show east", "topic/default/log").await?;
+
+    refuses(
+        &west,
+        "change topic/log --retention-messages 1",
+        "read-only",
+    )
+    .await?;
+    says(&west, "unbind queue/work topic/fan").await?;
+    soon_says(&west, route, "queue/default/work").await?;
+
+    says(&east, "delete topic/log --force").await?;
+    says(&east, "declare topic/log").await?;
+    soon_says(&west, "link show east", "SourceReplaced").await?;
+    refuses(&west, "link discard east --dry-run", "--only").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_address_ca_token_or_pattern_is_named_and_changes_nothing() -> Result<()> {
     let access = "users: [{name: west, token: right-secret}]\n\
                   rights: [{users: [west], verbs: [browse], queues: ['*/*'], topics: ['*/*']}]";

@@ -48,6 +48,17 @@ impl SourceObject {
         self.declared.spec.references(&self.bindings)
     }
 
+    /// A topic or exchange that it needs, and that neither the link nor the receiver provides.
+    #[must_use]
+    pub fn lacks(&self, link: &ClusterLink, here: &Topology) -> Option<Address> {
+        let named = self.references().into_iter().map(|it| it.address().clone());
+        let mut all = named.chain(self.routes.iter().map(|it| it.source.clone()));
+        all.find(|it| {
+            let is_here = here.objects.get(it).is_some() || here.exchange(it).is_some();
+            !(it.is_queue() || is_here || link.matches(it))
+        })
+    }
+
     /// Checks what `check::objects` does not see.
     fn check(&self) -> Result<(), Refusal> {
         let address = &self.declared.address;
