@@ -108,6 +108,49 @@ def a_policy_lifts_only_the_delivery_limit_that_no_client_has_named() -> None:
 
 
 @case
+def a_key_of_one_type_of_queue_spares_the_other_type() -> None:
+    channel, kinds = connect(), ["classic", "quorum"]
+    keys: list[dict[str, object]] = [{"target-group-size": 3}, {"queue-mode": "lazy"}]
+    for spared, key in zip(kinds, keys, strict=True):
+        policy = {"pattern": f"^{spared}", "definition": {"max-length": 1, **key}}
+        api("PUT", f"policies/%2F/{spared}", 201, policy)
+        for kind in kinds:
+            channel.queue_declare(spared + kind, durable=True, arguments={"x-queue-type": kind})
+            publish(channel, spared + kind, "ab")
+            assert drain(channel, spared + kind) == ("ab" if kind == spared else "b")
+
+
+@case
+def a_policy_adds_its_routing_key_and_makes_a_quorum_queue_refuse() -> None:
+    channel = connect()
+    dead = {"dead-letter-exchange": "amq.direct", "dead-letter-routing-key": "dead"}
+    definition = dead | {"overflow": "reject-publish"}
+    api("PUT", "policies/%2F/keyed", 201, {"pattern": "^keyed", "definition": definition})
+    own = {"x-max-length": 1, "x-overflow": "drop-head"}
+    channel.queue_declare("bin", durable=True)
+    for exchange, key in [("amq.direct", "dead"), ("amq.topic", "keyed.amq.topic")]:
+        channel.queue_bind("bin", exchange, key)
+        arguments = own | {"x-dead-letter-exchange": exchange}
+        channel.queue_declare(f"keyed.{exchange}", durable=True, arguments=arguments)
+        publish(channel, f"keyed.{exchange}", "ab")
+        until(lambda: ready(channel, "bin"), channel)
+        assert drain(channel, "bin") == "a"
+    channel.queue_declare("keyed", durable=True, arguments=own | {"x-queue-type": "quorum"})
+    assert setting("keyed", "limits.overflow") == ("Reject", "policy", "keyed")
+
+
+@case
+def no_declaration_takes_the_messages_of_a_stream() -> None:
+    channel, stream = connect(), {"x-queue-type": "stream"}
+    channel.queue_declare("log", durable=True, arguments=stream)
+    command = [MILLRACE, "declare", "queue/log", "--server", URL]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert "a stream has this name" in done.stderr, done.stderr
+    with refused(channel, 406, "is reserved") as other:
+        other.queue_declare("log--stream", durable=True, arguments=stream)
+
+
+@case
 def the_highest_defaults_and_all_ceilings_hold_and_describe_names_them() -> None:
     apply("low", "pattern: ^jobs, defaults: {limits: {maxBytes: 1Ki}}, alerts: {backlog: 9}")
     apply("high", "pattern: ^jobs, priority: 1, defaults: {delivery: {maxDeliveries: 50}}")
@@ -191,6 +234,7 @@ def a_wrong_policy_is_refused_with_its_fault() -> None:
         ({"pattern": "a" * 9000}, "8192 bytes"),
         ({"priority": 1 << 40}, "priority"),
         ({"apply-to": "exchanges"}, "apply-to"),
+        ({"apply-to": "classic_queues", "definition": {"delivery-limit": 1}}, "no type of queue"),
         ({"definition": {"max-length": 0}}, "max-length cannot be 0"),
         ({"definition": {"message-ttl": (1 << 64) - 1}}, "10 years"),
         ({"definition": {"federation-upstream": "a"}}, "federation-upstream"),

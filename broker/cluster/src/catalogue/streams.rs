@@ -4,7 +4,7 @@
 use millrace_proto::v1;
 use millrace_proto::v1::topology_object::Spec;
 use millrace_types::rabbitmq::{STREAM_LABEL, STREAM_SUFFIX};
-use millrace_types::{Address, Refusal};
+use millrace_types::{Address, ErrorCode, Refusal};
 use prost::Message as _;
 
 use crate::base::caller::Caller;
@@ -33,7 +33,8 @@ impl CatalogueLayer {
             name: [queue.name(), suffix].concat(),
         });
         let view = self.broker().catalogue().borrow().clone();
-        match view.is_exchange(&plain) || self.knows_stream(&beside) {
+        let is_beside = self.knows_stream(&beside) && !self.knows_stream(&plain);
+        match view.is_exchange(&plain) || is_beside {
             true => beside,
             false => plain,
         }
@@ -53,6 +54,15 @@ impl CatalogueLayer {
     pub fn known_stream(&self, queue: &Address) -> Option<Address> {
         let topic = (!self.knows_queue(queue)).then(|| self.stream_topic(queue));
         topic.filter(|it| self.knows_stream(it))
+    }
+
+    /// Refuses a new queue that would get the messages which are published to a stream.
+    pub(super) fn check_hides_no_stream(&self, new: &Address) -> Result<(), Refusal> {
+        if new.is_queue() && self.known_stream(new).is_some() {
+            let text = format!("{new} is not created: a stream has this name");
+            return Err(Refusal::new(ErrorCode::DeclaredDifferently, text));
+        }
+        Ok(())
     }
 
     /// As `known_stream`, but asks the catalogue's leader about an unknown name.

@@ -28,6 +28,16 @@ const TUNING: [&str; 5] = [
     "target-group-size",
 ];
 
+/// Beginnings of the keys that only classic queues have.
+const CLASSIC_KEYS: [&str; 3] = ["ha-", "queue-mode", "queue-master-locator"];
+/// Beginnings of the keys that only quorum queues have.
+const QUORUM_KEYS: [&str; 4] = [
+    "delivery-limit",
+    "dead-letter-strategy",
+    "max-in-memory-",
+    "target-group-size",
+];
+
 /// Answers a GET. `kind` is `policies` or `operator-policies`; `rest` has the host and the name.
 pub(crate) async fn get(call: &Call<'_>, kind: &str, rest: &[&str]) -> Result<Value, HttpFault> {
     let host = rest.first().copied();
@@ -136,14 +146,7 @@ fn parse(body: &Value, namespace: String, name: &str) -> Result<v1::QueuePolicy,
         .as_object()
         .ok_or("definition must be an object")?;
     let apply_to = body.get("apply-to").map_or(Some("all"), Value::as_str);
-    let target = match apply_to {
-        Some("quorum_queues") => Target::QuorumQueues,
-        // RabbitMQ passes over such a policy for classic queues.
-        Some("all" | "queues") if definition.contains_key("delivery-limit") => Target::QuorumQueues,
-        Some("all" | "queues") => Target::Queues,
-        Some("classic_queues") => Target::ClassicQueues,
-        _ => return Err("apply-to must be all, queues, classic_queues or quorum_queues".into()),
-    };
+    let target = queues_meant(apply_to, definition)?;
     let priority = body.get("priority").map_or(Some(0), Value::as_i64);
     let priority = priority.and_then(|it| i32::try_from(it).ok());
     Ok(v1::QueuePolicy {
@@ -159,6 +162,30 @@ fn parse(body: &Value, namespace: String, name: &str) -> Result<v1::QueuePolicy,
         client_data: json!({"apply-to": apply_to, "definition": definition}).to_string(),
         ..v1::QueuePolicy::default()
     })
+}
+
+/// RabbitMQ passes over a whole policy for a type of queue that lacks one of its keys.
+fn queues_meant(apply_to: Option<&str>, definition: &Map<String, Value>) -> Result<Target, String> {
+    let cause = |only: &'static str, starts: &[&str]| {
+        let mut keys = definition.keys().map(String::as_str);
+        let key = keys.find(|key| starts.iter().any(|it| key.starts_with(*it)));
+        key.or((apply_to == Some(only)).then_some(only))
+    };
+    if !matches!(
+        apply_to,
+        Some("all" | "queues" | "classic_queues" | "quorum_queues")
+    ) {
+        return Err("apply-to must be all, queues, classic_queues or quorum_queues".into());
+    }
+    let classic = cause("classic_queues", &CLASSIC_KEYS);
+    match (classic, cause("quorum_queues", &QUORUM_KEYS)) {
+        (None, None) => Ok(Target::Queues),
+        (Some(_), None) => Ok(Target::ClassicQueues),
+        (None, Some(_)) => Ok(Target::QuorumQueues),
+        (Some(one), Some(other)) => {
+            Err(format!("no type of queue fits both {one:?} and {other:?}"))
+        }
+    }
 }
 
 fn settings(

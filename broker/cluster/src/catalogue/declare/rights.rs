@@ -64,6 +64,7 @@ impl CatalogueLayer {
         if !new.is_empty() {
             self.name_creator(caller, &mut new);
             for one in &mut new {
+                self.check_hides_no_stream(&one.object.address)?;
                 one.object = self.govern(one.object.clone())?;
             }
             let declare = || self.broker().declare(&new, &quotas);

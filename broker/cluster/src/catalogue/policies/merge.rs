@@ -106,12 +106,24 @@ pub(super) fn apply_defaults(
     ) {
         spec.dead_letter = Some(dead.clone());
     }
+    // RabbitMQ takes the routing key by itself. The policy's author may publish only at its target.
+    if let (Some(dead), Some(offered)) = (&mut spec.dead_letter, &given.dead_letter)
+        && flavour.is_amqp()
+        && dead.subject.is_none()
+        && dead.topic == offered.topic
+        && dead.by_subject == offered.by_subject
+    {
+        dead.subject.clone_from(&offered.subject);
+    }
     let rules = spec.rules.get_or_insert_default();
     rules.bury_expired |= given.bury_expired;
     let is_fixed = rules.ordering() == Ordering::Key
         || (flavour == QueueFlavour::Shared && given.overflow() == Overflow::Reject);
     if !is_fixed {
         rules.overflow = own.overflow.or(given.overflow).unwrap_or(rules.overflow);
+    }
+    if flavour == QueueFlavour::Quorum && given.overflow == Some(i32::from(Overflow::Reject)) {
+        rules.set_overflow(Overflow::Reject);
     }
     // RabbitMQ sends all that expires or is displaced to the target of dead letters.
     if flavour.is_amqp() && spec.dead_letter.as_ref().is_some_and(|it| !it.drop) {

@@ -3,6 +3,7 @@
 use millrace_cluster::{Deletion, QueueCounts, is_stream};
 use millrace_proto::v1;
 use millrace_proto::v1::topology_object::Spec;
+use millrace_types::rabbitmq::STREAM_SUFFIX;
 use millrace_types::{Address, ErrorCode, Refusal};
 use prost::Message as _;
 
@@ -104,6 +105,10 @@ impl Client {
         }
         let queue = self.queue(name)?;
         let object = self.describe(&queue);
+        if name.ends_with(STREAM_SUFFIX) {
+            let text = format!("{object} is not created: the ending {STREAM_SUFFIX} is reserved");
+            return Err(Fault::precondition(text));
+        }
         let asked = stream::topic(declare, &object)?;
         if self.find_stream(name).await?.is_none() && cluster.knows_queue(&queue) {
             let kept = kept_arguments(&self.find_queue(name).await?).unwrap_or_default();
