@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use millrace_access::Verb;
-use millrace_node::{Broker, Isolation, PackedAnswer, Position, Read, ReadAnswer};
+use millrace_node::{Broker, Isolation, PackedAnswer, Position, Read, ReadAnswer, SummaryKind};
 use millrace_proto::v1;
 use millrace_types::{Address, Offset, Refusal, TRANSACTIONS_LEVEL, Wall};
 
@@ -224,7 +224,7 @@ impl ConsumeLayer {
         }
     }
 
-    /// The number of offsets that a topic holds, for a caller with any right to it.
+    /// The number of messages that a topic holds, for a caller with any right to it.
     ///
     /// # Errors
     /// The refusal.
@@ -243,7 +243,12 @@ impl ConsumeLayer {
             let held = self.read(caller, read).await?.available;
             length += held.start.until(held.end);
         }
-        Ok(length)
+        // The reads wait for leaders, but their offsets span the gaps of restores and compaction.
+        let mut page = self.broker().page(vec![topic.clone()], 1).await;
+        Ok(match page.items.pop().and_then(|it| it.kind) {
+            Some(SummaryKind::Topic(facts)) => facts.messages,
+            _ => length,
+        })
     }
 
     /// The offset of the first message at a position; the partition's end if there is none.
