@@ -14,6 +14,7 @@ import org.springframework.amqp.rabbit.listener.SimpleMessageListenerContainer;
  * exists. The argument is the broker's port.
  */
 public final class Retries {
+  /** Declares the queues and starts the listener. */
   public static void main(String[] arguments) {
     var factory = new CachingConnectionFactory("127.0.0.1", Integer.parseInt(arguments[0]));
     var admin = new RabbitAdmin(factory);

@@ -23,6 +23,64 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Sorts a list by a figure of the last sample, the largest first, and leaves out the objects for
+// which it is 0. Since figures change, a later page can repeat or skip an object.
+type ListOrder int32
+
+const (
+	// All objects, by name.
+	ListOrder_LIST_ORDER_UNSPECIFIED ListOrder = 0
+	// Messages that wait in a queue, or the lag of a group.
+	ListOrder_LIST_ORDER_BACKLOG ListOrder = 1
+	// Age of the oldest message of a queue, or of the oldest one that a group has not read.
+	ListOrder_LIST_ORDER_AGE ListOrder = 2
+	// Messages in a second that a queue or topic receives, or a group reads.
+	ListOrder_LIST_ORDER_RATE ListOrder = 3
+)
+
+// Enum value maps for ListOrder.
+var (
+	ListOrder_name = map[int32]string{
+		0: "LIST_ORDER_UNSPECIFIED",
+		1: "LIST_ORDER_BACKLOG",
+		2: "LIST_ORDER_AGE",
+		3: "LIST_ORDER_RATE",
+	}
+	ListOrder_value = map[string]int32{
+		"LIST_ORDER_UNSPECIFIED": 0,
+		"LIST_ORDER_BACKLOG":     1,
+		"LIST_ORDER_AGE":         2,
+		"LIST_ORDER_RATE":        3,
+	}
+)
+
+func (x ListOrder) Enum() *ListOrder {
+	p := new(ListOrder)
+	*p = x
+	return p
+}
+
+func (x ListOrder) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ListOrder) Descriptor() protoreflect.EnumDescriptor {
+	return file_millrace_go_client_v1_activity_proto_enumTypes[0].Descriptor()
+}
+
+func (ListOrder) Type() protoreflect.EnumType {
+	return &file_millrace_go_client_v1_activity_proto_enumTypes[0]
+}
+
+func (x ListOrder) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ListOrder.Descriptor instead.
+func (ListOrder) EnumDescriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_activity_proto_rawDescGZIP(), []int{0}
+}
+
 // The first kind that fits is the verdict.
 type Verdict_Kind int32
 
@@ -33,7 +91,9 @@ const (
 	Verdict_NO_LEADER Verdict_Kind = 1
 	// Retention has removed messages that it had not got, within the last hour.
 	Verdict_MISSED Verdict_Kind = 2
-	Verdict_PAUSED Verdict_Kind = 3
+	// Confirmed messages were dropped within the last hour. `Activity.losses` has the numbers.
+	Verdict_DROPPING Verdict_Kind = 14
+	Verdict_PAUSED   Verdict_Kind = 3
 	// Publishes are refused, or bindings wait for room.
 	Verdict_FULL            Verdict_Kind = 4
 	Verdict_BINDING_STALLED Verdict_Kind = 5
@@ -59,6 +119,7 @@ var (
 		0:  "KIND_UNSPECIFIED",
 		1:  "NO_LEADER",
 		2:  "MISSED",
+		14: "DROPPING",
 		3:  "PAUSED",
 		4:  "FULL",
 		5:  "BINDING_STALLED",
@@ -75,6 +136,7 @@ var (
 		"KIND_UNSPECIFIED":      0,
 		"NO_LEADER":             1,
 		"MISSED":                2,
+		"DROPPING":              14,
 		"PAUSED":                3,
 		"FULL":                  4,
 		"BINDING_STALLED":       5,
@@ -100,11 +162,11 @@ func (x Verdict_Kind) String() string {
 }
 
 func (Verdict_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_activity_proto_enumTypes[0].Descriptor()
+	return file_millrace_go_client_v1_activity_proto_enumTypes[1].Descriptor()
 }
 
 func (Verdict_Kind) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_activity_proto_enumTypes[0]
+	return &file_millrace_go_client_v1_activity_proto_enumTypes[1]
 }
 
 func (x Verdict_Kind) Number() protoreflect.EnumNumber {
@@ -155,11 +217,11 @@ func (x Verdict_Severity) String() string {
 }
 
 func (Verdict_Severity) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_activity_proto_enumTypes[1].Descriptor()
+	return file_millrace_go_client_v1_activity_proto_enumTypes[2].Descriptor()
 }
 
 func (Verdict_Severity) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_activity_proto_enumTypes[1]
+	return &file_millrace_go_client_v1_activity_proto_enumTypes[2]
 }
 
 func (x Verdict_Severity) Number() protoreflect.EnumNumber {
@@ -622,6 +684,8 @@ type Activity struct {
 	Consumers []*ConsumerCount `protobuf:"bytes,8,rep,name=consumers,proto3" json:"consumers,omitempty"`
 	// The last consumer that has left a queue, if this leader has seen it.
 	LastDeparture *Departure `protobuf:"bytes,9,opt,name=last_departure,json=lastDeparture,proto3" json:"last_departure,omitempty"`
+	// Set while the object drops messages, and for an hour afterwards.
+	Losses        []*Loss `protobuf:"bytes,10,rep,name=losses,proto3" json:"losses,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -719,6 +783,68 @@ func (x *Activity) GetLastDeparture() *Departure {
 	return nil
 }
 
+func (x *Activity) GetLosses() []*Loss {
+	if x != nil {
+		return x.Losses
+	}
+	return nil
+}
+
+// Confirmed messages that were dropped for one cause.
+type Loss struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Of a queue: `overflow`, `expired`, `max_deliveries` or `dead_letter_unroutable`. Of an
+	// exchange: `unroutable`, `inbox_full` or `inbox_expired`.
+	Cause         string `protobuf:"bytes,1,opt,name=cause,proto3" json:"cause,omitempty"`
+	Messages      uint64 `protobuf:"varint,2,opt,name=messages,proto3" json:"messages,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Loss) Reset() {
+	*x = Loss{}
+	mi := &file_millrace_go_client_v1_activity_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Loss) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Loss) ProtoMessage() {}
+
+func (x *Loss) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_activity_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Loss.ProtoReflect.Descriptor instead.
+func (*Loss) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_activity_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Loss) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *Loss) GetMessages() uint64 {
+	if x != nil {
+		return x.Messages
+	}
+	return 0
+}
+
 // The messages that a queue or group gets from one topic or exchange.
 type Inflow struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -740,7 +866,7 @@ type Inflow struct {
 
 func (x *Inflow) Reset() {
 	*x = Inflow{}
-	mi := &file_millrace_go_client_v1_activity_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_activity_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -752,7 +878,7 @@ func (x *Inflow) String() string {
 func (*Inflow) ProtoMessage() {}
 
 func (x *Inflow) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_activity_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_activity_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -765,7 +891,7 @@ func (x *Inflow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inflow.ProtoReflect.Descriptor instead.
 func (*Inflow) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_activity_proto_rawDescGZIP(), []int{5}
+	return file_millrace_go_client_v1_activity_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Inflow) GetTopic() string {
@@ -826,7 +952,7 @@ type ConsumerCount struct {
 
 func (x *ConsumerCount) Reset() {
 	*x = ConsumerCount{}
-	mi := &file_millrace_go_client_v1_activity_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_activity_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -838,7 +964,7 @@ func (x *ConsumerCount) String() string {
 func (*ConsumerCount) ProtoMessage() {}
 
 func (x *ConsumerCount) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_activity_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_activity_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -851,7 +977,7 @@ func (x *ConsumerCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerCount.ProtoReflect.Descriptor instead.
 func (*ConsumerCount) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_activity_proto_rawDescGZIP(), []int{6}
+	return file_millrace_go_client_v1_activity_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ConsumerCount) GetPrincipal() string {
@@ -903,7 +1029,7 @@ type Departure struct {
 
 func (x *Departure) Reset() {
 	*x = Departure{}
-	mi := &file_millrace_go_client_v1_activity_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_activity_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -915,7 +1041,7 @@ func (x *Departure) String() string {
 func (*Departure) ProtoMessage() {}
 
 func (x *Departure) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_activity_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_activity_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -928,7 +1054,7 @@ func (x *Departure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Departure.ProtoReflect.Descriptor instead.
 func (*Departure) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_activity_proto_rawDescGZIP(), []int{7}
+	return file_millrace_go_client_v1_activity_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Departure) GetName() string {
@@ -977,7 +1103,7 @@ type History_Event struct {
 
 func (x *History_Event) Reset() {
 	*x = History_Event{}
-	mi := &file_millrace_go_client_v1_activity_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_activity_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -989,7 +1115,7 @@ func (x *History_Event) String() string {
 func (*History_Event) ProtoMessage() {}
 
 func (x *History_Event) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_activity_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_activity_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1023,17 +1149,18 @@ var File_millrace_go_client_v1_activity_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_activity_proto_rawDesc = "" +
 	"\n" +
-	"$millrace_go_client/v1/activity.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9a\x04\n" +
+	"$millrace_go_client/v1/activity.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa8\x04\n" +
 	"\aVerdict\x127\n" +
 	"\x04kind\x18\x01 \x01(\x0e2#.millrace_go_client.v1.Verdict.KindR\x04kind\x12C\n" +
 	"\bseverity\x18\x02 \x01(\x0e2'.millrace_go_client.v1.Verdict.SeverityR\bseverity\x12\x1a\n" +
 	"\bevidence\x18\x03 \x01(\tR\bevidence\x120\n" +
-	"\x05since\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\"\xef\x01\n" +
+	"\x05since\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\"\xfd\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tNO_LEADER\x10\x01\x12\n" +
 	"\n" +
-	"\x06MISSED\x10\x02\x12\n" +
+	"\x06MISSED\x10\x02\x12\f\n" +
+	"\bDROPPING\x10\x0e\x12\n" +
 	"\n" +
 	"\x06PAUSED\x10\x03\x12\b\n" +
 	"\x04FULL\x10\x04\x12\x13\n" +
@@ -1092,7 +1219,7 @@ const file_millrace_go_client_v1_activity_proto_rawDesc = "" +
 	"\x06events\x18\b \x03(\v2$.millrace_go_client.v1.History.EventR\x06events\x1aG\n" +
 	"\x05Event\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x12\n" +
-	"\x04text\x18\x02 \x01(\tR\x04text\"\x99\x04\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\"\xce\x04\n" +
 	"\bActivity\x128\n" +
 	"\averdict\x18\x01 \x01(\v2\x1e.millrace_go_client.v1.VerdictR\averdict\x122\n" +
 	"\x05rates\x18\x02 \x01(\v2\x1c.millrace_go_client.v1.RatesR\x05rates\x12;\n" +
@@ -1102,7 +1229,12 @@ const file_millrace_go_client_v1_activity_proto_rawDesc = "" +
 	"\alate_by\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x06lateBy\x127\n" +
 	"\ainflows\x18\a \x03(\v2\x1d.millrace_go_client.v1.InflowR\ainflows\x12B\n" +
 	"\tconsumers\x18\b \x03(\v2$.millrace_go_client.v1.ConsumerCountR\tconsumers\x12G\n" +
-	"\x0elast_departure\x18\t \x01(\v2 .millrace_go_client.v1.DepartureR\rlastDeparture\"\xad\x01\n" +
+	"\x0elast_departure\x18\t \x01(\v2 .millrace_go_client.v1.DepartureR\rlastDeparture\x123\n" +
+	"\x06losses\x18\n" +
+	" \x03(\v2\x1b.millrace_go_client.v1.LossR\x06losses\"8\n" +
+	"\x04Loss\x12\x14\n" +
+	"\x05cause\x18\x01 \x01(\tR\x05cause\x12\x1a\n" +
+	"\bmessages\x18\x02 \x01(\x04R\bmessages\"\xad\x01\n" +
 	"\x06Inflow\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1a\n" +
 	"\bpatterns\x18\x02 \x03(\tR\bpatterns\x12\x17\n" +
@@ -1123,7 +1255,12 @@ const file_millrace_go_client_v1_activity_proto_rawDesc = "" +
 	"\tprincipal\x18\x02 \x01(\tR\tprincipal\x12\x1a\n" +
 	"\bprotocol\x18\x03 \x01(\tR\bprotocol\x12*\n" +
 	"\x02at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x12\n" +
-	"\x04lost\x18\x05 \x01(\bR\x04lostB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
+	"\x04lost\x18\x05 \x01(\bR\x04lost*h\n" +
+	"\tListOrder\x12\x1a\n" +
+	"\x16LIST_ORDER_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12LIST_ORDER_BACKLOG\x10\x01\x12\x12\n" +
+	"\x0eLIST_ORDER_AGE\x10\x02\x12\x13\n" +
+	"\x0fLIST_ORDER_RATE\x10\x03B\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
 	file_millrace_go_client_v1_activity_proto_rawDescOnce sync.Once
@@ -1137,45 +1274,48 @@ func file_millrace_go_client_v1_activity_proto_rawDescGZIP() []byte {
 	return file_millrace_go_client_v1_activity_proto_rawDescData
 }
 
-var file_millrace_go_client_v1_activity_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_millrace_go_client_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_millrace_go_client_v1_activity_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_millrace_go_client_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_millrace_go_client_v1_activity_proto_goTypes = []any{
-	(Verdict_Kind)(0),             // 0: millrace_go_client.v1.Verdict.Kind
-	(Verdict_Severity)(0),         // 1: millrace_go_client.v1.Verdict.Severity
-	(*Verdict)(nil),               // 2: millrace_go_client.v1.Verdict
-	(*Rates)(nil),                 // 3: millrace_go_client.v1.Rates
-	(*Counters)(nil),              // 4: millrace_go_client.v1.Counters
-	(*History)(nil),               // 5: millrace_go_client.v1.History
-	(*Activity)(nil),              // 6: millrace_go_client.v1.Activity
-	(*Inflow)(nil),                // 7: millrace_go_client.v1.Inflow
-	(*ConsumerCount)(nil),         // 8: millrace_go_client.v1.ConsumerCount
-	(*Departure)(nil),             // 9: millrace_go_client.v1.Departure
-	(*History_Event)(nil),         // 10: millrace_go_client.v1.History.Event
-	(*timestamppb.Timestamp)(nil), // 11: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 12: google.protobuf.Duration
+	(ListOrder)(0),                // 0: millrace_go_client.v1.ListOrder
+	(Verdict_Kind)(0),             // 1: millrace_go_client.v1.Verdict.Kind
+	(Verdict_Severity)(0),         // 2: millrace_go_client.v1.Verdict.Severity
+	(*Verdict)(nil),               // 3: millrace_go_client.v1.Verdict
+	(*Rates)(nil),                 // 4: millrace_go_client.v1.Rates
+	(*Counters)(nil),              // 5: millrace_go_client.v1.Counters
+	(*History)(nil),               // 6: millrace_go_client.v1.History
+	(*Activity)(nil),              // 7: millrace_go_client.v1.Activity
+	(*Loss)(nil),                  // 8: millrace_go_client.v1.Loss
+	(*Inflow)(nil),                // 9: millrace_go_client.v1.Inflow
+	(*ConsumerCount)(nil),         // 10: millrace_go_client.v1.ConsumerCount
+	(*Departure)(nil),             // 11: millrace_go_client.v1.Departure
+	(*History_Event)(nil),         // 12: millrace_go_client.v1.History.Event
+	(*timestamppb.Timestamp)(nil), // 13: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 14: google.protobuf.Duration
 }
 var file_millrace_go_client_v1_activity_proto_depIdxs = []int32{
-	0,  // 0: millrace_go_client.v1.Verdict.kind:type_name -> millrace_go_client.v1.Verdict.Kind
-	1,  // 1: millrace_go_client.v1.Verdict.severity:type_name -> millrace_go_client.v1.Verdict.Severity
-	11, // 2: millrace_go_client.v1.Verdict.since:type_name -> google.protobuf.Timestamp
-	11, // 3: millrace_go_client.v1.Counters.since:type_name -> google.protobuf.Timestamp
-	11, // 4: millrace_go_client.v1.History.start:type_name -> google.protobuf.Timestamp
-	10, // 5: millrace_go_client.v1.History.events:type_name -> millrace_go_client.v1.History.Event
-	2,  // 6: millrace_go_client.v1.Activity.verdict:type_name -> millrace_go_client.v1.Verdict
-	3,  // 7: millrace_go_client.v1.Activity.rates:type_name -> millrace_go_client.v1.Rates
-	4,  // 8: millrace_go_client.v1.Activity.counters:type_name -> millrace_go_client.v1.Counters
-	5,  // 9: millrace_go_client.v1.Activity.history:type_name -> millrace_go_client.v1.History
-	12, // 10: millrace_go_client.v1.Activity.late_by:type_name -> google.protobuf.Duration
-	7,  // 11: millrace_go_client.v1.Activity.inflows:type_name -> millrace_go_client.v1.Inflow
-	8,  // 12: millrace_go_client.v1.Activity.consumers:type_name -> millrace_go_client.v1.ConsumerCount
-	9,  // 13: millrace_go_client.v1.Activity.last_departure:type_name -> millrace_go_client.v1.Departure
-	11, // 14: millrace_go_client.v1.Departure.at:type_name -> google.protobuf.Timestamp
-	11, // 15: millrace_go_client.v1.History.Event.at:type_name -> google.protobuf.Timestamp
-	16, // [16:16] is the sub-list for method output_type
-	16, // [16:16] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	1,  // 0: millrace_go_client.v1.Verdict.kind:type_name -> millrace_go_client.v1.Verdict.Kind
+	2,  // 1: millrace_go_client.v1.Verdict.severity:type_name -> millrace_go_client.v1.Verdict.Severity
+	13, // 2: millrace_go_client.v1.Verdict.since:type_name -> google.protobuf.Timestamp
+	13, // 3: millrace_go_client.v1.Counters.since:type_name -> google.protobuf.Timestamp
+	13, // 4: millrace_go_client.v1.History.start:type_name -> google.protobuf.Timestamp
+	12, // 5: millrace_go_client.v1.History.events:type_name -> millrace_go_client.v1.History.Event
+	3,  // 6: millrace_go_client.v1.Activity.verdict:type_name -> millrace_go_client.v1.Verdict
+	4,  // 7: millrace_go_client.v1.Activity.rates:type_name -> millrace_go_client.v1.Rates
+	5,  // 8: millrace_go_client.v1.Activity.counters:type_name -> millrace_go_client.v1.Counters
+	6,  // 9: millrace_go_client.v1.Activity.history:type_name -> millrace_go_client.v1.History
+	14, // 10: millrace_go_client.v1.Activity.late_by:type_name -> google.protobuf.Duration
+	9,  // 11: millrace_go_client.v1.Activity.inflows:type_name -> millrace_go_client.v1.Inflow
+	10, // 12: millrace_go_client.v1.Activity.consumers:type_name -> millrace_go_client.v1.ConsumerCount
+	11, // 13: millrace_go_client.v1.Activity.last_departure:type_name -> millrace_go_client.v1.Departure
+	8,  // 14: millrace_go_client.v1.Activity.losses:type_name -> millrace_go_client.v1.Loss
+	13, // 15: millrace_go_client.v1.Departure.at:type_name -> google.protobuf.Timestamp
+	13, // 16: millrace_go_client.v1.History.Event.at:type_name -> google.protobuf.Timestamp
+	17, // [17:17] is the sub-list for method output_type
+	17, // [17:17] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_activity_proto_init() }
@@ -1183,14 +1323,14 @@ func file_millrace_go_client_v1_activity_proto_init() {
 	if File_millrace_go_client_v1_activity_proto != nil {
 		return
 	}
-	file_millrace_go_client_v1_activity_proto_msgTypes[5].OneofWrappers = []any{}
+	file_millrace_go_client_v1_activity_proto_msgTypes[6].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_activity_proto_rawDesc), len(file_millrace_go_client_v1_activity_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   9,
+			NumEnums:      3,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1743,8 +1743,10 @@ type ListRequest struct {
 	Verdicts []Verdict_Kind `protobuf:"varint,7,rep,packed,name=verdicts,proto3,enum=millrace_go_client.v1.Verdict_Kind" json:"verdicts,omitempty"`
 	// Only queues with dead letters.
 	WithDeadLetters bool `protobuf:"varint,8,opt,name=with_dead_letters,json=withDeadLetters,proto3" json:"with_dead_letters,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Needs feature level 5, and a leader for each shard.
+	Order         ListOrder `protobuf:"varint,9,opt,name=order,proto3,enum=millrace_go_client.v1.ListOrder" json:"order,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListRequest) Reset() {
@@ -1833,9 +1835,16 @@ func (x *ListRequest) GetWithDeadLetters() bool {
 	return false
 }
 
+func (x *ListRequest) GetOrder() ListOrder {
+	if x != nil {
+		return x.Order
+	}
+	return ListOrder_LIST_ORDER_UNSPECIFIED
+}
+
 type ListResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In order of their addresses.
+	// In order of their addresses, unless the request has another `order`.
 	Items []*Summary `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
 	// Empty at the end.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
@@ -2382,8 +2391,12 @@ type DescribeResponse struct {
 	ExchangeBindings []*QueueBinding `protobuf:"bytes,110,rep,name=exchange_bindings,json=exchangeBindings,proto3" json:"exchange_bindings,omitempty"`
 	// Their number, with those that are left out.
 	ExchangeBindingCount uint64 `protobuf:"varint,111,opt,name=exchange_binding_count,json=exchangeBindingCount,proto3" json:"exchange_binding_count,omitempty"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// Set for a queue that a policy matches. `declared` stays what its client has declared.
+	Governed *GovernedQueue `protobuf:"bytes,130,opt,name=governed,proto3" json:"governed,omitempty"`
+	// Unset for an object that is writable here.
+	LinkRole      *LinkRole `protobuf:"bytes,120,opt,name=link_role,json=linkRole,proto3" json:"link_role,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DescribeResponse) Reset() {
@@ -2484,6 +2497,20 @@ func (x *DescribeResponse) GetExchangeBindingCount() uint64 {
 		return x.ExchangeBindingCount
 	}
 	return 0
+}
+
+func (x *DescribeResponse) GetGoverned() *GovernedQueue {
+	if x != nil {
+		return x.Governed
+	}
+	return nil
+}
+
+func (x *DescribeResponse) GetLinkRole() *LinkRole {
+	if x != nil {
+		return x.LinkRole
+	}
+	return nil
 }
 
 // What a queue does at the moment, besides its figures.
@@ -3895,7 +3922,7 @@ var File_millrace_go_client_v1_admin_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"!millrace_go_client/v1/admin.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\x1a$millrace_go_client/v1/topology.proto\"\xa8\x05\n" +
+	"!millrace_go_client/v1/admin.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/error.proto\x1a!millrace_go_client/v1/links.proto\x1a#millrace_go_client/v1/message.proto\x1a$millrace_go_client/v1/policies.proto\x1a$millrace_go_client/v1/topology.proto\"\xa8\x05\n" +
 	"\x12ChangeTopicRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12#\n" +
 	"\n" +
@@ -4016,7 +4043,7 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"QuotaLevel\x12\x12\n" +
 	"\x04used\x18\x01 \x01(\x04R\x04used\x12\x19\n" +
 	"\x05limit\x18\x02 \x01(\x04H\x00R\x05limit\x88\x01\x01B\b\n" +
-	"\x06_limit\"\x86\x03\n" +
+	"\x06_limit\"\xbe\x03\n" +
 	"\vListRequest\x12;\n" +
 	"\x04kind\x18\x01 \x01(\x0e2'.millrace_go_client.v1.ListRequest.KindR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x1b\n" +
@@ -4026,7 +4053,8 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\x11with_declarations\x18\x05 \x01(\bR\x10withDeclarations\x12\x12\n" +
 	"\x04name\x18\x06 \x01(\tR\x04name\x12?\n" +
 	"\bverdicts\x18\a \x03(\x0e2#.millrace_go_client.v1.Verdict.KindR\bverdicts\x12*\n" +
-	"\x11with_dead_letters\x18\b \x01(\bR\x0fwithDeadLetters\"2\n" +
+	"\x11with_dead_letters\x18\b \x01(\bR\x0fwithDeadLetters\x126\n" +
+	"\x05order\x18\t \x01(\x0e2 .millrace_go_client.v1.ListOrderR\x05order\"2\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\t\n" +
 	"\x05QUEUE\x10\x01\x12\t\n" +
@@ -4075,7 +4103,7 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\bmessages\x18\x02 \x01(\x04R\bmessages\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\"+\n" +
 	"\x0fDescribeRequest\x12\x18\n" +
-	"\aaddress\x18\x01 \x01(\tR\aaddress\"\xae\x05\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\"\xaf\x06\n" +
 	"\x10DescribeResponse\x128\n" +
 	"\asummary\x18\x01 \x01(\v2\x1e.millrace_go_client.v1.SummaryR\asummary\x12A\n" +
 	"\bdeclared\x18\x02 \x01(\v2%.millrace_go_client.v1.TopologyObjectR\bdeclared\x12A\n" +
@@ -4089,7 +4117,9 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\x11declared_bindings\x18( \x03(\v2\x1e.millrace_go_client.v1.BindingR\x10declaredBindings\x12:\n" +
 	"\bwarnings\x18) \x03(\v2\x1e.millrace_go_client.v1.WarningR\bwarnings\x12P\n" +
 	"\x11exchange_bindings\x18n \x03(\v2#.millrace_go_client.v1.QueueBindingR\x10exchangeBindings\x124\n" +
-	"\x16exchange_binding_count\x18o \x01(\x04R\x14exchangeBindingCount\"}\n" +
+	"\x16exchange_binding_count\x18o \x01(\x04R\x14exchangeBindingCount\x12A\n" +
+	"\bgoverned\x18\x82\x01 \x01(\v2$.millrace_go_client.v1.GovernedQueueR\bgoverned\x12<\n" +
+	"\tlink_role\x18x \x01(\v2\x1f.millrace_go_client.v1.LinkRoleR\blinkRole\"}\n" +
 	"\x0eQueueCondition\x125\n" +
 	"\x06paused\x18\x01 \x01(\x0e2\x1d.millrace_go_client.v1.PausedR\x06paused\x12\x18\n" +
 	"\ablocked\x18\x02 \x01(\x04R\ablocked\x12\x1a\n" +
@@ -4304,12 +4334,15 @@ var file_millrace_go_client_v1_admin_proto_goTypes = []any{
 	(*Message)(nil),                 // 63: millrace_go_client.v1.Message
 	(*timestamppb.Timestamp)(nil),   // 64: google.protobuf.Timestamp
 	(Verdict_Kind)(0),               // 65: millrace_go_client.v1.Verdict.Kind
-	(DeclaredBy)(0),                 // 66: millrace_go_client.v1.DeclaredBy
-	(*Activity)(nil),                // 67: millrace_go_client.v1.Activity
-	(Paused)(0),                     // 68: millrace_go_client.v1.Paused
-	(*OffsetRange)(nil),             // 69: millrace_go_client.v1.OffsetRange
-	(Death_Reason)(0),               // 70: millrace_go_client.v1.Death.Reason
-	(*Error)(nil),                   // 71: millrace_go_client.v1.Error
+	(ListOrder)(0),                  // 66: millrace_go_client.v1.ListOrder
+	(DeclaredBy)(0),                 // 67: millrace_go_client.v1.DeclaredBy
+	(*Activity)(nil),                // 68: millrace_go_client.v1.Activity
+	(*GovernedQueue)(nil),           // 69: millrace_go_client.v1.GovernedQueue
+	(*LinkRole)(nil),                // 70: millrace_go_client.v1.LinkRole
+	(Paused)(0),                     // 71: millrace_go_client.v1.Paused
+	(*OffsetRange)(nil),             // 72: millrace_go_client.v1.OffsetRange
+	(Death_Reason)(0),               // 73: millrace_go_client.v1.Death.Reason
+	(*Error)(nil),                   // 74: millrace_go_client.v1.Error
 }
 var file_millrace_go_client_v1_admin_proto_depIdxs = []int32{
 	57, // 0: millrace_go_client.v1.ChangeTopicRequest.retention_age:type_name -> google.protobuf.Duration
@@ -4335,82 +4368,85 @@ var file_millrace_go_client_v1_admin_proto_depIdxs = []int32{
 	26, // 20: millrace_go_client.v1.NamespaceQuotas.connections:type_name -> millrace_go_client.v1.QuotaLevel
 	0,  // 21: millrace_go_client.v1.ListRequest.kind:type_name -> millrace_go_client.v1.ListRequest.Kind
 	65, // 22: millrace_go_client.v1.ListRequest.verdicts:type_name -> millrace_go_client.v1.Verdict.Kind
-	29, // 23: millrace_go_client.v1.ListResponse.items:type_name -> millrace_go_client.v1.Summary
-	30, // 24: millrace_go_client.v1.Summary.queue:type_name -> millrace_go_client.v1.QueueStats
-	32, // 25: millrace_go_client.v1.Summary.topic:type_name -> millrace_go_client.v1.TopicStats
-	66, // 26: millrace_go_client.v1.Summary.declared_by:type_name -> millrace_go_client.v1.DeclaredBy
-	62, // 27: millrace_go_client.v1.Summary.client_bindings:type_name -> millrace_go_client.v1.Binding
-	61, // 28: millrace_go_client.v1.Summary.declared:type_name -> millrace_go_client.v1.TopologyObject
-	67, // 29: millrace_go_client.v1.Summary.activity:type_name -> millrace_go_client.v1.Activity
-	64, // 30: millrace_go_client.v1.QueueStats.oldest:type_name -> google.protobuf.Timestamp
-	31, // 31: millrace_go_client.v1.QueueStats.removed:type_name -> millrace_go_client.v1.RemovedMessages
-	29, // 32: millrace_go_client.v1.DescribeResponse.summary:type_name -> millrace_go_client.v1.Summary
-	61, // 33: millrace_go_client.v1.DescribeResponse.declared:type_name -> millrace_go_client.v1.TopologyObject
-	36, // 34: millrace_go_client.v1.DescribeResponse.consumers:type_name -> millrace_go_client.v1.ConsumerInfo
-	37, // 35: millrace_go_client.v1.DescribeResponse.bindings:type_name -> millrace_go_client.v1.BindingInfo
-	38, // 36: millrace_go_client.v1.DescribeResponse.partitions:type_name -> millrace_go_client.v1.PartitionInfo
-	35, // 37: millrace_go_client.v1.DescribeResponse.condition:type_name -> millrace_go_client.v1.QueueCondition
-	62, // 38: millrace_go_client.v1.DescribeResponse.declared_bindings:type_name -> millrace_go_client.v1.Binding
-	8,  // 39: millrace_go_client.v1.DescribeResponse.warnings:type_name -> millrace_go_client.v1.Warning
-	12, // 40: millrace_go_client.v1.DescribeResponse.exchange_bindings:type_name -> millrace_go_client.v1.QueueBinding
-	68, // 41: millrace_go_client.v1.QueueCondition.paused:type_name -> millrace_go_client.v1.Paused
-	64, // 42: millrace_go_client.v1.ConsumerInfo.since:type_name -> google.protobuf.Timestamp
-	64, // 43: millrace_go_client.v1.ConsumerInfo.last_settled_at:type_name -> google.protobuf.Timestamp
-	69, // 44: millrace_go_client.v1.PartitionInfo.offsets:type_name -> millrace_go_client.v1.OffsetRange
-	64, // 45: millrace_go_client.v1.PartitionInfo.oldest:type_name -> google.protobuf.Timestamp
-	70, // 46: millrace_go_client.v1.StartRedriveRequest.reason:type_name -> millrace_go_client.v1.Death.Reason
-	39, // 47: millrace_go_client.v1.Redrive.request:type_name -> millrace_go_client.v1.StartRedriveRequest
-	1,  // 48: millrace_go_client.v1.Redrive.state:type_name -> millrace_go_client.v1.Redrive.State
-	64, // 49: millrace_go_client.v1.Redrive.started_at:type_name -> google.protobuf.Timestamp
-	41, // 50: millrace_go_client.v1.Redrive.targets:type_name -> millrace_go_client.v1.RedriveTarget
-	71, // 51: millrace_go_client.v1.Redrive.error:type_name -> millrace_go_client.v1.Error
-	71, // 52: millrace_go_client.v1.RedriveTarget.error:type_name -> millrace_go_client.v1.Error
-	40, // 53: millrace_go_client.v1.ListRedrivesResponse.redrives:type_name -> millrace_go_client.v1.Redrive
-	40, // 54: millrace_go_client.v1.CancelRedriveResponse.redrive:type_name -> millrace_go_client.v1.Redrive
-	68, // 55: millrace_go_client.v1.PauseRequest.paused:type_name -> millrace_go_client.v1.Paused
-	27, // 56: millrace_go_client.v1.Admin.List:input_type -> millrace_go_client.v1.ListRequest
-	33, // 57: millrace_go_client.v1.Admin.Describe:input_type -> millrace_go_client.v1.DescribeRequest
-	6,  // 58: millrace_go_client.v1.Admin.Declare:input_type -> millrace_go_client.v1.DeclareRequest
-	9,  // 59: millrace_go_client.v1.Admin.Delete:input_type -> millrace_go_client.v1.DeleteRequest
-	11, // 60: millrace_go_client.v1.Admin.Bind:input_type -> millrace_go_client.v1.BindRequest
-	13, // 61: millrace_go_client.v1.Admin.Route:input_type -> millrace_go_client.v1.RouteRequest
-	23, // 62: millrace_go_client.v1.Admin.Quotas:input_type -> millrace_go_client.v1.QuotasRequest
-	18, // 63: millrace_go_client.v1.Admin.ListConnections:input_type -> millrace_go_client.v1.ListConnectionsRequest
-	21, // 64: millrace_go_client.v1.Admin.CloseConnection:input_type -> millrace_go_client.v1.CloseConnectionRequest
-	2,  // 65: millrace_go_client.v1.Admin.ChangeTopic:input_type -> millrace_go_client.v1.ChangeTopicRequest
-	4,  // 66: millrace_go_client.v1.Admin.Trim:input_type -> millrace_go_client.v1.TrimRequest
-	46, // 67: millrace_go_client.v1.Queues.Purge:input_type -> millrace_go_client.v1.PurgeRequest
-	48, // 68: millrace_go_client.v1.Queues.Pause:input_type -> millrace_go_client.v1.PauseRequest
-	50, // 69: millrace_go_client.v1.Queues.Cancel:input_type -> millrace_go_client.v1.CancelRequest
-	52, // 70: millrace_go_client.v1.Queues.Retry:input_type -> millrace_go_client.v1.RetryRequest
-	54, // 71: millrace_go_client.v1.Queues.Send:input_type -> millrace_go_client.v1.SendRequest
-	39, // 72: millrace_go_client.v1.Queues.StartRedrive:input_type -> millrace_go_client.v1.StartRedriveRequest
-	42, // 73: millrace_go_client.v1.Queues.ListRedrives:input_type -> millrace_go_client.v1.ListRedrivesRequest
-	44, // 74: millrace_go_client.v1.Queues.CancelRedrive:input_type -> millrace_go_client.v1.CancelRedriveRequest
-	28, // 75: millrace_go_client.v1.Admin.List:output_type -> millrace_go_client.v1.ListResponse
-	34, // 76: millrace_go_client.v1.Admin.Describe:output_type -> millrace_go_client.v1.DescribeResponse
-	7,  // 77: millrace_go_client.v1.Admin.Declare:output_type -> millrace_go_client.v1.DeclareResponse
-	10, // 78: millrace_go_client.v1.Admin.Delete:output_type -> millrace_go_client.v1.DeleteResponse
-	16, // 79: millrace_go_client.v1.Admin.Bind:output_type -> millrace_go_client.v1.BindResponse
-	14, // 80: millrace_go_client.v1.Admin.Route:output_type -> millrace_go_client.v1.RouteResponse
-	24, // 81: millrace_go_client.v1.Admin.Quotas:output_type -> millrace_go_client.v1.QuotasResponse
-	19, // 82: millrace_go_client.v1.Admin.ListConnections:output_type -> millrace_go_client.v1.ListConnectionsResponse
-	22, // 83: millrace_go_client.v1.Admin.CloseConnection:output_type -> millrace_go_client.v1.CloseConnectionResponse
-	3,  // 84: millrace_go_client.v1.Admin.ChangeTopic:output_type -> millrace_go_client.v1.ChangeTopicResponse
-	5,  // 85: millrace_go_client.v1.Admin.Trim:output_type -> millrace_go_client.v1.TrimResponse
-	47, // 86: millrace_go_client.v1.Queues.Purge:output_type -> millrace_go_client.v1.PurgeResponse
-	49, // 87: millrace_go_client.v1.Queues.Pause:output_type -> millrace_go_client.v1.PauseResponse
-	51, // 88: millrace_go_client.v1.Queues.Cancel:output_type -> millrace_go_client.v1.CancelResponse
-	53, // 89: millrace_go_client.v1.Queues.Retry:output_type -> millrace_go_client.v1.RetryResponse
-	55, // 90: millrace_go_client.v1.Queues.Send:output_type -> millrace_go_client.v1.SendResponse
-	40, // 91: millrace_go_client.v1.Queues.StartRedrive:output_type -> millrace_go_client.v1.Redrive
-	43, // 92: millrace_go_client.v1.Queues.ListRedrives:output_type -> millrace_go_client.v1.ListRedrivesResponse
-	45, // 93: millrace_go_client.v1.Queues.CancelRedrive:output_type -> millrace_go_client.v1.CancelRedriveResponse
-	75, // [75:94] is the sub-list for method output_type
-	56, // [56:75] is the sub-list for method input_type
-	56, // [56:56] is the sub-list for extension type_name
-	56, // [56:56] is the sub-list for extension extendee
-	0,  // [0:56] is the sub-list for field type_name
+	66, // 23: millrace_go_client.v1.ListRequest.order:type_name -> millrace_go_client.v1.ListOrder
+	29, // 24: millrace_go_client.v1.ListResponse.items:type_name -> millrace_go_client.v1.Summary
+	30, // 25: millrace_go_client.v1.Summary.queue:type_name -> millrace_go_client.v1.QueueStats
+	32, // 26: millrace_go_client.v1.Summary.topic:type_name -> millrace_go_client.v1.TopicStats
+	67, // 27: millrace_go_client.v1.Summary.declared_by:type_name -> millrace_go_client.v1.DeclaredBy
+	62, // 28: millrace_go_client.v1.Summary.client_bindings:type_name -> millrace_go_client.v1.Binding
+	61, // 29: millrace_go_client.v1.Summary.declared:type_name -> millrace_go_client.v1.TopologyObject
+	68, // 30: millrace_go_client.v1.Summary.activity:type_name -> millrace_go_client.v1.Activity
+	64, // 31: millrace_go_client.v1.QueueStats.oldest:type_name -> google.protobuf.Timestamp
+	31, // 32: millrace_go_client.v1.QueueStats.removed:type_name -> millrace_go_client.v1.RemovedMessages
+	29, // 33: millrace_go_client.v1.DescribeResponse.summary:type_name -> millrace_go_client.v1.Summary
+	61, // 34: millrace_go_client.v1.DescribeResponse.declared:type_name -> millrace_go_client.v1.TopologyObject
+	36, // 35: millrace_go_client.v1.DescribeResponse.consumers:type_name -> millrace_go_client.v1.ConsumerInfo
+	37, // 36: millrace_go_client.v1.DescribeResponse.bindings:type_name -> millrace_go_client.v1.BindingInfo
+	38, // 37: millrace_go_client.v1.DescribeResponse.partitions:type_name -> millrace_go_client.v1.PartitionInfo
+	35, // 38: millrace_go_client.v1.DescribeResponse.condition:type_name -> millrace_go_client.v1.QueueCondition
+	62, // 39: millrace_go_client.v1.DescribeResponse.declared_bindings:type_name -> millrace_go_client.v1.Binding
+	8,  // 40: millrace_go_client.v1.DescribeResponse.warnings:type_name -> millrace_go_client.v1.Warning
+	12, // 41: millrace_go_client.v1.DescribeResponse.exchange_bindings:type_name -> millrace_go_client.v1.QueueBinding
+	69, // 42: millrace_go_client.v1.DescribeResponse.governed:type_name -> millrace_go_client.v1.GovernedQueue
+	70, // 43: millrace_go_client.v1.DescribeResponse.link_role:type_name -> millrace_go_client.v1.LinkRole
+	71, // 44: millrace_go_client.v1.QueueCondition.paused:type_name -> millrace_go_client.v1.Paused
+	64, // 45: millrace_go_client.v1.ConsumerInfo.since:type_name -> google.protobuf.Timestamp
+	64, // 46: millrace_go_client.v1.ConsumerInfo.last_settled_at:type_name -> google.protobuf.Timestamp
+	72, // 47: millrace_go_client.v1.PartitionInfo.offsets:type_name -> millrace_go_client.v1.OffsetRange
+	64, // 48: millrace_go_client.v1.PartitionInfo.oldest:type_name -> google.protobuf.Timestamp
+	73, // 49: millrace_go_client.v1.StartRedriveRequest.reason:type_name -> millrace_go_client.v1.Death.Reason
+	39, // 50: millrace_go_client.v1.Redrive.request:type_name -> millrace_go_client.v1.StartRedriveRequest
+	1,  // 51: millrace_go_client.v1.Redrive.state:type_name -> millrace_go_client.v1.Redrive.State
+	64, // 52: millrace_go_client.v1.Redrive.started_at:type_name -> google.protobuf.Timestamp
+	41, // 53: millrace_go_client.v1.Redrive.targets:type_name -> millrace_go_client.v1.RedriveTarget
+	74, // 54: millrace_go_client.v1.Redrive.error:type_name -> millrace_go_client.v1.Error
+	74, // 55: millrace_go_client.v1.RedriveTarget.error:type_name -> millrace_go_client.v1.Error
+	40, // 56: millrace_go_client.v1.ListRedrivesResponse.redrives:type_name -> millrace_go_client.v1.Redrive
+	40, // 57: millrace_go_client.v1.CancelRedriveResponse.redrive:type_name -> millrace_go_client.v1.Redrive
+	71, // 58: millrace_go_client.v1.PauseRequest.paused:type_name -> millrace_go_client.v1.Paused
+	27, // 59: millrace_go_client.v1.Admin.List:input_type -> millrace_go_client.v1.ListRequest
+	33, // 60: millrace_go_client.v1.Admin.Describe:input_type -> millrace_go_client.v1.DescribeRequest
+	6,  // 61: millrace_go_client.v1.Admin.Declare:input_type -> millrace_go_client.v1.DeclareRequest
+	9,  // 62: millrace_go_client.v1.Admin.Delete:input_type -> millrace_go_client.v1.DeleteRequest
+	11, // 63: millrace_go_client.v1.Admin.Bind:input_type -> millrace_go_client.v1.BindRequest
+	13, // 64: millrace_go_client.v1.Admin.Route:input_type -> millrace_go_client.v1.RouteRequest
+	23, // 65: millrace_go_client.v1.Admin.Quotas:input_type -> millrace_go_client.v1.QuotasRequest
+	18, // 66: millrace_go_client.v1.Admin.ListConnections:input_type -> millrace_go_client.v1.ListConnectionsRequest
+	21, // 67: millrace_go_client.v1.Admin.CloseConnection:input_type -> millrace_go_client.v1.CloseConnectionRequest
+	2,  // 68: millrace_go_client.v1.Admin.ChangeTopic:input_type -> millrace_go_client.v1.ChangeTopicRequest
+	4,  // 69: millrace_go_client.v1.Admin.Trim:input_type -> millrace_go_client.v1.TrimRequest
+	46, // 70: millrace_go_client.v1.Queues.Purge:input_type -> millrace_go_client.v1.PurgeRequest
+	48, // 71: millrace_go_client.v1.Queues.Pause:input_type -> millrace_go_client.v1.PauseRequest
+	50, // 72: millrace_go_client.v1.Queues.Cancel:input_type -> millrace_go_client.v1.CancelRequest
+	52, // 73: millrace_go_client.v1.Queues.Retry:input_type -> millrace_go_client.v1.RetryRequest
+	54, // 74: millrace_go_client.v1.Queues.Send:input_type -> millrace_go_client.v1.SendRequest
+	39, // 75: millrace_go_client.v1.Queues.StartRedrive:input_type -> millrace_go_client.v1.StartRedriveRequest
+	42, // 76: millrace_go_client.v1.Queues.ListRedrives:input_type -> millrace_go_client.v1.ListRedrivesRequest
+	44, // 77: millrace_go_client.v1.Queues.CancelRedrive:input_type -> millrace_go_client.v1.CancelRedriveRequest
+	28, // 78: millrace_go_client.v1.Admin.List:output_type -> millrace_go_client.v1.ListResponse
+	34, // 79: millrace_go_client.v1.Admin.Describe:output_type -> millrace_go_client.v1.DescribeResponse
+	7,  // 80: millrace_go_client.v1.Admin.Declare:output_type -> millrace_go_client.v1.DeclareResponse
+	10, // 81: millrace_go_client.v1.Admin.Delete:output_type -> millrace_go_client.v1.DeleteResponse
+	16, // 82: millrace_go_client.v1.Admin.Bind:output_type -> millrace_go_client.v1.BindResponse
+	14, // 83: millrace_go_client.v1.Admin.Route:output_type -> millrace_go_client.v1.RouteResponse
+	24, // 84: millrace_go_client.v1.Admin.Quotas:output_type -> millrace_go_client.v1.QuotasResponse
+	19, // 85: millrace_go_client.v1.Admin.ListConnections:output_type -> millrace_go_client.v1.ListConnectionsResponse
+	22, // 86: millrace_go_client.v1.Admin.CloseConnection:output_type -> millrace_go_client.v1.CloseConnectionResponse
+	3,  // 87: millrace_go_client.v1.Admin.ChangeTopic:output_type -> millrace_go_client.v1.ChangeTopicResponse
+	5,  // 88: millrace_go_client.v1.Admin.Trim:output_type -> millrace_go_client.v1.TrimResponse
+	47, // 89: millrace_go_client.v1.Queues.Purge:output_type -> millrace_go_client.v1.PurgeResponse
+	49, // 90: millrace_go_client.v1.Queues.Pause:output_type -> millrace_go_client.v1.PauseResponse
+	51, // 91: millrace_go_client.v1.Queues.Cancel:output_type -> millrace_go_client.v1.CancelResponse
+	53, // 92: millrace_go_client.v1.Queues.Retry:output_type -> millrace_go_client.v1.RetryResponse
+	55, // 93: millrace_go_client.v1.Queues.Send:output_type -> millrace_go_client.v1.SendResponse
+	40, // 94: millrace_go_client.v1.Queues.StartRedrive:output_type -> millrace_go_client.v1.Redrive
+	43, // 95: millrace_go_client.v1.Queues.ListRedrives:output_type -> millrace_go_client.v1.ListRedrivesResponse
+	45, // 96: millrace_go_client.v1.Queues.CancelRedrive:output_type -> millrace_go_client.v1.CancelRedriveResponse
+	78, // [78:97] is the sub-list for method output_type
+	59, // [59:78] is the sub-list for method input_type
+	59, // [59:59] is the sub-list for extension type_name
+	59, // [59:59] is the sub-list for extension extendee
+	0,  // [0:59] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_admin_proto_init() }
@@ -4420,7 +4456,9 @@ func file_millrace_go_client_v1_admin_proto_init() {
 	}
 	file_millrace_go_client_v1_activity_proto_init()
 	file_millrace_go_client_v1_error_proto_init()
+	file_millrace_go_client_v1_links_proto_init()
 	file_millrace_go_client_v1_message_proto_init()
+	file_millrace_go_client_v1_policies_proto_init()
 	file_millrace_go_client_v1_topology_proto_init()
 	file_millrace_go_client_v1_admin_proto_msgTypes[0].OneofWrappers = []any{}
 	file_millrace_go_client_v1_admin_proto_msgTypes[2].OneofWrappers = []any{

@@ -158,7 +158,9 @@ type ListGroupsRequest struct {
 	PageSize  uint32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Fills in `GroupSummary.topics`.
-	WithTopics    bool `protobuf:"varint,5,opt,name=with_topics,json=withTopics,proto3" json:"with_topics,omitempty"`
+	WithTopics bool `protobuf:"varint,5,opt,name=with_topics,json=withTopics,proto3" json:"with_topics,omitempty"`
+	// Needs feature level 5, and a leader for each shard.
+	Order         ListOrder `protobuf:"varint,6,opt,name=order,proto3,enum=millrace_go_client.v1.ListOrder" json:"order,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -226,6 +228,13 @@ func (x *ListGroupsRequest) GetWithTopics() bool {
 		return x.WithTopics
 	}
 	return false
+}
+
+func (x *ListGroupsRequest) GetOrder() ListOrder {
+	if x != nil {
+		return x.Order
+	}
+	return ListOrder_LIST_ORDER_UNSPECIFIED
 }
 
 type ListGroupsResponse struct {
@@ -1493,7 +1502,7 @@ var File_millrace_go_client_v1_groups_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_groups_proto_rawDesc = "" +
 	"\n" +
-	"\"millrace_go_client/v1/groups.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a\"millrace_go_client/v1/stream.proto\"\xa4\x01\n" +
+	"\"millrace_go_client/v1/groups.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a\"millrace_go_client/v1/stream.proto\"\xdc\x01\n" +
 	"\x11ListGroupsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05topic\x18\x02 \x01(\tR\x05topic\x12\x1b\n" +
@@ -1501,7 +1510,8 @@ const file_millrace_go_client_v1_groups_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x1f\n" +
 	"\vwith_topics\x18\x05 \x01(\bR\n" +
-	"withTopics\"\x95\x01\n" +
+	"withTopics\x126\n" +
+	"\x05order\x18\x06 \x01(\x0e2 .millrace_go_client.v1.ListOrderR\x05order\"\x95\x01\n" +
 	"\x12ListGroupsResponse\x12;\n" +
 	"\x06groups\x18\x01 \x03(\v2#.millrace_go_client.v1.GroupSummaryR\x06groups\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1a\n" +
@@ -1671,46 +1681,48 @@ var file_millrace_go_client_v1_groups_proto_goTypes = []any{
 	(*TransactionSummary)(nil),       // 18: millrace_go_client.v1.TransactionSummary
 	(*AbortTransactionRequest)(nil),  // 19: millrace_go_client.v1.AbortTransactionRequest
 	(*AbortTransactionResponse)(nil), // 20: millrace_go_client.v1.AbortTransactionResponse
-	(*Activity)(nil),                 // 21: millrace_go_client.v1.Activity
-	(*timestamppb.Timestamp)(nil),    // 22: google.protobuf.Timestamp
-	(*Position)(nil),                 // 23: millrace_go_client.v1.Position
-	(*durationpb.Duration)(nil),      // 24: google.protobuf.Duration
+	(ListOrder)(0),                   // 21: millrace_go_client.v1.ListOrder
+	(*Activity)(nil),                 // 22: millrace_go_client.v1.Activity
+	(*timestamppb.Timestamp)(nil),    // 23: google.protobuf.Timestamp
+	(*Position)(nil),                 // 24: millrace_go_client.v1.Position
+	(*durationpb.Duration)(nil),      // 25: google.protobuf.Duration
 }
 var file_millrace_go_client_v1_groups_proto_depIdxs = []int32{
-	4,  // 0: millrace_go_client.v1.ListGroupsResponse.groups:type_name -> millrace_go_client.v1.GroupSummary
-	0,  // 1: millrace_go_client.v1.GroupSummary.state:type_name -> millrace_go_client.v1.GroupSummary.State
-	5,  // 2: millrace_go_client.v1.GroupSummary.topics:type_name -> millrace_go_client.v1.GroupTopic
-	21, // 3: millrace_go_client.v1.GroupSummary.activity:type_name -> millrace_go_client.v1.Activity
-	4,  // 4: millrace_go_client.v1.DescribeGroupResponse.summary:type_name -> millrace_go_client.v1.GroupSummary
-	8,  // 5: millrace_go_client.v1.DescribeGroupResponse.members:type_name -> millrace_go_client.v1.GroupMember
-	10, // 6: millrace_go_client.v1.DescribeGroupResponse.cursors:type_name -> millrace_go_client.v1.GroupCursor
-	9,  // 7: millrace_go_client.v1.GroupMember.assigned:type_name -> millrace_go_client.v1.AssignedPartitions
-	9,  // 8: millrace_go_client.v1.GroupMember.target:type_name -> millrace_go_client.v1.AssignedPartitions
-	22, // 9: millrace_go_client.v1.GroupCursor.committed_at:type_name -> google.protobuf.Timestamp
-	23, // 10: millrace_go_client.v1.ResetGroupRequest.to:type_name -> millrace_go_client.v1.Position
-	13, // 11: millrace_go_client.v1.ResetGroupResponse.cursors:type_name -> millrace_go_client.v1.CursorReset
-	18, // 12: millrace_go_client.v1.ListTransactionsResponse.transactions:type_name -> millrace_go_client.v1.TransactionSummary
-	1,  // 13: millrace_go_client.v1.TransactionSummary.state:type_name -> millrace_go_client.v1.TransactionSummary.State
-	22, // 14: millrace_go_client.v1.TransactionSummary.begun_at:type_name -> google.protobuf.Timestamp
-	24, // 15: millrace_go_client.v1.TransactionSummary.timeout:type_name -> google.protobuf.Duration
-	9,  // 16: millrace_go_client.v1.TransactionSummary.partitions:type_name -> millrace_go_client.v1.AssignedPartitions
-	2,  // 17: millrace_go_client.v1.Groups.List:input_type -> millrace_go_client.v1.ListGroupsRequest
-	6,  // 18: millrace_go_client.v1.Groups.Describe:input_type -> millrace_go_client.v1.DescribeGroupRequest
-	11, // 19: millrace_go_client.v1.Groups.Reset:input_type -> millrace_go_client.v1.ResetGroupRequest
-	14, // 20: millrace_go_client.v1.Groups.Delete:input_type -> millrace_go_client.v1.DeleteGroupRequest
-	16, // 21: millrace_go_client.v1.Transactions.List:input_type -> millrace_go_client.v1.ListTransactionsRequest
-	19, // 22: millrace_go_client.v1.Transactions.Abort:input_type -> millrace_go_client.v1.AbortTransactionRequest
-	3,  // 23: millrace_go_client.v1.Groups.List:output_type -> millrace_go_client.v1.ListGroupsResponse
-	7,  // 24: millrace_go_client.v1.Groups.Describe:output_type -> millrace_go_client.v1.DescribeGroupResponse
-	12, // 25: millrace_go_client.v1.Groups.Reset:output_type -> millrace_go_client.v1.ResetGroupResponse
-	15, // 26: millrace_go_client.v1.Groups.Delete:output_type -> millrace_go_client.v1.DeleteGroupResponse
-	17, // 27: millrace_go_client.v1.Transactions.List:output_type -> millrace_go_client.v1.ListTransactionsResponse
-	20, // 28: millrace_go_client.v1.Transactions.Abort:output_type -> millrace_go_client.v1.AbortTransactionResponse
-	23, // [23:29] is the sub-list for method output_type
-	17, // [17:23] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	21, // 0: millrace_go_client.v1.ListGroupsRequest.order:type_name -> millrace_go_client.v1.ListOrder
+	4,  // 1: millrace_go_client.v1.ListGroupsResponse.groups:type_name -> millrace_go_client.v1.GroupSummary
+	0,  // 2: millrace_go_client.v1.GroupSummary.state:type_name -> millrace_go_client.v1.GroupSummary.State
+	5,  // 3: millrace_go_client.v1.GroupSummary.topics:type_name -> millrace_go_client.v1.GroupTopic
+	22, // 4: millrace_go_client.v1.GroupSummary.activity:type_name -> millrace_go_client.v1.Activity
+	4,  // 5: millrace_go_client.v1.DescribeGroupResponse.summary:type_name -> millrace_go_client.v1.GroupSummary
+	8,  // 6: millrace_go_client.v1.DescribeGroupResponse.members:type_name -> millrace_go_client.v1.GroupMember
+	10, // 7: millrace_go_client.v1.DescribeGroupResponse.cursors:type_name -> millrace_go_client.v1.GroupCursor
+	9,  // 8: millrace_go_client.v1.GroupMember.assigned:type_name -> millrace_go_client.v1.AssignedPartitions
+	9,  // 9: millrace_go_client.v1.GroupMember.target:type_name -> millrace_go_client.v1.AssignedPartitions
+	23, // 10: millrace_go_client.v1.GroupCursor.committed_at:type_name -> google.protobuf.Timestamp
+	24, // 11: millrace_go_client.v1.ResetGroupRequest.to:type_name -> millrace_go_client.v1.Position
+	13, // 12: millrace_go_client.v1.ResetGroupResponse.cursors:type_name -> millrace_go_client.v1.CursorReset
+	18, // 13: millrace_go_client.v1.ListTransactionsResponse.transactions:type_name -> millrace_go_client.v1.TransactionSummary
+	1,  // 14: millrace_go_client.v1.TransactionSummary.state:type_name -> millrace_go_client.v1.TransactionSummary.State
+	23, // 15: millrace_go_client.v1.TransactionSummary.begun_at:type_name -> google.protobuf.Timestamp
+	25, // 16: millrace_go_client.v1.TransactionSummary.timeout:type_name -> google.protobuf.Duration
+	9,  // 17: millrace_go_client.v1.TransactionSummary.partitions:type_name -> millrace_go_client.v1.AssignedPartitions
+	2,  // 18: millrace_go_client.v1.Groups.List:input_type -> millrace_go_client.v1.ListGroupsRequest
+	6,  // 19: millrace_go_client.v1.Groups.Describe:input_type -> millrace_go_client.v1.DescribeGroupRequest
+	11, // 20: millrace_go_client.v1.Groups.Reset:input_type -> millrace_go_client.v1.ResetGroupRequest
+	14, // 21: millrace_go_client.v1.Groups.Delete:input_type -> millrace_go_client.v1.DeleteGroupRequest
+	16, // 22: millrace_go_client.v1.Transactions.List:input_type -> millrace_go_client.v1.ListTransactionsRequest
+	19, // 23: millrace_go_client.v1.Transactions.Abort:input_type -> millrace_go_client.v1.AbortTransactionRequest
+	3,  // 24: millrace_go_client.v1.Groups.List:output_type -> millrace_go_client.v1.ListGroupsResponse
+	7,  // 25: millrace_go_client.v1.Groups.Describe:output_type -> millrace_go_client.v1.DescribeGroupResponse
+	12, // 26: millrace_go_client.v1.Groups.Reset:output_type -> millrace_go_client.v1.ResetGroupResponse
+	15, // 27: millrace_go_client.v1.Groups.Delete:output_type -> millrace_go_client.v1.DeleteGroupResponse
+	17, // 28: millrace_go_client.v1.Transactions.List:output_type -> millrace_go_client.v1.ListTransactionsResponse
+	20, // 29: millrace_go_client.v1.Transactions.Abort:output_type -> millrace_go_client.v1.AbortTransactionResponse
+	24, // [24:30] is the sub-list for method output_type
+	18, // [18:24] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_groups_proto_init() }

@@ -113,8 +113,10 @@ type OverviewResponse struct {
 	Held bool `protobuf:"varint,18,opt,name=held,proto3" json:"held,omitempty"`
 	// Brokers whose access file has an error, so that a revocation may not have taken effect.
 	InvalidAccessFiles uint32 `protobuf:"varint,19,opt,name=invalid_access_files,json=invalidAccessFiles,proto3" json:"invalid_access_files,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// Empty unless the caller may browse all namespaces.
+	Links         []*LinkStatus `protobuf:"bytes,30,rep,name=links,proto3" json:"links,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *OverviewResponse) Reset() {
@@ -278,6 +280,13 @@ func (x *OverviewResponse) GetInvalidAccessFiles() uint32 {
 		return x.InvalidAccessFiles
 	}
 	return 0
+}
+
+func (x *OverviewResponse) GetLinks() []*LinkStatus {
+	if x != nil {
+		return x.Links
+	}
+	return nil
 }
 
 // Sums over queues, topics and groups.
@@ -823,11 +832,11 @@ var File_millrace_go_client_v1_monitor_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_monitor_proto_rawDesc = "" +
 	"\n" +
-	"#millrace_go_client/v1/monitor.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/admin.proto\x1a#millrace_go_client/v1/backups.proto\x1a\"millrace_go_client/v1/groups.proto\"P\n" +
+	"#millrace_go_client/v1/monitor.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/admin.proto\x1a#millrace_go_client/v1/backups.proto\x1a\"millrace_go_client/v1/groups.proto\x1a!millrace_go_client/v1/links.proto\"P\n" +
 	"\x0fOverviewRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1f\n" +
 	"\vobjects_max\x18\x02 \x01(\rR\n" +
-	"objectsMax\"\x82\a\n" +
+	"objectsMax\"\xbb\a\n" +
 	"\x10OverviewResponse\x126\n" +
 	"\x06queues\x18\x01 \x03(\v2\x1e.millrace_go_client.v1.SummaryR\x06queues\x12;\n" +
 	"\x06groups\x18\x02 \x03(\v2#.millrace_go_client.v1.GroupSummaryR\x06groups\x126\n" +
@@ -854,7 +863,8 @@ const file_millrace_go_client_v1_monitor_proto_rawDesc = "" +
 	"cluster_id\x18\x10 \x01(\tR\tclusterId\x12=\n" +
 	"\abackups\x18\x11 \x01(\v2#.millrace_go_client.v1.BackupStatusR\abackups\x12\x12\n" +
 	"\x04held\x18\x12 \x01(\bR\x04held\x120\n" +
-	"\x14invalid_access_files\x18\x13 \x01(\rR\x12invalidAccessFilesB\x0e\n" +
+	"\x14invalid_access_files\x18\x13 \x01(\rR\x12invalidAccessFiles\x127\n" +
+	"\x05links\x18\x1e \x03(\v2!.millrace_go_client.v1.LinkStatusR\x05linksB\x0e\n" +
 	"\f_group_count\"\xf8\x01\n" +
 	"\x06Totals\x122\n" +
 	"\x05rates\x18\x01 \x01(\v2\x1c.millrace_go_client.v1.RatesR\x05rates\x128\n" +
@@ -927,11 +937,12 @@ var file_millrace_go_client_v1_monitor_proto_goTypes = []any{
 	(*Summary)(nil),               // 10: millrace_go_client.v1.Summary
 	(*GroupSummary)(nil),          // 11: millrace_go_client.v1.GroupSummary
 	(*BackupStatus)(nil),          // 12: millrace_go_client.v1.BackupStatus
-	(*Rates)(nil),                 // 13: millrace_go_client.v1.Rates
-	(*History)(nil),               // 14: millrace_go_client.v1.History
-	(Verdict_Kind)(0),             // 15: millrace_go_client.v1.Verdict.Kind
-	(*durationpb.Duration)(nil),   // 16: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 17: google.protobuf.Timestamp
+	(*LinkStatus)(nil),            // 13: millrace_go_client.v1.LinkStatus
+	(*Rates)(nil),                 // 14: millrace_go_client.v1.Rates
+	(*History)(nil),               // 15: millrace_go_client.v1.History
+	(Verdict_Kind)(0),             // 16: millrace_go_client.v1.Verdict.Kind
+	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 18: google.protobuf.Timestamp
 }
 var file_millrace_go_client_v1_monitor_proto_depIdxs = []int32{
 	10, // 0: millrace_go_client.v1.OverviewResponse.queues:type_name -> millrace_go_client.v1.Summary
@@ -942,23 +953,24 @@ var file_millrace_go_client_v1_monitor_proto_depIdxs = []int32{
 	3,  // 5: millrace_go_client.v1.OverviewResponse.verdicts:type_name -> millrace_go_client.v1.VerdictCount
 	4,  // 6: millrace_go_client.v1.OverviewResponse.connections:type_name -> millrace_go_client.v1.ProtocolCount
 	12, // 7: millrace_go_client.v1.OverviewResponse.backups:type_name -> millrace_go_client.v1.BackupStatus
-	13, // 8: millrace_go_client.v1.Totals.rates:type_name -> millrace_go_client.v1.Rates
-	14, // 9: millrace_go_client.v1.Totals.history:type_name -> millrace_go_client.v1.History
-	15, // 10: millrace_go_client.v1.VerdictCount.kind:type_name -> millrace_go_client.v1.Verdict.Kind
-	7,  // 11: millrace_go_client.v1.BrokersResponse.brokers:type_name -> millrace_go_client.v1.BrokerState
-	8,  // 12: millrace_go_client.v1.BrokersResponse.shards:type_name -> millrace_go_client.v1.ShardState
-	9,  // 13: millrace_go_client.v1.BrokerState.figures:type_name -> millrace_go_client.v1.BrokerState.Figures
-	16, // 14: millrace_go_client.v1.BrokerState.Figures.sync_p99:type_name -> google.protobuf.Duration
-	17, // 15: millrace_go_client.v1.BrokerState.Figures.started_at:type_name -> google.protobuf.Timestamp
-	0,  // 16: millrace_go_client.v1.Monitor.Overview:input_type -> millrace_go_client.v1.OverviewRequest
-	5,  // 17: millrace_go_client.v1.Monitor.Brokers:input_type -> millrace_go_client.v1.BrokersRequest
-	1,  // 18: millrace_go_client.v1.Monitor.Overview:output_type -> millrace_go_client.v1.OverviewResponse
-	6,  // 19: millrace_go_client.v1.Monitor.Brokers:output_type -> millrace_go_client.v1.BrokersResponse
-	18, // [18:20] is the sub-list for method output_type
-	16, // [16:18] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	13, // 8: millrace_go_client.v1.OverviewResponse.links:type_name -> millrace_go_client.v1.LinkStatus
+	14, // 9: millrace_go_client.v1.Totals.rates:type_name -> millrace_go_client.v1.Rates
+	15, // 10: millrace_go_client.v1.Totals.history:type_name -> millrace_go_client.v1.History
+	16, // 11: millrace_go_client.v1.VerdictCount.kind:type_name -> millrace_go_client.v1.Verdict.Kind
+	7,  // 12: millrace_go_client.v1.BrokersResponse.brokers:type_name -> millrace_go_client.v1.BrokerState
+	8,  // 13: millrace_go_client.v1.BrokersResponse.shards:type_name -> millrace_go_client.v1.ShardState
+	9,  // 14: millrace_go_client.v1.BrokerState.figures:type_name -> millrace_go_client.v1.BrokerState.Figures
+	17, // 15: millrace_go_client.v1.BrokerState.Figures.sync_p99:type_name -> google.protobuf.Duration
+	18, // 16: millrace_go_client.v1.BrokerState.Figures.started_at:type_name -> google.protobuf.Timestamp
+	0,  // 17: millrace_go_client.v1.Monitor.Overview:input_type -> millrace_go_client.v1.OverviewRequest
+	5,  // 18: millrace_go_client.v1.Monitor.Brokers:input_type -> millrace_go_client.v1.BrokersRequest
+	1,  // 19: millrace_go_client.v1.Monitor.Overview:output_type -> millrace_go_client.v1.OverviewResponse
+	6,  // 20: millrace_go_client.v1.Monitor.Brokers:output_type -> millrace_go_client.v1.BrokersResponse
+	19, // [19:21] is the sub-list for method output_type
+	17, // [17:19] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_monitor_proto_init() }
@@ -970,6 +982,7 @@ func file_millrace_go_client_v1_monitor_proto_init() {
 	file_millrace_go_client_v1_admin_proto_init()
 	file_millrace_go_client_v1_backups_proto_init()
 	file_millrace_go_client_v1_groups_proto_init()
+	file_millrace_go_client_v1_links_proto_init()
 	file_millrace_go_client_v1_monitor_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
