@@ -122,14 +122,9 @@ pub(super) fn objects<'a>(objects: impl IntoIterator<Item = &'a LinkedObject>) -
 
 fn add_risk(fields: &mut FieldTable, link: &LinkStatus) {
     let (lag, known) = (span(link.lag), link.lag_messages);
-    // The lag of a new link counts from its creation, not from the oldest message.
-    let backlog = match link.rounds {
-        0 => ", and older ones if the first copy still runs",
-        _ => "",
-    };
     fields.add(
         "Lost if forced",
-        format!("messages of the last {lag}{backlog}; {known} are known"),
+        format!("messages of the last {lag}; {known} are known"),
     );
     fields.add(
         "Repeated if forced",
