@@ -158,7 +158,7 @@ export class Commit {
     };
     this.#setAge();
     // The leader of the first input gets the commit.
-    const [lease, turn] = [this.#leases[0], this.#turns[0]];
+    const [lease, turn] = [this.#leases.at(0), this.#turns.at(0)];
     const address = lease?.address ?? turn?.open.address;
     const partition = lease ? 0 : request.cursors?.cursors?.[0]?.partition;
     try {

@@ -211,8 +211,7 @@ final class TopicReader implements Stream.Listener<Protocol.SubscribeReply> {
   }
 
   static void logGap(String address, int partition, Protocol.OffsetRange missing) {
-    String text =
-        "retention or a restore removed unread messages of {0}: partition {1}, {2}..{3}";
+    String text = "retention or a restore removed unread messages of {0}: partition {1}, {2}..{3}";
     Connection.LOG.log(Logger.Level.WARNING, text, address, partition, missing.first, missing.end);
   }
 
