@@ -23,7 +23,7 @@ const LICENCES: [&str; 9] = [
 const REGISTRY: &str = "registry+https://github.com/rust-lang/crates.io-index";
 
 /// Crates of which other crates need different versions.
-const SEVERAL_VERSIONS: [&str; 21] = [
+const SEVERAL_VERSIONS: [&str; 23] = [
     "base64",
     "bit-vec",
     "bitflags",
@@ -34,11 +34,13 @@ const SEVERAL_VERSIONS: [&str; 21] = [
     "embedded-io",
     "getrandom",
     "hashbrown",
+    "heck",
     "itertools",
     "jiff",
     "jiff-core",
     "md-5",
     "ordered-float",
+    "prettyplease",
     "rand",
     "rand_core",
     "syn",

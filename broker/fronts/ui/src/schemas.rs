@@ -59,7 +59,7 @@ pub(crate) struct Schemas {
 
 /// A schema that is ready for use.
 enum Codec {
-    Avro(serde_avro_fast::Schema),
+    Avro(Vec<apache_avro::Schema>),
     Protobuf(prost_reflect::FileDescriptor),
     Json,
 }

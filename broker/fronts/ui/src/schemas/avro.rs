@@ -1,175 +1,105 @@
 //! Writes Avro as plain JSON: a union is its value, and bytes are in base64.
 
-use std::fmt;
-use std::io::{BufRead as _, Write as _};
+use std::collections::{BTreeMap, BTreeSet};
 
+use apache_avro::reader::datum::GenericDatumReader;
+use apache_avro::schema::{NamesRef, ResolvedSchema};
+use apache_avro::types::Value as Datum;
+use apache_avro::{BigDecimal, Schema, util};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde::Serialize;
-use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
-use serde_avro_fast::Schema;
-use serde_avro_fast::de::read::SliceRead;
-use serde_avro_fast::de::{DeserializerConfig, DeserializerState};
-use serde_avro_fast::schema::{RegularType, SchemaMut};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::json::JsonText;
 use super::registry::SchemaSources;
 use super::{DEPTH_MAX, check_name, words};
 
-/// Upper bound for the fields of all records, each with those of the records directly inside it.
-const FIELDS_MAX: usize = 1_000_000;
+/// Upper bound for a decoded value in memory. A few bytes of data can stand for any amount.
+const MEMORY_BYTES_MAX: usize = 8 << 20;
 
-/// Writes the value that it visits, with a separator before it.
-struct Transcriber<'a>(&'a mut JsonText, &'static str);
-
-/// The parser looks for records that contain themselves, in a time that can double with each
-/// record. So it gets every field wrapped in an array, and the real ones after `check_nesting`.
-pub(super) fn compile(sources: &SchemaSources) -> Result<Schema, String> {
-    let prepared = |text: &String| {
-        let mut schema: Value = serde_json::from_str(text).map_err(words)?;
-        prepare(&mut schema).map(|()| schema.to_string())
-    };
-    let references: Result<Vec<_>, _> = sources.references.values().map(prepared).collect();
-    let mut references = references?;
+/// Returns the schemas in an order in which each needs only earlier ones. The main one is last.
+pub(super) fn compile(sources: &SchemaSources) -> Result<Vec<Schema>, String> {
+    // The library keeps both limits for the whole process.
+    util::max_allocation_bytes(MEMORY_BYTES_MAX);
+    util::max_decode_recursion_depth(DEPTH_MAX);
     // One text can define several of the names.
-    references.sort_unstable();
-    references.dedup();
-    let mut schema =
-        SchemaMut::from_schemata(&prepared(&sources.main)?, references).map_err(words)?;
-    let wrapped = schema.nodes().to_vec();
-    for node in schema.nodes_mut() {
-        if let RegularType::Record(record) = &mut node.type_ {
-            for field in &mut record.fields {
-                if let RegularType::Array(array) = &wrapped[field.type_.idx()].type_ {
-                    field.type_ = array.items;
-                }
-            }
-        }
+    let references: BTreeSet<&String> = sources.references.values().collect();
+    for text in references.iter().chain([&&sources.main]) {
+        check_names(&serde_json::from_str(text).map_err(words)?)?;
     }
-    check_nesting(&schema)?;
-    schema.freeze().map_err(words)
+    let (main, mut open) = Schema::parse_str_with_list(&sources.main, references).map_err(words)?;
+    let mut ordered = Vec::new();
+    while !open.is_empty() {
+        let known = ResolvedSchema::new_with_schemata(ordered.iter().collect()).map_err(words)?;
+        let is_ready = |it: &Schema| {
+            ResolvedSchema::new_with_known_schemata(vec![it], None, known.get_names()).is_ok()
+        };
+        // If none is ready, the next resolution says why.
+        let next = open.iter().position(is_ready).unwrap_or(0);
+        ordered.push(open.swap_remove(next));
+    }
+    ordered.push(main);
+    Ok(ordered)
 }
 
-pub(super) fn decode(schema: &Schema, data: &[u8], out: &mut JsonText) -> Result<(), String> {
-    let mut config = DeserializerConfig::new(schema);
-    config.allowed_depth = DEPTH_MAX;
-    let mut state = DeserializerState::with_config(SliceRead::new(data), config);
-    Transcriber(out, "")
-        .deserialize(state.deserializer())
-        .map_err(words)?;
-    match state.into_reader().fill_buf().map_err(words)?.len() {
-        0 => Ok(()),
+pub(super) fn decode(all: &[Schema], mut data: &[u8], out: &mut JsonText) -> Result<(), String> {
+    let main = all.last().ok_or("there is no schema")?;
+    let resolved = ResolvedSchema::new_with_schemata(all.iter().collect()).map_err(words)?;
+    let reader = GenericDatumReader::builder(main).resolved_writer_schemata(resolved.clone());
+    let datum = reader.build().and_then(|it| it.read_value(&mut data));
+    let json = plain(datum.map_err(words)?, main, resolved.get_names())?;
+    match data.len() {
+        0 => serde_json::to_writer(out, &json).map_err(words),
         left => Err(format!("bytes are left over: {left}")),
     }
 }
 
-fn check_nesting(schema: &SchemaMut) -> Result<(), String> {
-    let (nodes, mut fields) = (schema.nodes(), 0);
-    let mut open: Vec<usize> = (0..nodes.len()).collect();
-    while let Some(at) = open.pop() {
-        if let RegularType::Record(record) = &nodes[at].type_ {
-            open.extend(record.fields.iter().map(|field| field.type_.idx()));
-            fields += record.fields.len();
-        }
-        if fields > FIELDS_MAX {
-            return Err(format!("its records nest more than {FIELDS_MAX} fields"));
-        }
-    }
-    Ok(())
-}
-
-fn prepare(schema: &mut Value) -> Result<(), String> {
-    let object = match schema {
-        Value::Array(variants) => return variants.iter_mut().try_for_each(prepare),
-        Value::Object(object) => object,
-        _ => return Ok(()),
-    };
-    if object.contains_key("precision") {
-        // Avro has this default for a decimal, and the parser does not.
-        object.entry("scale").or_insert(json!(0));
-    }
-    for (key, value) in object {
-        match (key.as_str(), value) {
-            ("name" | "namespace", Value::String(name)) => check_name(name.len())?,
-            ("items" | "values", inner) => prepare(inner)?,
-            ("fields", Value::Array(fields)) => {
-                for field in fields {
-                    let inner = field.get_mut("type").ok_or("a field has no type")?;
-                    prepare(inner)?;
-                    *inner = json!({ "type": "array", "items": inner.take() });
-                }
-            }
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
-impl Transcriber<'_> {
-    fn mark<E: Error>(&mut self, mark: &str) -> Result<(), E> {
-        self.0.write_all(mark.as_bytes()).map_err(E::custom)
-    }
-
-    fn value<E: Error>(self, value: impl Serialize) -> Result<(), E> {
-        serde_json::to_writer(self.0, &value).map_err(E::custom)
+fn check_names(schema: &Value) -> Result<(), String> {
+    match schema {
+        Value::Array(items) => items.iter().try_for_each(check_names),
+        Value::Object(object) => object
+            .iter()
+            .try_for_each(|it| match (it.0.as_str(), it.1) {
+                ("name" | "namespace", Value::String(name)) => check_name(name.len()),
+                (_, inner) => check_names(inner),
+            }),
+        _ => Ok(()),
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Transcriber<'_> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'de>>(mut self, data: D) -> Result<(), D::Error> {
-        self.mark::<D::Error>(self.1)?;
-        data.deserialize_any(self)
-    }
-}
-
-/// Methods of a visitor, each with the JSON for its value.
-macro_rules! scalars {
-    ($($method:ident($($name:ident: $kind:ty)?) => $json:expr;)*) => {
-        $(fn $method<E: Error>(self $(, $name: $kind)?) -> Result<(), E> { self.value($json) })*
-    };
-}
-
-impl<'de> Visitor<'de> for Transcriber<'_> {
-    type Value = ();
-
-    fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str("any value")
-    }
-
-    scalars! {
-        visit_unit() => Value::Null;
-        visit_bool(it: bool) => it;
-        visit_i64(it: i64) => it;
-        visit_u64(it: u64) => it;
-        visit_f32(it: f32) => float(format!("{it:?}"));
-        visit_f64(it: f64) => float(format!("{it:?}"));
-        visit_str(it: &str) => it;
-        visit_bytes(it: &[u8]) => STANDARD.encode(it);
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<(), A::Error> {
-        self.mark::<A::Error>("[")?;
-        let mut comma = "";
-        while items
-            .next_element_seed(Transcriber(self.0, comma))?
-            .is_some()
-        {
-            comma = ",";
+/// The library's own JSON has decimals without their scale, and bytes as lists of numbers.
+fn plain(datum: Datum, schema: &Schema, names: &NamesRef<'_>) -> Result<Value, String> {
+    match (datum, schema) {
+        (datum, Schema::Ref { name }) => plain(
+            datum,
+            names.get(name).ok_or("a name is not defined")?,
+            names,
+        ),
+        (Datum::Union(index, inner), Schema::Union(union)) => {
+            plain(*inner, &union.variants()[index as usize], names)
         }
-        self.mark("]")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(mut self, mut fields: A) -> Result<(), A::Error> {
-        self.mark::<A::Error>("{")?;
-        let mut comma = "";
-        while fields.next_key_seed(Transcriber(self.0, comma))?.is_some() {
-            fields.next_value_seed(Transcriber(self.0, ":"))?;
-            comma = ",";
+        (Datum::Array(items), Schema::Array(array)) => {
+            let items = items.into_iter();
+            items.map(|it| plain(it, &array.items, names)).collect()
         }
-        self.mark("}")
+        (Datum::Map(entries), Schema::Map(map)) => {
+            let entry = |(key, value)| Ok((key, plain(value, &map.types, names)?));
+            BTreeMap::from_iter(entries)
+                .into_iter()
+                .map(entry)
+                .collect()
+        }
+        (Datum::Record(values), Schema::Record(record)) => (values.into_iter().zip(&record.fields))
+            .map(|((name, value), field)| Ok((name, plain(value, &field.schema, names)?)))
+            .collect(),
+        (Datum::Decimal(digits), Schema::Decimal(decimal)) => {
+            let scale = i64::try_from(decimal.scale).map_err(words)?;
+            Ok(BigDecimal::new(digits.into(), scale).to_string().into())
+        }
+        (Datum::Bytes(bytes) | Datum::Fixed(_, bytes), _) => Ok(STANDARD.encode(bytes).into()),
+        (Datum::Float(it), _) => Ok(float(format!("{it:?}"))),
+        (Datum::Double(it), _) => Ok(float(format!("{it:?}"))),
+        (other, _) => other.try_into().map_err(words),
     }
 }
 

@@ -32,16 +32,20 @@ async fn avro_becomes_plain_json_and_only_whole_data_does() {
         json!(["null", "shop.Item"]),
         json!({ "type": "array", "items": "long" }),
         json!({ "type": "map", "values": "boolean" }),
-        json!({ "type": "bytes", "logicalType": "decimal", "precision": 4 }),
+        json!({ "type": "bytes", "logicalType": "decimal", "precision": 4, "scale": 1 }),
         json!("bytes"),
         json!("float"),
         json!("float"),
     ];
     let order = record("Order", &types).to_string();
-    let item = record("shop.Item", &[json!("string")]).to_string();
+    let item = record("shop.Item", &[json!("Name")]).to_string();
+    let name = record("shop.Name", &[json!("string")]).to_string();
     let data = b"\x02\x02\"\x04\x02\x03\0\x02\x02k\x01\0\x02\x07\x02\xff\xcd\xcc\xcc=\0\0\xc0\x7f";
-    let json = r#"{"a":{"a":"\""},"b":[1,-2],"c":{"k":true},"d":"7","e":"/w==","f":0.1,"g":"NaN"}"#;
-    let references = [("shop.Item", item.as_str())];
+    let json = concat!(
+        r#"{"a":{"a":{"a":"\""}},"b":[1,-2],"c":{"k":true},"#,
+        r#""d":"0.7","e":"/w==","f":0.1,"g":"NaN"}"#
+    );
+    let references = [("shop.Item", item.as_str()), ("shop.Name", name.as_str())];
     assert_eq!(decoded("AVRO", &order, &references, data).await, json);
     let longer = [&data[..], b"x"].concat();
     for end in (0..data.len()).chain([longer.len()]) {
@@ -57,38 +61,19 @@ async fn avro_becomes_plain_json_and_only_whole_data_does() {
 
 #[tokio::test]
 async fn avro_that_stands_for_endless_work_ends_at_a_limit() {
-    let chain = |length: usize, width: usize| {
-        let link = |at: usize| {
-            record(
-                &format!("r{at}"),
-                &vec![json!(format!("r{}", at + 1)); width],
-            )
-        };
-        let last = record(&format!("r{length}"), &[]);
-        json!((0..length).map(link).chain([last]).collect::<Vec<_>>()).to_string()
+    // Each record has two of the next one, the second by its name.
+    let doubling = |levels: usize| {
+        let outer = |inner, at| record(&format!("r{}", at + 1), &[inner, json!(format!("r{at}"))]);
+        (0..levels).fold(record("r0", &[]), outer).to_string()
     };
-    assert_eq!(
-        decoded("AVRO", &chain(16, 2), &[], b"\0").await.len(),
-        64 << 10
-    );
-    let nulls = r#"{"type":"array","items":"null"}"#;
-    assert_eq!(
-        decoded("AVRO", nulls, &[], b"\xfe\xff\xff\x7f").await.len(),
-        64 << 10
-    );
-    let optional = |at: usize| {
-        record(
-            &format!("r{at}"),
-            &[json!([format!("r{}", (at + 1) % 5_000)])],
-        )
-    };
-    let ring = json!((0..5_000).map(optional).collect::<Vec<_>>()).to_string();
+    let cut = decoded("AVRO", &doubling(13), &[], b"").await;
+    assert_eq!(cut.len(), 64 << 10);
     for (schema, wanted) in [
-        (ring, "recursi"),
-        (chain(60, 2), "1000000 fields"),
-        (record("a", &[json!("a")]).to_string(), "1000000 fields"),
+        (doubling(30), "8388608"),
+        (r#"{"type":"array","items":"null"}"#.to_owned(), "8388608"),
+        (record("a", &[json!("a")]).to_string(), "recursi"),
     ] {
-        let text = decoded("AVRO", &schema, &[], &[0; 100]).await;
+        let text = decoded("AVRO", &schema, &[], b"\xfe\xff\xff\x7f").await;
         assert!(text.contains(wanted), "{text}");
     }
     let long = record(&"a".repeat(600), &[]).to_string();
