@@ -40,12 +40,12 @@ const SEVERAL_VERSIONS: [&str; 23] = [
     "jiff-core",
     "md-5",
     "ordered-float",
-    "prettyplease",
     "rand",
     "rand_core",
     "syn",
     "thiserror",
     "thiserror-impl",
+    "unicode-width",
     "untrusted",
 ];
 

@@ -56,7 +56,7 @@ pub struct ProgressPage {
     pub source: SourceMark,
     /// The offsets that the page describes.
     pub offsets: Range<Offset>,
-    /// Those with unsettled messages, in ascending order.
+    /// Ranges with unsettled messages, in ascending order.
     pub alive: Vec<Range<Offset>>,
     /// In ascending order.
     pub failed: Vec<FailedMessage>,
@@ -69,7 +69,7 @@ pub struct ProgressPage {
 /// A message that has failed, or that a consumer has put off.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedMessage {
-    /// Its offset.
+    /// Position of the message in its queue.
     pub offset: Offset,
     /// Number of failed deliveries.
     pub attempts: u32,

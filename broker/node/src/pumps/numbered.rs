@@ -15,7 +15,7 @@ use super::{PumpEnd, Pumps, STEP_BYTES_MAX};
 use crate::node::Node;
 
 /// The number of the first message that a target does not have, and the reason.
-pub(super) type Halt = (u64, PumpEnd);
+pub(super) type PumpHalt = (u64, PumpEnd);
 
 /// What a target has to know about a published message.
 pub(super) struct MessageFacts {
@@ -32,7 +32,7 @@ pub(super) async fn send(
     source: LogId,
     mut messages: &[(u64, Bytes)],
     facts: &[MessageFacts],
-) -> Result<(), Halt> {
+) -> Result<(), PumpHalt> {
     // A message that is a duplicate has to begin a batch.
     let mut duplicate = None;
     while let Some(&(first, _)) = messages.first() {

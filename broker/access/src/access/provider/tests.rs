@@ -1,3 +1,5 @@
+//! Tokens and keys of an OpenID Connect provider.
+
 use millrace_crds::access::{AccessFile, Author};
 use serde_json::json;
 

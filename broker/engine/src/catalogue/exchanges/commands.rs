@@ -128,7 +128,7 @@ impl Catalogue {
         Ok(self.change_for_client(now, |change| change.rebound(unbound)))
     }
 
-    /// Those bindings of a link's source whose exchanges this cluster has.
+    /// The bindings of a link's source whose exchanges this cluster has.
     pub(in super::super) fn check_followed_routes<'a>(
         &self,
         all: &'a [Arc<ExchangeBinding>],

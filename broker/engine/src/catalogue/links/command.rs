@@ -95,7 +95,7 @@ pub enum LinkCommand {
     Follow {
         /// Name of the link.
         name: String,
-        /// Its epoch.
+        /// The command is refused if the link is in another epoch.
         epoch: u64,
         /// From the source's `Topology::source_object`.
         object: Box<SourceObject>,

@@ -35,7 +35,7 @@ pub struct SourceObject {
     pub role: LinkRole,
     /// The bindings to stored topics that clients have made.
     bindings: Vec<DeclaredBinding>,
-    /// Those from exchanges.
+    /// Bindings from exchanges.
     routes: Vec<Arc<ExchangeBinding>>,
     history: History,
     barred: Bars,

@@ -15,7 +15,7 @@ use millrace_engine::outbox::{
 use millrace_storage::records::push_record;
 use millrace_types::{LogId, ShardId};
 
-use super::super::numbered::{self, Halt};
+use super::super::numbered::{self, PumpHalt};
 use super::super::{PumpEnd, Pumps};
 use super::{Outbox, order, recall};
 use crate::node::Node;
@@ -32,7 +32,7 @@ pub(super) async fn offer(
     (home, log): (ShardId, LogId),
     outbox: &Outbox,
     mut letters: Vec<(u64, Bytes)>,
-) -> Result<Option<Lacking>, Halt> {
+) -> Result<Option<Lacking>, PumpHalt> {
     let (Some(&(first, _)), Some(&(last, _))) = (letters.first(), letters.last()) else {
         return Ok(None);
     };

@@ -22,7 +22,7 @@ use prost::Message as _;
 
 use super::super::death_counts::{for_routing, is_cycle};
 use super::super::delayed::delayed_record;
-use super::super::numbered::{self, Halt};
+use super::super::numbered::{self, PumpHalt};
 use super::super::{Job, PumpEnd, Pumps, STEP_BYTES_MAX, message};
 use super::{Outbox, handover};
 use crate::catalogue::view::{CatalogueView, Object};
@@ -240,7 +240,7 @@ async fn to_listeners(
     view: &CatalogueView,
     letters: &mut [Letter],
     end: u64,
-) -> Result<(), Halt> {
+) -> Result<(), PumpHalt> {
     let mut confirms = Vec::new();
     for letter in letters {
         if letter.number < end
@@ -264,7 +264,7 @@ async fn to_delay(
     exchange: &Address,
     outbox: &Outbox,
     letters: &[&Letter],
-) -> Result<(), Halt> {
+) -> Result<(), PumpHalt> {
     Pumps::wait_for_room(node, outbox.shard).await;
     let mut started = Vec::new();
     for letter in letters {
@@ -290,7 +290,7 @@ async fn all_to_topic(
     topic: &Object<'_>,
     outbox: &Outbox,
     letters: &[&Letter],
-) -> Result<(), Halt> {
+) -> Result<(), PumpHalt> {
     for letter in letters {
         let sent = to_topic(node, topic, outbox, letter).await;
         sent.map_err(|why| (letter.number, why))?;
