@@ -26,6 +26,7 @@ fn every_reason_has_a_health() {
         "Held",
         "Copying",
         "Promoted",
+        "InForce",
     ];
     let chosen = ["Paused", "RestartPending", "AwaitingWindow"];
     let mut lines = Vec::new();
