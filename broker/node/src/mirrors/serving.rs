@@ -9,15 +9,15 @@ use futures::future::try_join_all;
 use millrace_engine::catalogue::{LinkCommand, Topology, link_matches};
 use millrace_engine::group::GroupName;
 use millrace_engine::mirror::Demotion;
-use millrace_engine::transaction::Ticket;
 use millrace_types::{Address, CLUSTER_ID_BYTES_MAX, ErrorCode, Refusal, ShardId};
 use serde::de::DeserializeOwned;
 
 use super::wire::{
     FlushFor, GroupPage, LogChunk, LogPosition, NAMES_MAX, NamedLogs, ObjectPage, OfferedObject,
-    PAGE_BYTES, ShardCall, SourceCall, SourceRequest, decode, encode, encoded_bytes,
+    PAGE_BYTES, ShardCall, SourceCall, SourceRequest, UnfinishedWork, decode, encode,
+    encoded_bytes,
 };
-use super::{LinkRight, LinkRights, NEEDS, invalid};
+use super::{LinkRight, LinkRights, NEEDS, invalid, not_yet};
 use crate::Broker;
 
 /// The usual size of a frame of a pull that has a backlog. One large message exceeds it.
@@ -120,7 +120,9 @@ impl Broker {
             SourceCall::Groups(shard, after) => {
                 encode(&self.offer_groups(patterns, (shard, after), rights).await?)
             }
-            SourceCall::Flush(purpose) => encode(&self.flush_for_link(patterns, purpose).await?),
+            SourceCall::Flush(purpose) => {
+                encode(&self.flush_for_link(patterns, purpose, rights).await?)
+            }
             SourceCall::Demote(addresses, stage) => {
                 check_count(addresses.len())?;
                 check_manages(&addresses, rights).await?;
@@ -328,21 +330,48 @@ impl Broker {
         Ok(all)
     }
 
-    async fn flush_for_link(&self, patterns: &[String], purpose: FlushFor) -> Result<u64, Refusal> {
-        let mut flushes = Vec::new();
-        for shard in 1..=self.node.data_shards() {
+    async fn flush_for_link(
+        &self,
+        patterns: &[String],
+        purpose: FlushFor,
+        rights: &dyn LinkRights,
+    ) -> Result<u64, Refusal> {
+        let (node, mut flushes, mut open) = (&self.node, Vec::new(), BTreeMap::new());
+        for shard in 1..=node.data_shards() {
             let call = ShardCall::Flush(patterns.to_vec(), purpose);
-            flushes.push(
-                self.node
-                    .mirror_call::<Vec<Ticket>>(ShardId::new(shard), call),
-            );
+            flushes.push(node.mirror_call::<UnfinishedWork>(ShardId::new(shard), call));
         }
-        let open = BTreeSet::from_iter(try_join_all(flushes).await?.concat());
-        for ticket in open {
+        for work in try_join_all(flushes).await? {
+            for exchange in work.delaying {
+                if rights.has(LinkRight::Browse(exchange)).await? {
+                    return Err(not_yet(
+                        "an exchange of the link holds delayed messages, which are not copied; \
+                         wait until they are due, or force the promotion",
+                    ));
+                }
+            }
+            open.extend(work.open);
+        }
+        let (view, mut aborted) = (node.current_view().await?, BTreeSet::new());
+        if open.is_empty() {
+            return Ok(view.revision());
+        }
+        for addresses in self.demoted(patterns).await?.into_values() {
+            for address in addresses {
+                for (_, log) in view.topology()?.logs(&address) {
+                    if let Some(tickets) = open.remove(&log)
+                        && rights.has(LinkRight::Manage(address.clone())).await?
+                    {
+                        aborted.extend(tickets);
+                    }
+                }
+            }
+        }
+        for ticket in aborted {
             // One that has committed finishes by itself. The receiver waits for both kinds.
             self.abort_transaction(ticket).await.ok();
         }
-        Ok(self.node.current_view().await?.revision())
+        Ok(view.revision())
     }
 }
 

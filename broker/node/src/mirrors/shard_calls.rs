@@ -10,15 +10,13 @@ use millrace_engine::Shard;
 use millrace_engine::catalogue::link_matches;
 use millrace_engine::group::{GroupCursors, GroupName};
 use millrace_engine::mirror::{Demotion, MirrorFacts};
-use millrace_engine::transaction::Ticket;
 use millrace_types::{LogId, Refusal, ShardId, Wall, mutant};
 use prost::Message as _;
 use serde::de::DeserializeOwned;
 
-use super::not_yet;
 use super::wire::{
-    FlushFor, GroupPage, LogPosition, PAGE_BYTES, QueuePage, ShardCall, decode, encode,
-    encoded_bytes,
+    FlushFor, GroupPage, LogPosition, PAGE_BYTES, QueuePage, ShardCall, UnfinishedWork, decode,
+    encode, encoded_bytes,
 };
 use crate::node::Node;
 use crate::peers::calls::Question;
@@ -87,10 +85,10 @@ impl Node {
                     self.limited(FLUSH_WITHIN, &late, self.flush_lanes(shard, &patterns))
                         .await?;
                     encode(&match purpose {
-                        FlushFor::Pass => Vec::new(),
+                        FlushFor::Pass => UnfinishedWork::default(),
                         FlushFor::Promotion => {
                             self.ask(shard, move |it| unfinished(it, &patterns, now))
-                                .await??
+                                .await?
                         }
                     })
                 }
@@ -200,22 +198,15 @@ fn pages(shard: &Shard, queues: &[LogPosition], now: Wall) -> Vec<QueuePage> {
     pages
 }
 
-/// The transactions that are open in sealed partitions.
-fn unfinished(shard: &Shard, patterns: &[String], now: Wall) -> Result<Vec<Ticket>, Refusal> {
-    if shard
-        .delays()
-        .exchanges()
-        .any(|it| link_matches(patterns, it.0))
-    {
-        return Err(not_yet(
-            "an exchange of the link holds delayed messages, which are not copied; wait until \
-             they are due, or force the promotion",
-        ));
-    }
+fn unfinished(shard: &Shard, patterns: &[String], now: Wall) -> UnfinishedWork {
+    let exchanges = shard.delays().exchanges().map(|it| it.0);
+    let delaying = exchanges.filter(|it| link_matches(patterns, it));
     let open = shard.partitions().filter(|it| it.stable_end() < it.end());
     let is_sealed = |it: MirrorFacts| it.role.has_reached(Demotion::Sealed);
     let sealed = open.filter(|it| shard.mirror_facts(it.log(), now).is_some_and(is_sealed));
-    Ok(sealed
-        .flat_map(|it| it.open_transactions().into_keys())
-        .collect())
+    let open = sealed.map(|it| (it.log(), it.open_transactions().into_keys().collect()));
+    UnfinishedWork {
+        delaying: delaying.cloned().collect(),
+        open: open.collect(),
+    }
 }

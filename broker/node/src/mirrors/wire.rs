@@ -5,6 +5,7 @@ use bytes::Bytes;
 use millrace_engine::catalogue::SourceObject;
 use millrace_engine::group::{GroupCursors, GroupName};
 use millrace_engine::mirror::{Demotion, MirrorAppend, ProgressPage};
+use millrace_engine::transaction::Ticket;
 use millrace_types::{Address, LogId, Offset, Refusal, ShardId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -53,7 +54,7 @@ pub(crate) enum ShardCall {
     Facts(Vec<LogId>),
     Progress(Vec<LogPosition>),
     Groups(Vec<String>, Option<GroupName>),
-    /// Reply: the `Ticket`s of the transactions that are open in sealed partitions.
+    /// Reply: `UnfinishedWork`.
     Flush(Vec<String>, FlushFor),
     /// About this many bytes. Reply: a `LogChunk` for each log with news; none after a second.
     Read(Vec<LogPosition>, u64),
@@ -66,6 +67,15 @@ pub(crate) enum FlushFor {
     Pass,
     /// Also aborts the transactions in sealed partitions, and is refused while exchanges delay.
     Promotion,
+}
+
+/// The work in a shard of the source that holds up a planned promotion.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct UnfinishedWork {
+    /// The link's exchanges with delayed messages.
+    pub(super) delaying: Vec<Address>,
+    /// The transactions that are open in sealed partitions.
+    pub(super) open: Vec<(LogId, Vec<Ticket>)>,
 }
 
 /// Logs of one shard of the source, with the objects for which permissions are checked.
