@@ -7,15 +7,7 @@ import { createServer, request } from "node:http";
 
 import kafkajs from "kafkajs";
 
-import {
-  closeTab,
-  eventually,
-  heading,
-  millrace,
-  newTab,
-  queuePage,
-  settings,
-} from "./browser.js";
+import { closeTab, eventually, heading, millrace, newTab, queuePage, settings } from "./browser.js";
 import { SECRET, TestProvider } from "./provider.js";
 import { inspect } from "./tour.js";
 
@@ -94,7 +86,7 @@ export async function startProvider() {
 }
 
 /** Opens the queue `billing` in a new tab, by way of the provider. */
-async function signOn(user, atProvider = () => {}) {
+async function signOn(user, atProvider = () => undefined) {
   const page = await tab();
   assert.equal((await page.goto(home + queuePage("billing"))).status(), 401);
   await follow(page, "Single sign-on");

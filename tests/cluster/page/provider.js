@@ -40,7 +40,7 @@ export class TestProvider {
   /** Signs with a new key from now on, and withdraws the old one. */
   async rotateKey() {
     // The provider's notices would get between the driver's replies.
-    console.info = () => {};
+    console.info = () => undefined;
     const { Provider } = await import("oidc-provider");
     const { privateKey } = generateKeyPairSync("rsa", { modulusLength: 2048 });
     const provider = new Provider(this.issuer, configuration(privateKey, this.redirectUrl));
