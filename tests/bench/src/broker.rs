@@ -186,7 +186,8 @@ mod tests {
         assert!(scripts.len() > 1);
         for script in scripts {
             let text = fs::read_to_string(&script).unwrap();
-            assert!(text.contains(&setting), "{}", script.display());
+            let has_it = text.contains(&setting) || text.contains("*run.AS_IN_IMAGE");
+            assert!(has_it, "{}", script.display());
         }
     }
 }
