@@ -146,7 +146,7 @@ def no_declaration_takes_the_messages_of_a_stream() -> None:
     command = [MILLRACE, "declare", "queue/log", "--server", URL]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert "a stream has this name" in done.stderr, done.stderr
-    with refused(channel, 406, "is reserved") as other:
+    with refused(channel, 406, "queue 'log--stream' in vhost '/' is not created") as other:
         other.queue_declare("log--stream", durable=True, arguments=stream)
 
 

@@ -154,7 +154,7 @@ fn definitions_kept(world: &mut World) -> Result<Verdict> {
         .iter()
         .filter(|object| object["kind"] == "CustomResourceDefinition")
         .collect();
-    ensure!(definitions.len() == 4, "{} definitions", definitions.len());
+    ensure!(definitions.len() == 6, "{} definitions", definitions.len());
     for definition in definitions {
         let metadata = &definition["metadata"];
         ensure!(
