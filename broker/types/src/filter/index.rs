@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
+use core::mem;
 use core::str::Split;
 
 use super::{FilterWord, SubjectFilter};
@@ -15,8 +16,64 @@ pub struct FilterIndex<T> {
     /// The values of the filters whose next word is `Rest`.
     rest: BTreeSet<T>,
     one: Option<Box<Self>>,
-    /// Boxed, because most maps have one entry, and a map reserves memory for eleven.
-    texts: BTreeMap<Box<str>, Box<Self>>,
+    texts: Branches<T>,
+}
+
+/// The levels below one level, by their words. Most have one, and a map reserves memory for eleven.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Branches<T> {
+    One(Box<str>, Box<FilterIndex<T>>),
+    /// Never has exactly one entry.
+    Map(BTreeMap<Box<str>, Box<FilterIndex<T>>>),
+}
+
+impl<T> Branches<T> {
+    const fn new() -> Self {
+        Self::Map(BTreeMap::new())
+    }
+
+    fn is_empty(&self) -> bool {
+        matches!(self, Self::Map(map) if map.is_empty())
+    }
+
+    fn get(&self, word: &str) -> Option<&FilterIndex<T>> {
+        match self {
+            Self::One(only, next) => (**only == *word).then_some(&**next),
+            Self::Map(map) => map.get(word).map(|next| &**next),
+        }
+    }
+
+    fn get_mut(&mut self, word: &str) -> Option<&mut FilterIndex<T>> {
+        match self {
+            Self::One(only, next) => (**only == *word).then_some(&mut **next),
+            Self::Map(map) => map.get_mut(word).map(|next| &mut **next),
+        }
+    }
+
+    fn get_or_insert(&mut self, word: &str) -> &mut FilterIndex<T> {
+        *self = match mem::replace(self, Self::new()) {
+            Self::Map(map) if map.is_empty() => Self::One(word.into(), Box::default()),
+            Self::One(only, next) if *only != *word => Self::Map(BTreeMap::from([(only, next)])),
+            same => same,
+        };
+        match self {
+            Self::One(_, next) => next,
+            Self::Map(map) => map.entry(word.into()).or_default(),
+        }
+    }
+
+    /// Removes a word that is there.
+    fn remove(&mut self, word: &str) {
+        let Self::Map(mut map) = mem::replace(self, Self::new()) else {
+            return;
+        };
+        map.remove(word);
+        if map.len() > 1 {
+            *self = Self::Map(map);
+        } else if let Some((only, next)) = map.pop_first() {
+            *self = Self::One(only, next);
+        }
+    }
 }
 
 impl<T> Default for FilterIndex<T> {
@@ -33,7 +90,7 @@ impl<T> FilterIndex<T> {
             ending: BTreeSet::new(),
             rest: BTreeSet::new(),
             one: None,
-            texts: BTreeMap::new(),
+            texts: Branches::new(),
         }
     }
 
@@ -76,7 +133,7 @@ impl<T: Ord> FilterIndex<T> {
         let mut level = self;
         for word in filter.words() {
             level = match word {
-                FilterWord::Text(text) => level.texts.entry(text.as_str().into()).or_default(),
+                FilterWord::Text(text) => level.texts.get_or_insert(text),
                 FilterWord::One => level.one.get_or_insert_default(),
                 FilterWord::Rest => return level.rest.insert(value),
             };

@@ -104,3 +104,15 @@ fn the_index_finds_what_matches_and_is_empty_after_all_removals() {
     }
     assert_eq!(index, FilterIndex::new());
 }
+
+#[test]
+fn an_index_is_the_same_as_before_when_a_filter_has_come_and_gone() {
+    let filters = ["a/b", "a/c", "a/d", "e"].map(|it| SubjectFilter::from_mqtt(it).unwrap());
+    let mut index = FilterIndex::new();
+    for filter in &filters {
+        let before = index.clone();
+        assert!(index.insert(filter, 0) && index.remove(filter, &0));
+        assert_eq!(index, before);
+        index.insert(filter, 0);
+    }
+}
