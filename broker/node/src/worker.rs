@@ -288,6 +288,8 @@ impl Worker {
         }
         if let Some(shard) = self.shards.get_mut(id) {
             shard.checkpointed(result, now);
+            // What has arrived meanwhile may fill the memory, so that no publish starts the next.
+            shard.checkpoint(false, now);
         }
         self.let_go();
     }
