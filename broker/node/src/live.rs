@@ -23,7 +23,7 @@ mod sending;
 pub(crate) mod watcher;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicIsize, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicIsize, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::task::Poll;
 
@@ -88,6 +88,12 @@ impl LiveState {
             counters: LiveCounters::default(),
             stopped: CancellationToken::new(),
         }
+    }
+
+    /// Memory of the messages in backlogs and lanes.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        let backlogs = u64::try_from(self.budgets_total.load(Ordering::Relaxed)).unwrap_or(0);
+        backlogs + self.lane_bytes.load(Ordering::Relaxed) as u64
     }
 
     /// Ends all watchers and tasks. Undecided messages get an unknown outcome.

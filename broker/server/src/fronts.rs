@@ -7,9 +7,11 @@ use millrace_cluster::{Cluster, Kind};
 use millrace_front::{
     Acceptor, Budget, Counters, Front, Listener, ListenerSettings, Mount, OpenPort, Services,
 };
+use millrace_node::Broker;
 use tokio::net::TcpListener;
 
 use crate::config::Config;
+use crate::lifecycle::memory_limit;
 use crate::metrics::Metrics;
 use crate::start_error::StartError;
 use crate::tls::Tls;
@@ -58,17 +60,19 @@ impl BoundPort {
 }
 
 pub(crate) fn services(
-    cluster: &Cluster,
+    (broker, cluster): (&Broker, &Cluster),
     metrics: &Metrics,
-    memory_bytes: u64,
+    config: &Config,
     ports: &[BoundPort],
 ) -> Services {
     let services = Services {
         cluster: cluster.clone(),
-        budget: Budget::new(memory_bytes),
+        budget: Budget::new(memory_limit(config)),
         counters: Counters::default(),
         ports: ports.iter().map(BoundPort::described).collect(),
     };
+    let budget = services.budget.clone();
+    broker.share_memory(move || budget.left_by_clients());
     cluster.keep_memory_queues(&services.budget);
     metrics.watch_clients(&services);
     services

@@ -156,7 +156,7 @@ impl Server {
         watch_state(&broker, &cluster, &config, &pages);
         follow(watch, &cluster, &pages, seat.clone());
         certificates.follow(&pages);
-        let services = services(&cluster, &metrics, memory_limit(&config), &listeners.others);
+        let services = services((&broker, &cluster), &metrics, &config, &listeners.others);
         crate::link_transport::start(&broker, &services, &config);
         let (front, place) = (Front::new(&services), (&broker, &guard, seat.as_ref()));
         calls.open(&front, ports);
@@ -466,7 +466,7 @@ async fn start(options: NodeOptions, mesh: &Mesh) -> Result<Broker, StartError> 
 /// A journal file has room for several batches, so that not every batch needs a new one.
 const JOURNAL_FILE_BYTES_MIN: u64 = 1 << 20;
 
-fn memory_limit(config: &Config) -> u64 {
+pub(crate) fn memory_limit(config: &Config) -> u64 {
     let limit = config.memory_limit;
     limit.unwrap_or_else(crate::memory::limit_default)
 }

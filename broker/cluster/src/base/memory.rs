@@ -2,7 +2,9 @@
 //! front takes no memory from stored messages.
 //!
 //! Each byte belongs to a connection, and each connection to a tenant ([`account`]). Neither gets
-//! all that the others leave ([`occupancy`]), so those that hold little can always go on.
+//! all that the others leave ([`occupancy`]), so those that hold little can always go on. The
+//! shares add up to more than the limit, so a tenant's use of all of them is bounded too, and
+//! stored messages get what the tenants leave.
 
 mod account;
 mod occupancy;
@@ -22,6 +24,9 @@ pub use unread::{Portion, Unread};
 
 /// Lower bound of [`Share::Subscriptions`], so that a small broker still serves its consumers.
 const SUBSCRIPTIONS_BYTES_MIN: u64 = 32 << 20;
+/// The limit divided by this is left for what no share counts: the program's own data, connections,
+/// and the allocator's waste.
+const UNCOUNTED_PARTS: u64 = 8;
 
 /// A part of the budget. A message that is larger than its share still passes alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,13 +101,21 @@ impl Budget {
         }))
     }
 
-    /// What a memory limit leaves for stored messages. Buffers and subscriptions come on top of the
-    /// limit, as their connections do.
+    /// The most that a memory limit leaves for stored messages. Buffers and subscriptions take from
+    /// it only while they are in use; see [`Self::left_by_clients`].
     #[must_use]
     pub fn left_for_messages(memory_limit: u64) -> u64 {
         let shares = Share::ALL.into_iter().map(|(share, _)| share);
         let within = shares.filter(|it| !matches!(it, Share::Buffers | Share::Subscriptions));
         memory_limit - within.map(|it| it.part_of(memory_limit)).sum::<u64>()
+    }
+
+    /// What the clients leave of the limit at present.
+    #[must_use]
+    pub fn left_by_clients(&self) -> u64 {
+        let limit = self.0.memory_limit;
+        let held = self.0.totals.iter().map(|it| it.capped.load(Relaxed));
+        (limit - limit / UNCOUNTED_PARTS).saturating_sub(held.sum())
     }
 
     /// Size of a share in bytes.

@@ -1,7 +1,7 @@
 //! State that is shared by the calls of all clients.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::{Arc, OnceLock};
 
 use tokio::sync::Semaphore;
 
@@ -17,6 +17,8 @@ pub(crate) struct Clients {
     pub(crate) seekers: Semaphore,
     /// The limit of memory because of which delayed messages are refused; 0 while they are not.
     pub(crate) delays_refused_at: AtomicU64,
+    /// Tells how much memory the connections of clients leave.
+    pub(crate) memory_left: OnceLock<Box<dyn Fn() -> u64 + Send + Sync>>,
 }
 
 impl Default for Clients {
@@ -26,6 +28,7 @@ impl Default for Clients {
             lobby: Arc::default(),
             seekers: Semaphore::new(NAMES_SOUGHT_MAX),
             delays_refused_at: AtomicU64::new(0),
+            memory_left: OnceLock::new(),
         }
     }
 }

@@ -46,7 +46,7 @@ impl Node {
         if batch.len() < POOLED_BYTES_MIN {
             return Bytes::copy_from_slice(batch);
         }
-        let memory = self.options.memory_bytes_max;
+        let memory = self.memory_for_bodies();
         let spare_bytes_max = match self.slots.resident_bytes() < memory / 2 {
             true => usize::try_from(memory / CHECKPOINT_MEMORY_PARTS).unwrap_or(0),
             false => 0,

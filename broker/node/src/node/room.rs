@@ -4,6 +4,7 @@ use millrace_types::{Refusal, ShardId};
 
 use super::Node;
 use super::options::{CHECKPOINT_MEMORY_PARTS, CROWDED_QUARTERS};
+use crate::broker::Broker;
 use crate::broker::gate::{self, Permit};
 use crate::shards::shard_log::Keeps;
 use crate::shards::slot::Slot;
@@ -18,6 +19,17 @@ const STATE_STEP_BYTES: u64 = 1 << 20;
 /// State takes about this many times as much memory as it takes in a checkpoint: a delayed message
 /// has 33 and 12 bytes.
 const STATE_MEMORY_FACTOR: u64 = 3;
+/// Whatever clients hold, message bodies keep their memory divided by this. Idle shards may keep
+/// up to a quarter without a checkpoint, which must not slow publishes down.
+const BODIES_KEPT_PARTS: u64 = 3;
+
+impl Broker {
+    /// From now on message bodies make way for other uses of memory. `left` tells how many bytes
+    /// these leave at present; it is called for each publish. Only the first call counts.
+    pub fn share_memory(&self, left: impl Fn() -> u64 + Send + Sync + 'static) {
+        self.node.clients.memory_left.get_or_init(|| Box::new(left));
+    }
+}
 
 impl Node {
     /// Admits a publish with this many bytes.
@@ -39,33 +51,56 @@ impl Node {
     pub(crate) fn check_room_of(&self, shard: ShardId) -> Result<(), Refusal> {
         let now = self.host.now();
         gate::check_disk(self.disk.free_bytes(now), self.disk_reserve_bytes())?;
-        let check_memory =
-            || gate::check_memory(self.slots.resident_bytes(), self.options.memory_bytes_max);
-        check_memory().or_else(|_| {
-            self.disk.clear_caches();
-            check_memory()
-        })?;
+        if let Some((bytes, limit)) = self.memory_shortage(|limit| limit) {
+            gate::check_memory(bytes, limit)?;
+        }
         self.peers.shortages.check(shard, now)?;
         self.check_fence(shard, now)
     }
 
     /// Whether bodies take so much memory that publishes are to be slowed down.
     pub(crate) fn is_crowded(&self) -> bool {
-        let high = self.options.memory_bytes_max / 4 * CROWDED_QUARTERS;
-        self.slots.resident_bytes() >= high && {
-            self.disk.clear_caches();
-            self.slots.resident_bytes() >= high
+        let high = |limit: u64| limit / 4 * CROWDED_QUARTERS;
+        self.memory_shortage(high).is_some()
+    }
+
+    /// The memory for message bodies at present: what clients, backlogs and lanes leave.
+    pub(crate) fn memory_for_bodies(&self) -> u64 {
+        let most = self.options.memory_bytes_max;
+        self.clients.memory_left.get().map_or(most, |left| {
+            let left = left().saturating_sub(self.live.memory_bytes());
+            left.clamp(most / BODIES_KEPT_PARTS, most)
+        })
+    }
+
+    /// The bytes of bodies and their limit, if they reach a `mark` of it even without the caches.
+    /// Only what checkpoints free counts against a lowered limit. Otherwise the bodies of unread
+    /// replies, which have lowered it, could stop all publishers for good.
+    fn memory_shortage(&self, mark: fn(u64) -> u64) -> Option<(u64, u64)> {
+        let lowered = self.memory_for_bodies();
+        if self.slots.resident_bytes() < mark(lowered) {
+            return None;
         }
+        self.disk.clear_caches();
+        let uses = [
+            (self.slots.resident_bytes(), self.options.memory_bytes_max),
+            (self.unwritten_bytes(), lowered),
+        ];
+        uses.into_iter().find(|it| it.0 >= mark(it.1))
+    }
+
+    /// Memory that checkpoints can free. The cache of blocks is no part of it.
+    fn unwritten_bytes(&self) -> u64 {
+        let stores = self.slots.used().filter_map(Slot::store);
+        stores.map(|it| it.memory_bytes()).sum()
     }
 
     /// True if a shard with these bodies in memory has to make a checkpoint for the sake of the
     /// others: it has more than an equal share, and all together have used the memory up.
     pub(crate) fn is_over_share(&self, resident_bytes: u64) -> bool {
-        let all = self.options.memory_bytes_max / CHECKPOINT_MEMORY_PARTS;
+        let all = self.memory_for_bodies() / CHECKPOINT_MEMORY_PARTS;
         let shards = self.slots.used().count().saturating_sub(1).max(1) as u64;
-        // Without the cache of blocks, which no checkpoint makes smaller.
-        let stores = self.slots.used().filter_map(Slot::store);
-        resident_bytes >= all / shards && stores.map(|it| it.memory_bytes()).sum::<u64>() >= all
+        resident_bytes >= all / shards && self.unwritten_bytes() >= all
     }
 
     /// Free disk space, as of a moment ago; 0 if the journal cannot get its next file.

@@ -254,6 +254,20 @@ async fn publishes_are_slowed_down_where_they_would_be_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn bodies_are_written_sooner_while_clients_leave_no_memory() {
+    let running = running_with(|options| options.memory_bytes_max = 64 << 20);
+    running.declare(vec![queue("queue/test/orders")]).await;
+    running.broker.share_memory(|| 0);
+    // More than an eighth of the third that bodies keep, and less than an eighth of all.
+    let text = "x".repeat(500_000);
+    running
+        .publish("queue/test/orders", &[text.as_str(); 7])
+        .await;
+    let is_written = || async { running.broker.node.slots.resident_bytes() < 1 << 20 };
+    until("a checkpoint", is_written).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_publish_that_finds_no_room_in_time_is_refused_and_told_when_to_come_back() {
     let running = running_with(|options| options.memory_bytes_max = 0);
     running.declare(vec![queue("queue/test/orders")]).await;

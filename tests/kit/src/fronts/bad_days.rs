@@ -57,8 +57,6 @@ struct Day {
     access: Value,
     /// The bystander needs the disks too, and may be told that they are full.
     fills_disks: bool,
-    /// Use of the share for subscriptions, which lies in the pod's memory beside `--memory-limit`.
-    subscription_mebibytes: u64,
     /// Options of the first node, unless the front under test sets them.
     options: Vec<(&'static str, String)>,
 }
@@ -214,7 +212,6 @@ pub async fn a_neighbour_holds_all_that_it_may<F: Front>() -> Result<()> {
     let (amqp, mqtt) = (ports::free()?, ports::free()?);
     let day = Day {
         access: json!({"quotas": {"namespaces": [{"name": "default", "bytes": "4Mi"}]}}),
-        subscription_mebibytes: MEMORY_MEBIBYTES / 2,
         options: vec![
             ("--amqp-listen", amqp.to_string()),
             ("--mqtt-listen", mqtt.to_string()),
@@ -233,9 +230,14 @@ pub async fn a_neighbour_holds_all_that_it_may<F: Front>() -> Result<()> {
             crowd.extend(devices.into_iter().chain(services));
         }
         until_every(PAUSE, "the neighbour to hold memory", LIMIT, async || {
-            let series = r#"millrace_traffic_memory_bytes{share="publishes"}"#;
-            let held = nodes.figure(0, series).await?;
-            Ok((held > Some((MEMORY_MEBIBYTES << 20) / 16)).then_some(()))
+            // Its part of each share depends on what it has taken of the others before.
+            let mut held = Vec::new();
+            for share in ["publishes", "transport", "subscriptions"] {
+                let series = format!(r#"millrace_traffic_memory_bytes{{share="{share}"}}"#);
+                held.push(nodes.figure(0, &series).await?.unwrap_or(0) >> 20);
+            }
+            let is_full = held.iter().sum::<u64>() > MEMORY_MEBIBYTES / 3;
+            Ok((is_full && !held.contains(&0)).then_some(()))
         })
         .await?;
         under_load(fixture, async |load| {
@@ -363,8 +365,7 @@ impl Day {
             }
             for node in 0..nodes.len() {
                 let peak = nodes.broker(node)?.memory_peak_bytes()? >> 20;
-                let allowed = MEMORY_MEBIBYTES + self.subscription_mebibytes;
-                ensure!(peak <= allowed, "node {node} has used {peak} MiB");
+                ensure!(peak <= MEMORY_MEBIBYTES, "node {node} has used {peak} MiB");
             }
             fixture.judge().await.map(drop)
         })

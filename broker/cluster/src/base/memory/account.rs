@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, Weak};
 use millrace_access::Principal;
 use tokio::sync::Notify;
 
-use super::occupancy::{Occupancy, SMALL_BYTES_MAX, tenant_bytes_max};
+use super::occupancy::{Occupancy, SMALL_BYTES_MAX, allowance, tenant_bytes_max};
 use super::{Budget, ByShare, Share};
 use crate::base::system::lock;
 
@@ -210,26 +210,45 @@ impl MemoryAccount {
 
 impl AccountState {
     fn occupancy(&self, share: Share) -> Occupancy {
-        let (budget, at) = (&self.tenant.budget, share as usize);
-        let (limit, held) = (budget.limit(share), self.tenant.held[at].load(Relaxed));
-        let capped = budget.0.totals[at].capped.load(Relaxed);
-        let (tenant, others) = match share {
-            Share::Unauthenticated => (budget.taken(share), 0),
-            _ => (
-                held,
-                capped.saturating_sub(held.min(tenant_bytes_max(limit))),
-            ),
+        let budget = &self.tenant.budget;
+        let mut seen = Occupancy {
+            limit: budget.limit(share),
+            others: 0,
+            tenant: 0,
+            connection: self.held[share as usize],
+            allowance: u64::MAX,
+            elsewhere: 0,
         };
-        Occupancy {
-            limit,
-            others,
-            tenant,
-            connection: self.held[at],
+        if share == Share::Unauthenticated {
+            seen.tenant = budget.taken(share);
+            return seen;
         }
+        let mut all_of_others = 0;
+        for (each, _) in Share::ALL {
+            let (held, others) = self.tenant.held_and_others(each);
+            if each == share {
+                (seen.tenant, seen.others) = (held, others);
+            } else if each == Share::Unauthenticated {
+                continue;
+            } else {
+                seen.elsewhere += held;
+            }
+            all_of_others += others;
+        }
+        seen.allowance = allowance(budget.limit(Share::Subscriptions), all_of_others);
+        seen
     }
 }
 
 impl TenantMemory {
+    /// What this tenant holds of a share, and what the others do.
+    fn held_and_others(&self, share: Share) -> (u64, u64) {
+        let held = self.held[share as usize].load(Relaxed);
+        let capped = self.budget.0.totals[share as usize].capped.load(Relaxed);
+        let own = held.min(tenant_bytes_max(self.budget.limit(share)));
+        (held, capped.saturating_sub(own))
+    }
+
     fn can_adopt(&self, share: Share, bytes: u64) -> bool {
         let (held, limit) = (
             self.held[share as usize].load(Relaxed),

@@ -45,11 +45,12 @@ impl MemoryAccount {
         let (held, tenant) = (self.occupancy(share), self.tenant());
         format!(
             "of the {} bytes that --memory-limit gives to {}, {} count for {tenant}, and {} for \
-             this connection",
+             this connection; that tenant holds {} in other shares",
             held.limit,
             Share::ALL[share as usize].1,
             held.tenant,
-            held.connection
+            held.connection,
+            held.elsewhere
         )
     }
 }

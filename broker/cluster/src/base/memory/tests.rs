@@ -72,6 +72,46 @@ fn many_greedy_namespaces_stay_within_a_bound_and_stop_no_small_request() {
     }
 }
 
+/// All that a namespace gets of each share, beginning with this one.
+fn hoard_all(budget: &Budget, namespace: &str, first: usize) -> Vec<Reservation> {
+    let ways = WAYS.into_iter().cycle().skip(first).take(WAYS.len());
+    Vec::from_iter(ways.flat_map(|(_, take)| hoard(budget, namespace, 1_000, take)))
+}
+
+#[test]
+fn all_shares_together_leave_memory_to_stored_messages_and_other_namespaces() {
+    for first in 0..WAYS.len() {
+        let budget = budget();
+        assert!(budget.left_by_clients() > Budget::left_for_messages(128 * MIB));
+        let _held = hoard_all(&budget, "a", first);
+        assert!(budget.left_by_clients() >= 40 * MIB, "{first}");
+        for (share, take) in WAYS {
+            let taken = take(&client(&budget, "b"), MIB).map(|it| it.bytes());
+            assert_eq!(taken, Some(MIB), "{first} {share:?}");
+        }
+
+        let _more = Vec::from_iter((0..10).map(|it| hoard_all(&budget, &it.to_string(), first)));
+        assert!(budget.left_by_clients() >= 12 * MIB, "{first}");
+        for (share, take) in WAYS {
+            let taken = take(&client(&budget, "b"), 60_000);
+            assert!(taken.is_some(), "{first} {share:?}");
+        }
+    }
+}
+
+#[test]
+fn a_full_listener_of_consumers_fits_and_works_beside_a_greedy_namespace() {
+    let budget = budget();
+    // One connection for each 32 KiB of the limit, with a channel and a consumer.
+    let consumer = |_| client(&budget, "a").keep("it", 12 << 10).unwrap();
+    let _fleet = Vec::from_iter((0..4_096).map(consumer));
+    let _held = hoard_all(&budget, "b", 0);
+    for (share, take) in &WAYS[..2] {
+        let taken = take(&client(&budget, "a"), MIB / 2).map(|it| it.bytes());
+        assert_eq!(taken, Some(MIB / 2), "{share:?}");
+    }
+}
+
 #[test]
 fn large_requests_leave_room_for_small_ones() {
     let budget = budget();
@@ -90,6 +130,7 @@ fn a_request_larger_than_the_share_passes_alone_and_stops_no_other_namespace() {
     let large = publish(&a, 20 * MIB).unwrap();
     assert!(publish(&a.sibling(), MIB).is_none() && publish(&a.sibling(), 1_000).is_some());
     assert!(large.try_grow(100 * MIB));
+    assert!(a.sibling().keep("a call", MIB).is_ok());
     assert!(publish(&b, 20 * MIB).is_none() && publish(&b, 8 * MIB).is_some());
 }
 
