@@ -3,13 +3,14 @@
 //!
 //! `MILLRACE_WRITE_GOLDEN=1 cargo test -p millrace-operator` writes the files again.
 
-use millrace_crds::{DEFAULT_NAMESPACE, check};
+use millrace_crds::{BrokerCluster, DEFAULT_NAMESPACE, check};
 use millrace_operator::cluster::build::{self, Token};
 use millrace_operator::cluster::desired::Desired;
+use millrace_operator::cluster::facts::{References, Running};
 use millrace_operator::cluster::object::{Kind, Object};
 use serde_json::{Value, json};
 
-use crate::support::{claimless, cluster, golden, validated, with_spec, yaml};
+use crate::support::{claimless, cluster, converged, golden, plan, validated, with_spec, yaml};
 
 fn manifests(desired: &Desired) -> String {
     let token = Token::from_random([7; Token::BYTES]);
@@ -32,9 +33,9 @@ fn a_cluster_of_defaults_is_built_as_in_its_golden_file() {
     golden("cluster-defaults.yaml", &manifests(&desired));
 }
 
-#[test]
-fn a_cluster_with_every_field_set_is_built_as_in_its_golden_file() {
-    let cluster = with_spec(serde_json::json!({
+/// A cluster with fields that version 0.3.0 had already.
+fn every_field() -> BrokerCluster {
+    with_spec(serde_json::json!({
         "replicas": 3,
         "image": "registry.example/millrace@sha256:abc",
         "imagePullPolicy": "Always",
@@ -94,10 +95,50 @@ fn a_cluster_with_every_field_set_is_built_as_in_its_golden_file() {
             ],
             "metrics": [{ "namespaceSelector": { "matchLabels": { "team": "monitoring" } } }],
         },
-    }));
-    let desired = validated(&cluster, claimless());
+    }))
+}
+
+#[test]
+fn a_cluster_with_every_field_set_is_built_as_in_its_golden_file() {
+    let desired = validated(&every_field(), claimless());
 
     golden("cluster-every-field.yaml", &manifests(&desired));
+}
+
+/// The hashes are from the golden files of version 0.3.0. Never write them again.
+#[test]
+fn an_upgrade_of_the_operator_from_0_3_0_restarts_no_broker() {
+    let released = [
+        (cluster(), "bb3586d0091a8283"),
+        (every_field(), "c3d0ce98e1d94bf5"),
+    ];
+    for (mut cluster, hash) in released {
+        let before = validated(&cluster, claimless());
+        let mut observed = converged(&before);
+        for pod in &mut observed.pods {
+            pod.template_hash = Some(hash.to_owned());
+        }
+        for claim in &mut observed.claims {
+            (claim.volume.asked, claim.volume.given) = (before.disk.bytes, before.disk.bytes);
+        }
+        cluster.status.clone_from(&observed.status);
+        let references = References {
+            default_image: "millrace:newer".to_owned(),
+            shards_setting: Some(before.shards),
+            running: Some(Running {
+                image: before.image.name,
+                resources: before.resources.unwrap_or_default(),
+                tells_volume: true,
+                tells_zone: true,
+                mounts_access: true,
+            }),
+            ..claimless()
+        };
+
+        let plan = plan(&validated(&cluster, references), &observed);
+
+        assert_eq!((plan.steps, plan.waiting), (Vec::new(), None));
+    }
 }
 
 /// If the operator applied a field that the API server drops, it would find a difference and apply
