@@ -298,6 +298,9 @@ reasons! {
     POD_UNSCHEDULABLE = "PodUnschedulable", [READY],
         "No node can run the broker pod.",
         "The message has the scheduler's reasons: free resources, or correct the scheduling rules.";
+    STORAGE_CLASS_MISSING = "StorageClassMissing", [READY, PROGRESSING, STABLE, STALLED],
+        "A broker pod gets no disk, because its StorageClass does not exist.",
+        "Correct `spec.storage.storageClassName`, or create the class.";
     POD_NOT_CREATED = "PodNotCreated", [READY],
         "Kubernetes refuses to create a broker pod: for instance, because of a quota, a missing \
          PriorityClass or an admission policy.",

@@ -65,7 +65,7 @@ pub(super) async fn explain(client: &Client, desired: &Desired, observed: &mut O
                     message: format!("pod {} cannot start: {said}", pod.name),
                 });
             }
-            Some(reason @ reasons::POD_UNSCHEDULABLE) => {
+            Some(reasons::POD_UNSCHEDULABLE) => {
                 let mut claims = observed.claims.iter();
                 let ordinal = desired.key.ordinal(&pod.name);
                 let claim = claims.find(|claim| Some(claim.ordinal) == ordinal);
@@ -80,7 +80,15 @@ pub(super) async fn explain(client: &Client, desired: &Desired, observed: &mut O
                 };
                 let of_claim = events.of(about).await;
                 if let Some(said) = warning(&of_claim, now) {
-                    let message = format!("pod {} has no disk: PVC {name}: {said}", pod.name);
+                    let mut reason = reasons::POD_UNSCHEDULABLE;
+                    let mut message = format!("pod {} has no disk: PVC {name}: {said}", pod.name);
+                    // The operator itself replaces the claim of a class that was corrected.
+                    let is_wanted =
+                        desired.disk.class.is_none() || claim.class == desired.disk.class;
+                    if is_wanted && lacks_class(&of_claim, now) {
+                        reason = reasons::STORAGE_CLASS_MISSING;
+                        message += ". Correct spec.storage.storageClassName, or create the class";
+                    }
                     pod.trouble = Some(PodTrouble { reason, message });
                 }
             }
@@ -187,6 +195,17 @@ fn warning(events: &[Event], now: Timestamp) -> Option<&str> {
     (repeats >= REPEATS_MIN || is_old).then_some(said)
 }
 
+/// True if the newest event of a claim has long said that its StorageClass does not exist. The
+/// operator has no right to read classes, and one may be created together with the cluster.
+fn lacks_class(of_claim: &[Event], now: Timestamp) -> bool {
+    of_claim.first().is_some_and(|event| {
+        let said = event.message.as_deref().unwrap_or_default();
+        said.starts_with("storageclass.storage.k8s.io ")
+            && said.ends_with(" not found")
+            && now.duration_since(first_seen(event)) >= AGE_MIN
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
@@ -251,6 +270,20 @@ mod tests {
         assert!(of(None).is_in(event));
         assert!(of(Some("old")).is_in(event));
         assert!(!of(Some("new")).is_in(event));
+    }
+
+    #[test]
+    fn a_class_is_missing_if_the_last_event_has_long_said_so() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let said = "storageclass.storage.k8s.io \"fsat\" not found";
+        let mut missing = event("ProvisioningFailed", 20, said);
+        missing["firstTimestamp"] = json!(at(5));
+        let mut later = event("ProvisioningFailed", 25, "the pool is not found");
+        later["firstTimestamp"] = json!(at(25));
+
+        assert!(!lacks_class(&events([missing.clone()]), at(20)));
+        assert!(lacks_class(&events([missing.clone()]), at(60)));
+        assert!(!lacks_class(&events([missing, later]), at(60)));
     }
 
     #[test]

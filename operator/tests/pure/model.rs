@@ -321,6 +321,14 @@ impl World {
         };
         self.observed.brokers = self.pods.iter().filter_map(said).collect();
         self.observed.pods = self.pods.values().cloned().collect();
+        for (ordinal, pod) in self.pods.keys().zip(&mut self.observed.pods) {
+            let class = &self.disks[ordinal].claim.class;
+            if class.as_deref() == Some(BAD_CLASS) && *class == self.desired.disk.class {
+                let reason = reasons::STORAGE_CLASS_MISSING;
+                let message = reason.to_owned();
+                pod.trouble = Some(PodTrouble { reason, message });
+            }
+        }
         self.observed.claims = self.disks.values().map(|it| it.claim.clone()).collect();
         self.observed.view = self.brokers.view();
         self.observed.answer = None;

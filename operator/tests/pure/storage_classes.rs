@@ -33,7 +33,11 @@ fn a_wrong_class_and_a_closed_window_leave_the_disks_alone() {
     let before = world.observed.claims.clone();
     world.set_class(BAD_CLASS);
     world.settle();
-    assert_eq!(world.says("Stable"), ("False", reasons::MOVING_VOLUMES));
+    assert_eq!(world.says("Ready").0, "True");
+    assert_eq!(
+        world.says("Stalled"),
+        ("True", reasons::STORAGE_CLASS_MISSING)
+    );
 
     world.set("update", closed_window());
     world.set_class("fast");

@@ -37,6 +37,7 @@ mod subscriptions;
 mod teams;
 mod tenancy;
 mod verdicts;
+mod wrong_class;
 
 use crate::case::Case;
 
@@ -75,7 +76,7 @@ pub(crate) const MAIN: &[&[Case]] = &[
 ];
 
 /// Changes and failures of three brokers in use.
-pub(crate) const LIFECYCLE: &[&[Case]] = &[lifecycle::CASES];
+pub(crate) const LIFECYCLE: &[&[Case]] = &[lifecycle::CASES, wrong_class::CASES];
 
 /// Releases in use, with Helm 3 and Helm 4.
 pub(crate) const HELM: &[&[Case]] = &[helm::CASES];

@@ -252,6 +252,9 @@ fn progressing(inputs: Inputs<'_>, operation: Option<&OperationStatus>) -> Verdi
     let verdict = |truth, reason: &str, message: &str| {
         Verdict::new(condition::PROGRESSING, truth, reason, message)
     };
+    if let Some(PodTrouble { reason, message }) = missing_class(inputs) {
+        return verdict(Truth::False, reason, message);
+    }
     match (inputs.outcome, operation) {
         (Outcome::Failed { reason, message }, _) => verdict(Truth::False, reason, message),
         (
@@ -288,6 +291,23 @@ fn progressing(inputs: Inputs<'_>, operation: Option<&OperationStatus>) -> Verdi
             verdict(Truth::False, reasons::SETTLED, "nothing is left to do")
         }
     }
+}
+
+/// The trouble of a pod without a StorageClass, unless the operator is busy or reports a loss.
+fn missing_class(inputs: Inputs<'_>) -> Option<&PodTrouble> {
+    let Outcome::Done {
+        changed: false,
+        waiting,
+        ..
+    } = inputs.outcome
+    else {
+        return None;
+    };
+    let is_loss = |it: &Waiting| OF_A_LOSS.contains(&it.reason) && is_at_an_end(it.reason);
+    let staying = inputs.observed?.pods.iter().filter(|pod| !pod.leaving);
+    let mut troubles = staying.filter_map(|pod| pod.trouble.as_ref());
+    let missing = troubles.find(|it| it.reason == reasons::STORAGE_CLASS_MISSING);
+    missing.filter(|_| !waiting.as_ref().is_some_and(is_loss))
 }
 
 /// The condition `Warning`; `None` if there is nothing to warn about. Its reason is that of the

@@ -3,7 +3,7 @@
 use millrace_operator::reasons;
 use serde_json::{Value, json};
 
-use super::{BAD_CLASS, Machine, World};
+use super::{Machine, World};
 
 impl World {
     /// Follows the conditions until they name no further action.
@@ -53,9 +53,7 @@ impl World {
             self.set("image", json!("millrace:corrected"));
         } else if text.contains("until spec.hibernate is removed") {
             self.set("hibernate", Value::Null);
-        } else if text.contains(reasons::POD_UNSCHEDULABLE)
-            && self.desired.disk.class.as_deref() == Some(BAD_CLASS)
-        {
+        } else if text.contains(reasons::STORAGE_CLASS_MISSING) {
             self.set_class("corrected");
         } else if text.contains("maintenance window") {
             self.set("update", json!({}));
