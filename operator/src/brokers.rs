@@ -6,6 +6,8 @@ use std::time::Duration;
 
 mod backups;
 mod encryption;
+#[cfg(test)]
+mod processes;
 mod wire;
 
 use futures::future::{BoxFuture, join_all};

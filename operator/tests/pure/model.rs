@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::SignedDuration;
 use millrace_crds::BrokerClusterStatus;
 use millrace_operator::cluster::desired::Desired;
-use millrace_operator::cluster::facts::{Claim, Observed, Pod, PodTrouble, Said};
+use millrace_operator::cluster::facts::{self, Claim, Observed, Pod, PodTrouble, Said};
 use millrace_operator::cluster::object::Kind;
 use millrace_operator::cluster::plan::{Record, Step, plan, question, replied};
 use millrace_operator::cluster::status::{Inputs, Outcome, recorded, status};
@@ -272,7 +272,7 @@ impl World {
         }
     }
 
-    /// A broker starts one tick after its pod was created. It is ready while any shard is led.
+    /// A broker starts one tick after its pod was created.
     fn run_brokers(&mut self) {
         let now = Some(self.observed.now);
         let runs = |pod: &Pod| !pod.leaving && pod.trouble.is_none() && pod.created_at != now;
@@ -281,17 +281,12 @@ impl World {
             .map(|(at, _)| self.disks[at].node_id.clone())
             .collect();
         self.brokers.place();
-        let is_led = self
-            .brokers
-            .voters
-            .keys()
-            .any(|it| self.brokers.leader(*it).is_some());
         for (ordinal, pod) in &mut self.pods {
             let id = &self.disks[ordinal].node_id;
             if runs(pod) {
                 self.brokers.join(*ordinal, id);
             }
-            pod.ready = runs(pod) && is_led && self.brokers.nodes.contains_key(id);
+            pod.ready = runs(pod) && self.brokers.is_ready(id);
         }
     }
 

@@ -39,6 +39,7 @@ pub(crate) const EXHAUSTIVE: &str = "\
         | test(/cluster::links::(a_promotion_can|garbled|rounds_go_on)/) \
         | test(::clients_that_do_not_read_stay_within_a_budget_) \
         | test(::ten_thousand_sessions_return_from_a_dead_node_)) \
+    | package(millrace-operator) & test(/^brokers::processes::/) \
     | package(millrace-server) & ( \
         test(::one_cluster_comes_to_be_whoever_dies_) \
         | test(::pages_have_room_in_an_answer_) \

@@ -1,16 +1,14 @@
 //! A model of the brokers, as far as the operator sees them. It has no old disks, and its views
-//! list no learners.
+//! list no learners. `operator/src/brokers/processes.rs` compares it with real brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_operator::cluster::facts::{
-    Act, Answer, Blocker, Leader, Node, Question, Reply, Shard, View,
-};
+use super::facts::{Act, Answer, Blocker, Leader, Node, Question, Reply, Shard, View};
 
 /// Number of data shards with the cluster's replication. The next shard may have its own.
 pub(crate) const SHARDS: u32 = 3;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Brokers {
     /// The nodes in the catalogue.
     pub(crate) nodes: BTreeMap<String, Node>,
@@ -55,6 +53,11 @@ impl Brokers {
         let has_majority = up.clone().count() * 2 > voters.len();
         up.min_by_key(|id| self.nodes[*id].is_drained)
             .filter(|_| has_majority)
+    }
+
+    /// A member is ready while any shard is led.
+    pub(super) fn is_ready(&self, id: &str) -> bool {
+        self.nodes.contains_key(id) && self.voters.keys().any(|it| self.leader(*it).is_some())
     }
 
     /// A new node replaces the one that had its address.
@@ -139,22 +142,33 @@ impl Brokers {
                 "it does not vote yet".to_owned(),
             )]));
         }
-        let blocker = |shard: u32| {
-            let (voters, words) = (&self.voters[&shard], format!("shard {shard}"));
+        let is_cordoned = self.nodes[id].is_cordoned;
+        let mut blockers = Vec::new();
+        for (&shard, voters) in &self.voters {
+            let words = || format!("shard {shard}");
+            // Every node that may have replicas has the metadata shard.
+            if !voters.contains(id) && (shard > 0 || is_cordoned) {
+                continue;
+            }
+            let stops = matches!(question, Question::CanStop(_));
+            if stops && is_cordoned && shard > 0 && voters.len() == 1 {
+                blockers.push(Blocker::OnlyCopy(shard, words()));
+            }
             let others = voters
                 .iter()
                 .filter(|it| *it != id && self.up.contains(*it));
-            match (question, self.leader(shard)) {
-                (Question::CanStop(_), _) if shard > SHARDS => None,
-                (_, None) => Some(Blocker::NoLeader(shard, words)),
-                (Question::CaughtUp(_), _) if self.up.contains(id) => None,
-                (Question::CanStop(_), Some(leader)) if others.count() * 2 > voters.len() => {
-                    (leader == id).then_some(Blocker::Leads(words))
+            let is_needed = others.count() * 2 <= voters.len();
+            match self.leader(shard) {
+                _ if stops && shard > SHARDS => {}
+                None => blockers.push(Blocker::NoLeader(shard, words())),
+                Some(leader) if stops => {
+                    blockers.extend((leader == id).then(|| Blocker::Leads(words())));
+                    blockers.extend(is_needed.then(|| Blocker::Other(words())));
                 }
-                _ => Some(Blocker::Other(words)),
+                Some(_) if self.up.contains(id) => {}
+                Some(_) => blockers.push(Blocker::Other(words())),
             }
-        };
-        let blockers: Vec<Blocker> = self.shards_of(id).into_iter().filter_map(blocker).collect();
+        }
         Some(if blockers.is_empty() {
             Answer::Yes
         } else {
