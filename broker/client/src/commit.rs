@@ -21,6 +21,8 @@ use crate::routing::Route;
 
 /// How long a commit is repeated. Brokers know its outcome for five minutes.
 const REPEAT_FOR: Duration = Duration::from_secs(120);
+/// Time until a handler gets its message again after a temporary refusal of its commit.
+pub(crate) const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 
 /// The parts of a commit. Nothing happens before [`Commit::send`].
 #[derive(Debug)]
@@ -52,6 +54,7 @@ struct GroupClaim {
     member: Arc<v1::SubscribeOpen>,
     epoch: u32,
     is_committed: AtomicBool,
+    may_commit_later: AtomicBool,
 }
 
 /// A message whose handler is running. Commits find its claim until this is dropped.
@@ -71,6 +74,7 @@ impl ClaimedMessage {
             member,
             epoch,
             is_committed: AtomicBool::new(false),
+            may_commit_later: AtomicBool::new(false),
         });
         claims().insert(claim_key(&message), Arc::clone(&claim));
         Self { message, claim }
@@ -79,6 +83,11 @@ impl ClaimedMessage {
     /// True if the group's cursor is known to have passed the message.
     pub(crate) fn is_committed(&self) -> bool {
         self.claim.is_committed.load(Ordering::Relaxed)
+    }
+
+    /// True if the last commit of the message has failed for a temporary reason.
+    pub(crate) fn may_commit_later(&self) -> bool {
+        self.claim.may_commit_later.load(Ordering::Relaxed)
     }
 }
 
@@ -203,6 +212,11 @@ impl<'a> Commit<'a> {
             return Err(Error::local(Error::INVALID_OPTION, code, applied, text));
         }
         let result = self.repeat().await;
+        let is_later = result.as_ref().is_err_and(may_commit_later);
+        let deliveries = self.deliveries.iter().map(|it| &it.may_commit_later);
+        for mark in deliveries.chain(self.claims.iter().map(|it| &it.may_commit_later)) {
+            mark.store(is_later, Ordering::Relaxed);
+        }
         if result.is_ok() {
             self.deliveries.iter().for_each(|it| it.note_committed());
         }
@@ -264,4 +278,18 @@ impl<'a> Commit<'a> {
             sleep(backoff.delay()).await;
         }
     }
+}
+
+/// True if the cause is the state of a target or a broker, and not the content of the commit.
+fn may_commit_later(error: &Error) -> bool {
+    let blocked = [
+        "QUEUE_FULL",
+        "PAUSED",
+        "QUOTA_EXCEEDED",
+        "DISK_FULL",
+        "OVERLOADED",
+    ];
+    blocked.contains(&error.reason.as_str())
+        || error.retry_after.is_some()
+        || error.code == Code::Unavailable
 }

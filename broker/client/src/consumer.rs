@@ -134,6 +134,7 @@ impl Consumer {
             },
             received,
             queue: Arc::clone(&self.address),
+            may_commit_later: AtomicBool::new(false),
             client: Arc::clone(&self.client),
         })
     }
@@ -179,6 +180,8 @@ impl futures::Stream for Consumer {
 pub struct Delivery {
     received: Received,
     pub(crate) queue: Arc<str>,
+    /// True if the last commit of the message has failed for a temporary reason.
+    pub(crate) may_commit_later: AtomicBool,
     handle: Handle,
     client: Arc<Client>,
 }

@@ -10,7 +10,7 @@ async fn invoice(client: Client, payment: Arc<Delivery>) -> Result<(), Failure> 
     let mut commit = client.commit();
     commit.accept(&payment);
     commit.publish("queue/default/invoices", invoice);
-    commit.send().await?; // both happen, or neither
+    commit.send().await?; // both happen, or neither; a full queue only delays the payment
     Ok(())
 }
 

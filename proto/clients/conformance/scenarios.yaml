@@ -344,15 +344,29 @@
   within: 20s
 
 - name: commit-refused
-  about: A full target refuses the whole commit, so the input stays until there is capacity.
+  about: A full target refuses the whole commit. The input stays until there is capacity, and counts no failure.
+  everyChange: [rust, python]
   steps:
-  - relay: {address: queue/default/inbox, to: queue/default/small}
-  - publish: {address: queue/default/inbox, messages: 12}
+  - relay: {address: queue/default/work, to: queue/default/small}
+  - publish: {address: queue/default/work, messages: 12}
   - total: {word: committed, count: 5, within: 20s}
-  - wait: 1s
+  - wait: 2s
   - atMost: {word: committed, count: 5}
   - work: {address: queue/default/small}
   - total: {word: settled, count: 12, within: 20s}
+  within: 20s
+
+- name: commit-refused-in-group
+  about: A group's member outlasts a target that is full for longer than its ten attempts would take.
+  mostlyWaits: true
+  steps:
+  - relay: {address: topic/default/events, to: queue/default/small}
+  - publish: {address: topic/default/events, messages: 8}
+  - total: {word: committed, count: 5, within: 20s}
+  - wait: 40s
+  - atMost: {word: committed, count: 5}
+  - work: {address: queue/default/small}
+  - total: {word: settled, count: 8, within: 20s}
   within: 20s
 
 - name: commit-broker-killed

@@ -11,6 +11,9 @@ import (
 	"millrace.dev/client/internal/pb"
 )
 
+// refusalPause is the time until a handler gets its message again after a temporary refusal of its commit.
+const refusalPause = time.Second
+
 // Commit accepts deliveries, publishes messages and moves a group's cursors: all or nothing. Send reports the mistakes
 // in its parts. It is not safe for concurrent use.
 type Commit struct {
@@ -96,6 +99,9 @@ func (commit *Commit) Send(ctx context.Context) (_ Committed, err error) {
 		delivery.beginCommit()
 		defer func() { delivery.endCommit(err) }()
 	}
+	for _, event := range commit.events {
+		defer func() { event.turn.mayCommitLater.Store(mayCommitLater(err)) }()
+	}
 	start, response := time.Now(), &pb.CommitResponse{}
 	note := func(err error) { commit.note(err, start) }
 	commit.setAge()
@@ -159,6 +165,19 @@ func (commit *Commit) explain(err error) *Error {
 	return &failure
 }
 
+// mayCommitLater reports whether the cause is the state of a target or a broker, and not the content of the commit.
+func mayCommitLater(err error) bool {
+	var refusal *Error
+	if !errors.As(err, &refusal) {
+		return false
+	}
+	switch refusal.Reason {
+	case "QUEUE_FULL", "PAUSED", "QUOTA_EXCEEDED", "DISK_FULL", "OVERLOADED":
+		return true
+	}
+	return refusal.Retryable()
+}
+
 // beginCommit holds back the news of a lost lease, since the commit itself ends the lease.
 func (delivery *Delivery) beginCommit() {
 	delivery.session.mu.Lock()
@@ -178,6 +197,7 @@ func (delivery *Delivery) endCommit(err error) {
 		close(delivery.lost)
 	}
 	delivery.isCommitting, delivery.isLossDue = false, false
+	delivery.mayCommitLater.Store(mayCommitLater(err))
 }
 
 // lose ends the lease for the program. The caller holds the session's lock.

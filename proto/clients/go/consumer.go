@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"os"
+	"sync/atomic"
 	"time"
 
 	"millrace.dev/client/internal/pb"
@@ -35,6 +36,8 @@ type Delivery struct {
 
 	isCommitting bool
 	isLossDue    bool // the lease has ended during a commit
+
+	mayCommitLater atomic.Bool // the last commit has failed for a temporary reason
 }
 
 // Lost returns a channel that is closed if the lease ends before the message is settled. Another consumer

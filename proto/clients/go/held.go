@@ -12,6 +12,8 @@ type turn struct {
 	open        *pb.SubscribeOpen
 	epoch       uint32
 	isCommitted atomic.Bool
+
+	mayCommitLater atomic.Bool // the last commit has failed for a temporary reason
 }
 
 // heldPartition is a partition that a member of a group owns.

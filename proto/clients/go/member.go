@@ -111,8 +111,9 @@ func (member *member) update(change func()) {
 		member.running++
 		stored := partition.begun
 		go func() {
-			err := member.call(stored, partition.epoch)
-			member.update(func() { member.settle(partition, err) })
+			taken := &turn{open: member.open, epoch: partition.epoch}
+			err := member.call(stored, taken)
+			member.update(func() { member.settle(partition, taken, err) })
 		}()
 	}
 }
@@ -127,9 +128,9 @@ func (member *member) fail(err error) {
 }
 
 // call calls the handler. A panic becomes an error.
-func (member *member) call(stored *pb.StreamMessage, epoch uint32) (err error) {
+func (member *member) call(stored *pb.StreamMessage, taken *turn) (err error) {
 	event := newEvent(stored)
-	event.turn = &turn{open: member.open, epoch: epoch}
+	event.turn = taken
 	defer func() {
 		if cause := recover(); cause != nil {
 			err = fmt.Errorf("panic: %v", cause)
@@ -142,13 +143,16 @@ func (member *member) call(stored *pb.StreamMessage, epoch uint32) (err error) {
 	return member.handler(member.working, event)
 }
 
-func (member *member) settle(partition *heldPartition, err error) {
+func (member *member) settle(partition *heldPartition, taken *turn, err error) {
 	member.running--
 	partition.isRunning = false
 	member.finished.set()
 	switch {
 	case member.working.Err() != nil:
 		// The handler was interrupted, so its result says nothing about the message.
+	case err != nil && taken.mayCommitLater.Load():
+		member.client.log.Warn("a message waits for its commit", "topic", member.open.GetAddress(), "error", err)
+		member.pause(partition, refusalPause)
 	case err != nil:
 		member.repeat(partition, err)
 	default:
@@ -179,6 +183,10 @@ func (member *member) repeat(partition *heldPartition, err error) {
 		})
 		return
 	}
+	member.pause(partition, pause)
+}
+
+func (member *member) pause(partition *heldPartition, pause time.Duration) {
 	partition.pause = time.AfterFunc(pause, func() {
 		member.update(func() {
 			partition.pause = nil

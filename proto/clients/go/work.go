@@ -206,6 +206,9 @@ func (worker *worker) work(ctx context.Context, delivery *Delivery) {
 	case ctx.Err() != nil:
 		// The handler was interrupted because the worker ends, so this is no failure of the message.
 		delivery.Release(0)
+	case delivery.mayCommitLater.Load():
+		worker.client.log.Warn("a message waits for its commit", "queue", delivery.session.address, "error", err)
+		delivery.Release(refusalPause)
 	default:
 		worker.client.log.Error("handling a message failed", "queue", delivery.session.address, "offset", delivery.Offset,
 			"error", err)

@@ -16,6 +16,7 @@ use tonic::Code;
 
 use super::{Consumer, ConsumerOptions, Delivery};
 use crate::client::Client;
+use crate::commit::REFUSAL_PAUSE;
 use crate::error::{Applied, Error};
 use crate::queue::Settle;
 
@@ -51,7 +52,7 @@ impl Default for WorkOptions {
 }
 
 /// Why a handler has not handled its message. `?` turns any error into a retry after the queue's
-/// backoff.
+/// backoff. After a commit that can succeed later, the message returns without a failure instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure(Settle);
 
@@ -192,8 +193,16 @@ where
             return;
         };
         if !delivery.handle.is_settled.load(Ordering::Relaxed) {
+            let is_later = delivery.may_commit_later.load(Ordering::Relaxed);
+            let settle = match result {
+                Ok(()) => Settle::Accept,
+                Err(Failure(Settle::Retry { delay: None, .. })) if is_later => Settle::Release {
+                    delay: REFUSAL_PAUSE,
+                },
+                Err(Failure(settle)) => settle,
+            };
             // The driver repeats the settlement until it is confirmed.
-            drop(delivery.settle(result.map_or_else(|failure| failure.0, |()| Settle::Accept)));
+            drop(delivery.settle(settle));
         }
         let Some(key) = delivery.message.key_bytes() else {
             return;

@@ -22,7 +22,7 @@ use tonic::Code;
 
 use super::{Position, StoredMessage};
 use crate::client::Client;
-use crate::commit::ClaimedMessage;
+use crate::commit::{ClaimedMessage, REFUSAL_PAUSE};
 use crate::error::{Applied, Error};
 use crate::feature_level;
 use held::HeldPartitions;
@@ -246,6 +246,9 @@ where
         let Some(error) = result.err().filter(|_| !claimed.is_committed()) else {
             return self.held.succeed(partition, Instant::now());
         };
+        if claimed.may_commit_later() {
+            return self.held.pause(partition, Instant::now() + REFUSAL_PAUSE);
+        }
         let failures = self.held.fail(partition, Instant::now());
         if failures == self.options.attempts_max {
             let text = format!(

@@ -5,7 +5,7 @@ import { randomBytes } from "node:crypto";
 import { complete } from "./address";
 import type { Connection } from "./connection";
 import { Delivery } from "./delivery";
-import { type MillraceError, STALE, unsent, withApplied } from "./errors";
+import { type MillraceError, STALE, mayCommitLater, unsent, withApplied } from "./errors";
 import * as protocol from "./generated/protocol";
 import type { Lease } from "./lease";
 import { Event, type Fields, type Payload, type Turn, toWire } from "./message";
@@ -130,6 +130,7 @@ export class Commit {
       const isPassed = failure?.reason === STALE && failure.metadata.part === "cursors";
       for (const turn of this.#turns) {
         turn.isCommitted ||= failure === undefined || (isPassed && this.#turns.length === 1);
+        turn.mayCommitLater = mayCommitLater(failure);
       }
       for (const lease of this.#leases) {
         lease.endCommit(failure);

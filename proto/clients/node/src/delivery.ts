@@ -1,7 +1,7 @@
 /** A message that is leased to this client until it is settled. */
 
 import { span, text } from "./arguments";
-import { Reject, Retry } from "./errors";
+import { REFUSAL_PAUSE_MS, Reject, Retry } from "./errors";
 import * as protocol from "./generated/protocol";
 import type { Lease } from "./lease";
 import {
@@ -123,6 +123,9 @@ export class Delivery extends Message {
     } else if (this.#lease.isStopped) {
       // The handler was told to stop, so this is no failure of the message.
       this.release();
+    } else if (this.#lease.mayCommitLater) {
+      this.release(REFUSAL_PAUSE_MS);
+      return false;
     } else {
       this.retry(undefined, String(error));
       return false;

@@ -32,6 +32,10 @@ const UNAVAILABLE = new Set([
 /** Reasons that end by themselves if the broker says when to try again. */
 const PASSING_AFTER = new Set([...UNAVAILABLE, "QUOTA_EXCEEDED"]);
 const PASSING = new Set(["DRAINING", "OVERLOADED", "CREDENTIAL_EXPIRED", CONNECTION_LOST]);
+const BLOCKED = new Set(["QUEUE_FULL", "PAUSED", "QUOTA_EXCEEDED", "DISK_FULL", "OVERLOADED"]);
+
+/** Time until a handler gets its message again after a temporary refusal of its commit. */
+export const REFUSAL_PAUSE_MS = 1_000;
 
 export interface MillraceErrorOptions extends ErrorOptions {
   applied?: Applied;
@@ -106,6 +110,11 @@ export function isTransient(error: MillraceError): boolean {
   return (
     PASSING.has(error.reason) || (PASSING_AFTER.has(error.reason) && error.retryAfter !== undefined)
   );
+}
+
+/** Whether the cause is the state of a target or a broker, and not the content of the commit. */
+export function mayCommitLater(error: MillraceError | undefined): boolean {
+  return error !== undefined && (error.retryable || BLOCKED.has(error.reason));
 }
 
 /** Returns a copy of the error with another value of `applied`. */

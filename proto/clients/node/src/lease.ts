@@ -1,6 +1,6 @@
 /** The lease of a message, and its settlement. */
 
-import { type MillraceError, STALE, withApplied } from "./errors";
+import { type MillraceError, STALE, mayCommitLater, withApplied } from "./errors";
 import { SettlementOutcome } from "./generated/protocol";
 
 /** A settlement. Messages with equal settlements are sent together. */
@@ -34,6 +34,8 @@ export class Lease implements PromiseLike<void> {
   /** Whether a settlement was sent whose answer was lost. */
   isAttempted = false;
   isCommitting = false;
+  /** Whether the last commit has failed for a temporary reason. */
+  mayCommitLater = false;
   /** A loss during a commit. It is held back, since the commit itself ends the lease. */
   #loss: Error | undefined;
   readonly #settle: (lease: Lease) => void;
@@ -87,7 +89,8 @@ export class Lease implements PromiseLike<void> {
     }
   }
 
-  endCommit(failure: Error | undefined): void {
+  endCommit(failure: MillraceError | undefined): void {
+    this.mayCommitLater = mayCommitLater(failure);
     this.isCommitting = false;
     if (this.verdict === undefined && failure === undefined) {
       this.settle(COMMITTED);

@@ -5,12 +5,12 @@
 
 import { Backoff } from "./backoff";
 import type { Connection } from "./connection";
-import { HANDLER_FAILED, MillraceError, isTransient } from "./errors";
+import { HANDLER_FAILED, MillraceError, REFUSAL_PAUSE_MS, isTransient } from "./errors";
 import type * as protocol from "./generated/protocol";
 import type { GroupHandler, GroupSettings } from "./group";
 import { HeldPartitions, type Partition } from "./held";
 import { GROUPS_LEVEL, hasLevel, tooOld } from "./level";
-import { Event } from "./message";
+import { Event, type Turn } from "./message";
 import { SUBSCRIBE, logGap } from "./reader";
 import type { Listener, Stream } from "./stream";
 import { TIMER_MS_MAX } from "./time";
@@ -261,7 +261,7 @@ export class Member {
   async #work(partition: Partition, stored: protocol.StreamMessage): Promise<void> {
     const { signal } = this.#working;
     this.#running += 1;
-    const turn = { open: this.#settings.open, epoch: partition.epoch, isCommitted: false };
+    const turn: Turn = { open: this.#settings.open, epoch: partition.epoch, isCommitted: false };
     let failure: { error: unknown } | undefined;
     try {
       // A handler that throws at once rejects this promise, too.
@@ -281,6 +281,10 @@ export class Member {
     // The result of a handler that was interrupted says nothing about the message.
     if (!signal.aborted && failure === undefined) {
       this.#succeed(partition);
+    } else if (!signal.aborted && turn.mayCommitLater === true) {
+      const facts = { topic: this.#settings.address, error: failure?.error };
+      this.#connection.log.warn("millrace: a message waits for its commit", facts);
+      this.#pause(partition, REFUSAL_PAUSE_MS);
     } else if (!signal.aborted) {
       this.#repeat(partition, stored.offset, failure?.error);
     }
@@ -315,6 +319,10 @@ export class Member {
       this.#finish(new MillraceError(HANDLER_FAILED, text, { cause, metadata }));
       return;
     }
+    this.#pause(partition, ms);
+  }
+
+  #pause(partition: Partition, ms: number): void {
     partition.pause = setTimeout(() => {
       partition.pause = undefined;
       this.#held.queue(partition);

@@ -176,6 +176,8 @@ export interface Turn {
   readonly open: Draft<protocol.SubscribeOpen>;
   readonly epoch: number;
   isCommitted: boolean;
+  /** Whether the last commit has failed for a temporary reason. */
+  mayCommitLater?: boolean;
 }
 
 export const NO_MESSAGE = decode(protocol.readMessage, Buffer.alloc(0));

@@ -369,7 +369,7 @@ mod tests {
                 .filter(|s| s.every_change.contains(&language));
             on_change.count()
         };
-        assert_eq!((quick(Language::Rust), quick(Language::Go)), (5, 2));
+        assert_eq!((quick(Language::Rust), quick(Language::Go)), (6, 2));
     }
 
     #[test]

@@ -132,13 +132,21 @@ impl HeldPartitions {
         };
         let pause = PAUSE_FIRST.saturating_mul(2_u32.saturating_pow(work.failures));
         work.failures = work.failures.saturating_add(1);
-        let (failures, end) = (work.failures, now + pause.min(PAUSE_MAX));
+        let failures = work.failures;
+        self.pause(partition, now + pause.min(PAUSE_MAX));
+        failures
+    }
+
+    /// Gives the partition's message another turn at `end`.
+    pub(super) fn pause(&mut self, partition: u32, end: Instant) {
+        let Some(work) = self.partitions.get_mut(&partition) else {
+            return;
+        };
         work.activity = Activity::Paused(end);
         self.pauses.insert((end, partition));
         if work.is_revoked {
             self.revoke(partition);
         }
-        failures
     }
 
     /// Gives failed messages their turns. Returns when the next pause ends.

@@ -7,6 +7,9 @@ import random
 
 _SECONDS = (0.05, 2.0)
 
+REFUSAL_PAUSE_SECONDS = 1.0
+"""Time until a handler gets its message again after a temporary refusal of its commit."""
+
 
 class Backoff:
     """Computes delays between attempts. They double up to a limit, with jitter."""

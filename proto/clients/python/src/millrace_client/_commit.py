@@ -18,6 +18,8 @@ from .message import Event, Fields, Payload, encode
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
 
+_BLOCKED = frozenset({"QUEUE_FULL", "PAUSED", "QUOTA_EXCEEDED", "DISK_FULL", "OVERLOADED"})
+
 
 @dataclass(frozen=True, slots=True)
 class Committed:
@@ -112,6 +114,10 @@ class BaseCommit:
             for end in spans:
                 end(failure)
         if failure is not None:
+            is_later = failure.retryable or failure.reason in _BLOCKED
+            inputs: list[Delivery | Event] = [*self._deliveries, *self._events]
+            for one in inputs:
+                one._may_commit_later = is_later
             if self._is_passed(failure):
                 self._events[0]._is_committed = True
             raise failure.with_applied("no" if self._doubt_since is None else "unknown")

@@ -18,7 +18,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 from . import _arguments, _requests, _wire, errors
-from ._backoff import Backoff, wait_until
+from ._backoff import REFUSAL_PAUSE_SECONDS, Backoff, wait_until
 from ._core import Core, Outcome
 from ._mailbox import Mailbox
 from ._stream import Stream
@@ -54,6 +54,7 @@ class Delivery(Content):
         "_begun_at",
         "_expires_at",
         "_is_settled",
+        "_may_commit_later",
         "_session",
         "_slow_at",
         "_tag",
@@ -71,6 +72,7 @@ class Delivery(Content):
         if delivery.HasField("time_left"):
             self._expires_at = time.monotonic() + _wire.seconds(delivery.time_left)
         self._is_settled = False
+        self._may_commit_later = False
         self._slow_at = slow_at
         self.is_lost = False
         """Whether the lease ended before the message was settled. Another consumer may have it."""
@@ -141,6 +143,9 @@ class Delivery(Content):
             self.reject(str(error))
         elif isinstance(error, errors.Retry):
             self.retry(error.delay, str(error))
+        elif isinstance(error, Exception) and self._may_commit_later:
+            log.warning("a message of %s waits for its commit: %s", self._session.address, error)
+            self.release(REFUSAL_PAUSE_SECONDS)
         elif isinstance(error, Exception):
             log.error("a message of %s failed", self._session.address, exc_info=error)
             self.retry(reason=f"{type(error).__name__}: {error}")

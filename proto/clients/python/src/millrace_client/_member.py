@@ -17,7 +17,7 @@ from collections.abc import Callable
 from typing import Any
 
 from . import _level, _wire, errors
-from ._backoff import Backoff, wait_until
+from ._backoff import REFUSAL_PAUSE_SECONDS, Backoff, wait_until
 from ._core import Core
 from ._group import GroupSettings
 from ._held import HeldPartitions, Partition
@@ -253,6 +253,10 @@ class Member:
             is_due = not partition.waiting or self._handled >= _COMMIT_MESSAGES
             due = 0.0 if is_due else time.monotonic() + _COMMIT_SECONDS
             self._commit_at = min(self._commit_at, due)
+        elif partition.begun is not None and partition.begun._may_commit_later:
+            partition.begun._may_commit_later = False
+            log.warning("a message of %s waits for its commit: %s", self._address, error)
+            self._pause(partition, REFUSAL_PAUSE_SECONDS)
         else:
             self._repeat(partition, error)
         self._begin_handlers()
@@ -272,8 +276,11 @@ class Member:
             failure.__cause__ = error
             self._finish(failure)
             return
+        self._pause(partition, pause)
+
+    def _pause(self, partition: Partition, seconds: float) -> None:
         partition.is_paused = True
-        asyncio.get_running_loop().call_later(pause, self._resume, partition)
+        asyncio.get_running_loop().call_later(seconds, self._resume, partition)
 
     def _resume(self, partition: Partition) -> None:
         partition.is_paused = False

@@ -337,7 +337,15 @@ class Content:
 class Event(Content):
     """A message that was read from a topic."""
 
-    __slots__ = ("_epoch", "_is_committed", "_member", "offset", "partition", "stored_at")
+    __slots__ = (
+        "_epoch",
+        "_is_committed",
+        "_may_commit_later",
+        "_member",
+        "offset",
+        "partition",
+        "stored_at",
+    )
 
     def __init__(self, stored: Any) -> None:
         super().__init__(stored.message)
@@ -348,6 +356,7 @@ class Event(Content):
         """The `SubscribeOpen` of the group's member that has read the message."""
         self._epoch = 0
         self._is_committed = False
+        self._may_commit_later = False
 
     def __repr__(self) -> str:
         return f"<Event partition={self.partition} offset={self.offset} {self.payload[:40]!r}>"

@@ -6,6 +6,7 @@ import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
@@ -24,6 +25,12 @@ public final class Commit {
               "Committer/Commit",
               Protocol.CommitRequest::read,
               Protocol.CommitResponse::read);
+
+  /** Time until a handler gets its message again after a temporary refusal of its commit. */
+  static final Duration REFUSAL_PAUSE = Duration.ofSeconds(1);
+
+  private static final Set<String> BLOCKED =
+      Set.of("QUEUE_FULL", "PAUSED", "QUOTA_EXCEEDED", "DISK_FULL", "OVERLOADED");
 
   private final Connection connection;
   private final ClientOptions options;
@@ -116,6 +123,9 @@ public final class Commit {
       return new Committed(reply.duplicate, reply.arrived);
     } catch (MillraceException failure) {
       note(failure, start);
+      boolean isLater = failure.isRetryable() || BLOCKED.contains(failure.reason());
+      leases.forEach(lease -> lease.mayCommitLater = isLater);
+      events.forEach(event -> event.mayCommitLater = isLater);
       boolean isStale = failure.reason().equals(MillraceException.STALE_DELIVERY);
       if (isStale && "cursors".equals(failure.metadata().get("part")) && events.size() == 1) {
         // An earlier commit has moved the cursor past the message.

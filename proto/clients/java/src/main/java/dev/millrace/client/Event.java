@@ -9,6 +9,10 @@ public final class Event extends Message {
 
   int epoch;
   volatile boolean isCommitted;
+
+  /** Whether the last commit has failed for a temporary reason. */
+  volatile boolean mayCommitLater;
+
   private final Protocol.StreamMessage stored;
 
   Event(Protocol.StreamMessage stored) {

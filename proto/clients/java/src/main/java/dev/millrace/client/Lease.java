@@ -20,6 +20,9 @@ final class Lease {
   /** Whether a settlement was sent whose answer was lost. Only for the loop. */
   boolean isAttempted;
 
+  /** Whether the last commit has failed for a temporary reason. */
+  volatile boolean mayCommitLater;
+
   final Session session;
 
   /** Time from {@link #since} until the message expires; null if it never does. */

@@ -343,6 +343,11 @@ final class Member implements Stream.Listener<Protocol.SubscribeReply> {
         String line = "a handler of " + opening.address + " failed after its commit";
         Connection.LOG.log(Logger.Level.ERROR, line, thrown);
         succeed(partition);
+      } else if (partition.begun.mayCommitLater) {
+        partition.begun.mayCommitLater = false;
+        String line = "a message of " + opening.address + " waits for its commit: " + thrown;
+        Connection.LOG.log(Logger.Level.WARNING, line);
+        pause(partition, Commit.REFUSAL_PAUSE.toNanos());
       } else {
         repeat(partition, thrown);
       }
@@ -378,8 +383,12 @@ final class Member implements Stream.Listener<Protocol.SubscribeReply> {
       finish(new MillraceException(reason, text, Applied.NO, null, facts, thrown));
       return;
     }
+    pause(partition, pause);
+  }
+
+  private void pause(Partition partition, long nanos) {
     partition.isPaused = true;
-    connection.loop().alarm(() -> resume(partition)).after(pause);
+    connection.loop().alarm(() -> resume(partition)).after(nanos);
   }
 
   private void resume(Partition partition) {

@@ -143,6 +143,10 @@ public final class Worker implements AutoCloseable {
     } else if (wasStopped) {
       // The handler was interrupted because the worker ends, so this is no failure of the message.
       delivery.release();
+    } else if (delivery.lease.mayCommitLater) {
+      String text = "a message of " + session.address + " waits for its commit: " + failure;
+      Connection.LOG.log(Logger.Level.WARNING, text);
+      delivery.release(Commit.REFUSAL_PAUSE);
     } else {
       String text = "a message of " + session.address + " failed: offset " + delivery.offset();
       Connection.LOG.log(Logger.Level.ERROR, text, failure);
