@@ -282,3 +282,47 @@ async fn a_bridge_gets_the_retain_flag_and_none_of_its_own_messages() {
         assert_eq!((&*got.payload, got.retain), (&b"new"[..], true));
     }
 }
+
+/// A client that sends PUBLISH again after its PUBREL, as paho-mqtt can, begins a new message.
+#[tokio::test(flavor = "multi_thread")]
+async fn qos_2_arrives_once_if_both_clients_change_their_node_after_every_packet() {
+    let nodes = declared(founders(with_mqtt).await).await;
+    let at = |node: usize, client_id| {
+        let connect = Connect {
+            version: Version::V311,
+            clean_start: false,
+            ..clean(client_id)
+        };
+        Device::connect(address_of(&nodes[node]), connect)
+    };
+    let mut reader = at(0, "reader").await;
+    reader.subscribe("a", ExactlyOnce).await;
+    let first = message_at("a", "first", ExactlyOnce);
+    for node in 0..3 {
+        let mut writer = at(node, "writer").await;
+        let mut publish = first.clone();
+        publish.is_repeat = node > 0;
+        writer.send([Packet::Publish(publish)]).await;
+        writer.expect(Packet::PubRec(ack(1))).await;
+    }
+    for node in 0..2 {
+        let mut writer = at(node, "writer").await;
+        writer.send([Packet::PubRel(ack(1))]).await;
+        writer.expect(Packet::PubComp(ack(1))).await;
+    }
+
+    let id = reader.message().await.packet_id;
+    let mut reader = at(1, "reader").await;
+    let again = reader.message().await;
+    assert_eq!((again.packet_id, again.is_repeat), (id, true));
+    reader.send([Packet::PubRec(ack(id))]).await;
+    reader.expect(Packet::PubRel(ack(id))).await;
+    let mut reader = at(2, "reader").await;
+    reader.expect(Packet::PubRel(ack(id))).await;
+    reader.send([Packet::PubComp(ack(id))]).await;
+
+    let mut reused = message_at("a", "second", ExactlyOnce);
+    reused.is_repeat = true;
+    at(2, "writer").await.publish(reused).await;
+    assert_eq!(reader.receive().await.payload, "second");
+}
