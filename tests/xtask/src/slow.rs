@@ -37,6 +37,7 @@ pub(crate) const EXHAUSTIVE: &str = "\
     | package(millrace-node) & ( \
         test(::a_receiver_that_crashes_anywhere_) \
         | test(/cluster::links::(a_promotion_can|garbled|rounds_go_on)/) \
+        | test(::letters_for_a_stored_topic_that_is_away_) \
         | test(::clients_that_do_not_read_stay_within_a_budget_) \
         | test(::ten_thousand_sessions_return_from_a_dead_node_)) \
     | package(millrace-operator) & test(/^brokers::processes::/) \

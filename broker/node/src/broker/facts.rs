@@ -342,6 +342,8 @@ pub struct Stats {
     pub compaction_passes: u64,
     /// Messages that arrived in a dead-letter queue.
     pub dead_lettered_messages: u64,
+    /// Dead letters that were deleted with their queue before they could leave.
+    pub deleted_dead_letters: u64,
     /// Delayed messages that had no route when they were due, or whose exchange was deleted.
     pub delayed_dropped: u64,
     /// Commits that this node has decided.

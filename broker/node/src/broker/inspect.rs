@@ -422,6 +422,7 @@ impl Broker {
             compacted_messages: figures.compacted_messages.get(),
             compaction_passes: figures.compaction_passes.get(),
             dead_lettered_messages: figures.dead_lettered_messages.get(),
+            deleted_dead_letters: figures.deleted_dead_letters.get(),
             delayed_dropped: figures.delayed_dropped.get(),
             commits: figures.commits.get(),
             split_commits: figures.split_commits.get(),

@@ -33,6 +33,8 @@ pub(crate) struct Figures {
     pub(crate) compaction_passes: Counter,
     /// Messages that arrived in dead-letter queues.
     pub(crate) dead_lettered_messages: Counter,
+    /// Dead letters that were deleted with their queue before they could leave.
+    pub(crate) deleted_dead_letters: Counter,
     /// Delayed messages that had no route when they were due, or whose exchange was deleted.
     pub(crate) delayed_dropped: Counter,
     /// Commits that this node has decided.

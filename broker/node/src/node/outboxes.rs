@@ -1,6 +1,6 @@
 //! Delays the deletion of queues until their dead letters have left. A rejected or expired message
-//! belongs to its target, and would otherwise be deleted with the outbox. Letters for a full
-//! queue are handed over to the outbox of their shard.
+//! belongs to its target, and would otherwise be deleted with the outbox. Letters for a target that
+//! is full or away are handed over to the outbox of their shard.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::broker::log_facts::LOGS_SLICE;
 use crate::catalogue::view::CatalogueView;
 
 /// The wait ends when the outboxes have not shrunk for this long, which covers several elections.
-/// Otherwise an absent target would keep a queue and its name for ever.
+/// Otherwise a queue whose own shard is away or out of space could never be deleted.
 const STANDSTILL_MAX: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Interval at which a leader is told to hand over letters that still wait.

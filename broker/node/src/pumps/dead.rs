@@ -11,6 +11,7 @@
 //! queue.
 
 mod handover;
+mod marker;
 mod routed;
 
 use std::sync::Arc;
@@ -30,7 +31,10 @@ use super::{Job, PumpEnd, Pumps, STEP_BYTES_MAX};
 use crate::node::Node;
 use crate::peers::leaders::Led;
 
-/// Upper bound of the dead letters in one step. It bounds their notes, of up to 1 KiB each.
+pub(super) use marker::Marker;
+
+/// Upper bound of the dead letters in one step. It bounds their notes, of up to 1 KiB each. A
+/// `Marker` has one byte for the position of each.
 const STEP_LETTERS_MAX: usize = 256;
 const UNLIMITED: Room = Room {
     messages: u64::MAX,
@@ -277,10 +281,6 @@ async fn send(node: &Node, place: (ShardId, LogId), outbox: &Outbox) -> Result<(
     let bodies = node.bodies(shard).map_err(refused)?;
     let offsets = outbox.letters.iter().map(|letter| letter.offset).collect();
     let bodies = bodies.each(queue, offsets, STEP_BYTES_MAX).await;
-    let way = Way::of_source(outbox.source);
-    let Some(room) = node.room(home, target, way).await.map_err(refused)? else {
-        return Err(PumpEnd::CaughtUp);
-    };
     let history = match node.has_level(MESSAGE_LEVEL) {
         true if node.has_level(millrace_types::RULES_LEVEL) => History::Detailed,
         true => History::All,
@@ -290,17 +290,18 @@ async fn send(node: &Node, place: (ShardId, LogId), outbox: &Outbox) -> Result<(
         let (records, _) = encode(outbox, bodies, UNLIMITED, history)?;
         return hand_over(node, home, outbox, records.into()).await;
     }
+    let room = node.room(home, target, Way::of_source(outbox.source));
+    let room = handover::unless_silent(node, outbox, room).await?;
+    let room = room.map_err(refused)?.ok_or(PumpEnd::CaughtUp)?;
     let (records, count) = encode(outbox, bodies, room, history)?;
     let records = Bytes::from(records.into_boxed_slice());
     let number = outbox.letters.first().map_or(0, |letter| letter.number);
-    Pumps::wait_for_room(node, home).await;
-    let next = accept(
-        node,
-        (home, target),
-        outbox.source,
-        (number, count, records.clone()),
-    )
-    .await?;
+    let accepting = Box::pin(async {
+        Pumps::wait_for_room(node, home).await;
+        let batch = (number, count, records.clone());
+        accept(node, (home, target), outbox.source, batch).await
+    });
+    let next = handover::unless_silent(node, outbox, accepting).await??;
     if let Reason::Sent(to) = outbox.reason {
         return manage(node, place, Change::Arrived { to, number: next }).await;
     }
@@ -315,7 +316,7 @@ async fn send(node: &Node, place: (ShardId, LogId), outbox: &Outbox) -> Result<(
     order(node, shard, command).await.map(|_| ())
 }
 
-/// Removes the first dead letters from their queue, even if the dead-letter queue is full.
+/// Removes the first dead letters from their queue, even if their target is full or away.
 async fn hand_over(
     node: &Node,
     home: ShardId,

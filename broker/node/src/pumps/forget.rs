@@ -2,12 +2,16 @@
 //! that sends it dead letters), once that source sends no more. This is the case if the source is
 //! gone from the catalogue and from every shard. If the dead-letter queue was removed, it is also
 //! the case if the source now sends to another queue. A source that is missed now is found in a
-//! later run.
+//! later run. So is every source while a lane has dead letters for the queue, because the lane's
+//! pump may still have to ask which of them have arrived.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use millrace_engine::SOURCES_MAX;
 use millrace_engine::command::{Command, is_outbox_source, queue_of_source};
+use millrace_engine::outbox::{LaneTarget, OUTBOX_LEVEL, TargetKind};
 use millrace_types::{LogId, Refusal, ShardId};
 
 use super::PumpEnd;
@@ -15,6 +19,9 @@ use crate::node::Node;
 
 /// Upper bound of the sources that are checked between two commands.
 const STEP_SOURCES_MAX: usize = 256;
+/// How often a replica that is behind is asked for its lane, and at which interval.
+const LANE_LOOKS_MAX: usize = 20;
+const LANE_LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// Some of the queues that have sent dead letters to a queue.
 struct Sources {
@@ -46,6 +53,13 @@ pub(super) async fn run(node: &Arc<Node>, shard: ShardId, queue: LogId) -> PumpE
         if forgotten.is_empty() {
             continue;
         }
+        if !sources.departed && node.has_level(OUTBOX_LEVEL) {
+            match is_awaited(node, shard, queue).await {
+                Ok(false) => {}
+                Ok(true) => return PumpEnd::CaughtUp,
+                Err(refusal) => return PumpEnd::refused(&refusal),
+            }
+        }
         let command = Command::ForgetDead {
             queue,
             sources: forgotten,
@@ -54,6 +68,32 @@ pub(super) async fn run(node: &Arc<Node>, shard: ShardId, queue: LogId) -> PumpE
             return PumpEnd::refused(&refusal);
         }
     }
+}
+
+/// True if a shard may have a lane of dead letters for the queue. A queue with very many sources
+/// forgets them anyway, or it could come to refuse the lane as one more.
+async fn is_awaited(node: &Node, home: ShardId, log: LogId) -> Result<bool, Refusal> {
+    let count = move |shard: &millrace_engine::Shard| shard.sources(log, None, SOURCES_MAX).len();
+    if node.ask(home, count).await? >= SOURCES_MAX / 2 {
+        return Ok(false);
+    }
+    let kind = TargetKind::DeadLetters;
+    let lane = LaneTarget { log, home, kind }.lane();
+    let revision = node.catalogue.view.borrow().applied_revision();
+    for shard in (1..=node.data_shards()).map(ShardId::new) {
+        let mut answer = node.sends(shard, lane).await?;
+        for _ in 0..LANE_LOOKS_MAX {
+            if answer.revision >= revision {
+                break;
+            }
+            node.host.sleep(LANE_LOOK_EVERY).await;
+            answer = node.sends(shard, lane).await?;
+        }
+        if answer.revision < revision || answer.to.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 async fn ask(

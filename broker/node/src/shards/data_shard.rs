@@ -241,6 +241,9 @@ impl DataShard {
                 _ => {}
             }
         }
+        if let Command::Remove { log, revision } = entry.command {
+            self.count_deleted_letters(log, revision);
+        }
         let caller = caller.unwrap_or_else(|| Caller::Reply(Reply::none()));
         self.count_work(&entry.command, body.len());
         let (mut outcome, effects) = self.state.apply(index, &entry, body);

@@ -10,6 +10,7 @@ pub(crate) mod configuring;
 mod current;
 mod cuts;
 mod elsewhere;
+mod evacuation;
 mod exchanges;
 mod failover;
 mod full_disk;
@@ -334,6 +335,8 @@ struct NetState {
     brokers: BTreeMap<NodeId, Broker>,
     /// Nodes that are cut off from all others.
     cut: BTreeSet<NodeId>,
+    /// A shard whose replicas do not hear each other.
+    silent: Option<ShardId>,
     /// How much longer than `HOP` calls to a node travel.
     call_delays: BTreeMap<NodeId, Duration>,
     /// How much longer than `HOP` entries travel.
@@ -402,8 +405,10 @@ impl Net {
 }
 
 impl Network for Wires {
-    fn send(&self, to: NodeId, lane: Lane, messages: Vec<ShardMessage>) {
+    fn send(&self, to: NodeId, lane: Lane, mut messages: Vec<ShardMessage>) {
         let (from, net) = (self.0, &self.1);
+        let silent = net.state().silent;
+        messages.retain(|it| Some(it.shard) != silent);
         let known = net.state().links.get(&(from, to, lane)).cloned();
         let link = known.unwrap_or_else(|| {
             let link = net.link(from, to, lane);

@@ -52,7 +52,7 @@ pub(super) const fn gauge<T>(
 }
 
 /// Metrics of the whole node. The name of a counter gets the suffix `_total`.
-pub(super) const NODE: [Metric<Stats>; 31] = [
+pub(super) const NODE: [Metric<Stats>; 32] = [
     counter(
         "published_messages",
         "Messages that publishers sent and this node acknowledged",
@@ -85,6 +85,11 @@ pub(super) const NODE: [Metric<Stats>; 31] = [
         "dead_lettered_messages",
         "Messages that reached a dead-letter queue",
         |s| count(s.dead_lettered_messages),
+    ),
+    counter(
+        "deleted_dead_letters",
+        "Dead letters that were deleted with their queue before they could leave",
+        |s| count(s.deleted_dead_letters),
     ),
     counter(
         "exchange_delayed_dropped_messages",

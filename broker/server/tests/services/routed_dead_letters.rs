@@ -200,4 +200,9 @@ async fn letters_that_cannot_leave_do_not_keep_a_queue_from_a_caller_with_a_shor
         is_gone(&node, A).await
     })
     .await;
+    eventually("the letter is counted", || async {
+        let (_, metrics) = node.get("/metrics").await;
+        metrics.contains("millrace_deleted_dead_letters_total 1")
+    })
+    .await;
 }

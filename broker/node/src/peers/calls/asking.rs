@@ -305,11 +305,12 @@ impl Node {
     }
 }
 
-/// The queue to which a queue sends its dead letters.
+/// The queue to which a queue, or a lane of the outbox, sends its dead letters.
 pub(super) fn sends(shard: &millrace_engine::Shard, queue: LogId) -> Sends {
+    let own = shard.queue(queue).and_then(|q| q.dead_letter_target());
     Sends {
         revision: shard.configured_revision(),
-        to: shard.queue(queue).and_then(|q| q.dead_letter_target()),
+        to: own.or_else(|| shard.outbox().lane(queue, 0).map(|(target, _)| target.log)),
     }
 }
 

@@ -13,11 +13,9 @@ use bytes::Bytes;
 use futures::future::join_all;
 use millrace_engine::Way;
 use millrace_engine::catalogue::DeadRoute;
-use millrace_engine::command::{BatchHeader, Command};
 use millrace_proto::v1::Message;
 use millrace_proto::v1::header::Value;
-use millrace_storage::records::push_record;
-use millrace_types::{Address, ErrorCode, LogId, MESSAGE_BYTES_MAX, Refusal, ShardId};
+use millrace_types::{Address, LogId, MESSAGE_BYTES_MAX, Refusal, ShardId};
 use prost::Message as _;
 
 use super::super::death_counts::{for_routing, is_cycle};
@@ -97,7 +95,7 @@ pub(super) async fn send(
         let letters = &letters[..letters.partition_point(|it| it.number < end)];
         let sent = match topic.is_exchange() {
             true => to_delay(node, address, outbox, letters).await,
-            false => all_to_topic(node, &topic, outbox, letters).await,
+            false => to_topic(node, &topic, outbox, letters, &mut lacking).await,
         };
         if let Err((number, why)) = sent {
             (end, ended) = (number, Some(why));
@@ -285,53 +283,27 @@ async fn to_delay(
     Ok(())
 }
 
-async fn all_to_topic(
-    node: &Node,
-    topic: &Object<'_>,
-    outbox: &Outbox,
-    letters: &[&Letter],
-) -> Result<(), PumpHalt> {
-    for letter in letters {
-        let sent = to_topic(node, topic, outbox, letter).await;
-        sent.map_err(|why| (letter.number, why))?;
-    }
-    Ok(())
-}
-
-/// Publishes a letter to a stored topic, with the queue as the producer.
 async fn to_topic(
     node: &Node,
     topic: &Object<'_>,
     outbox: &Outbox,
-    letter: &Letter,
-) -> Result<(), PumpEnd> {
+    letters: &[&Letter],
+    lacking: &mut Vec<handover::Lacking>,
+) -> Result<(), PumpHalt> {
     let producer = outbox.source.get().to_be_bytes();
-    let key = letter.key.as_deref().unwrap_or(&producer);
-    let partition = topic
-        .partitioner
-        .partition(key, topic.partition_count().unwrap_or(1));
-    let Some(&(home, log)) = topic.partitions().get(partition as usize) else {
-        return Err(PumpEnd::CaughtUp);
-    };
-    let mut records = Vec::new();
-    push_record(&mut records, &letter.record);
-    let batch = BatchHeader {
-        count: 1,
-        bytes: records.len() as u64,
-        ..BatchHeader::default()
-    };
-    let dedup = Some(numbered::dedup(outbox.source, letter.number, outbox.first));
-    Pumps::wait_for_room(node, home).await;
-    let command = Command::Publish { log, batch, dedup };
-    match node.order(home, command, records.into()).await {
-        Ok(_) => Ok(()),
-        Err(refusal) => Err(match refusal.code {
-            ErrorCode::Orphaned | ErrorCode::NoSuchTopic | ErrorCode::NoSuchQueue => {
-                PumpEnd::Full(refusal.message)
-            }
-            _ => refused(refusal),
-        }),
+    for letter in letters {
+        let key = letter.key.as_deref().unwrap_or(&producer);
+        let partition = topic
+            .partitioner
+            .partition(key, topic.partition_count().unwrap_or(1));
+        let Some(&place) = topic.partitions().get(partition as usize) else {
+            return Err((letter.number, PumpEnd::CaughtUp));
+        };
+        let numbered = (letter.number, letter.record.clone());
+        let sent = handover::offer_to_partition(node, place, outbox, numbered, lacking).await;
+        sent.map_err(|why| (letter.number, why))?;
     }
+    Ok(())
 }
 
 fn refused(refusal: Refusal) -> PumpEnd {

@@ -10,6 +10,7 @@ use millrace_proto::v1;
 use millrace_types::{LogId, ShardId};
 use prost::Message as _;
 
+use super::super::dead::Marker;
 use super::super::numbered::MessageFacts;
 use super::super::{Job, PumpEnd, STEP_MESSAGES_MAX, numbered};
 use super::{confirm, read_records, refused, undecodable};
@@ -37,7 +38,17 @@ pub(super) async fn step(node: &Arc<Node>, shard: ShardId, log: LogId) -> Result
     let records = read_records(node, shard, bodies).await?;
     let mut records = Vec::from_iter(waiting.iter().map(|it| it.number).zip(records));
     let facts = match target.kind {
-        TargetKind::DeadLetters => Vec::new(),
+        TargetKind::DeadLetters => {
+            if let Some(marker) = records.first().and_then(|it| Marker::decode(&it.1)) {
+                let end = first.number + 1 + marker.recall(node, target).await?;
+                return confirm(node, shard, OutboxChange::Arrived { log, end }).await;
+            }
+            let marker = records
+                .iter()
+                .position(|it| Marker::decode(&it.1).is_some());
+            records.truncate(marker.unwrap_or(usize::MAX));
+            Vec::new()
+        }
         TargetKind::Queue | TargetKind::Partition => {
             unpack(&mut records).ok_or_else(undecodable)?
         }

@@ -5,6 +5,7 @@ use millrace_engine::Way;
 use millrace_engine::command::{Command, Settle, Settlement};
 use millrace_engine::mirror::MirrorChange;
 use millrace_engine::outcome::Outcome;
+use millrace_engine::spec::DeadLetters;
 use millrace_types::{ErrorCode, LogId, Refusal};
 use tokio::sync::oneshot;
 
@@ -13,6 +14,7 @@ use crate::activity::counts::Counted;
 use crate::activity::tallies::ShardTallies;
 use crate::catalogue::placement::load::work_of_command;
 use crate::node::figures::LeaseEnd;
+use crate::pumps::Job;
 
 impl DataShard {
     /// Sends the events since the last call, if this replica leads. Unsent events stay.
@@ -106,6 +108,37 @@ impl DataShard {
             let cause = Counted::of_death(letter.cause);
             self.work.tallies.add(log, cause, 1);
         }
+    }
+
+    /// Counts the dead letters that are lost with a queue, before a command removes it.
+    #[cold]
+    pub(super) fn count_deleted_letters(&self, log: LogId, revision: u64) {
+        let shard = &self.state.shard;
+        let Some(queue) = shard.queue(log).filter(|it| it.revision() <= revision) else {
+            return;
+        };
+        let (address, letters) = (queue.address(), queue.stats().dying);
+        if letters == 0 || !self.log.leads() {
+            return;
+        }
+        // A queue's own dead-letter queue is deleted on purpose, and may have gone first.
+        let is_deleted_too = |target: LogId| match shard.queue(target) {
+            Some(target) => address.dead_letter().as_ref() == Some(target.address()),
+            None => target != DeadLetters::ROUTED && matches!(self.node.home(target), Ok(None)),
+        };
+        if queue.dead_letter_target().is_some_and(is_deleted_too) {
+            return;
+        }
+        let job = Job::Dead {
+            shard: self.id,
+            queue: log,
+        };
+        let cause = self.node.pumps.blocked(job).map_or_else(
+            || "they had no valid target, or their shard could not move them in time".to_owned(),
+            |problem| problem.message,
+        );
+        tracing::warn!(%address, letters, %cause, "dead letters are deleted with their queue");
+        self.node.figures.deleted_dead_letters.add(letters);
     }
 
     pub(super) fn count_settled(
