@@ -82,7 +82,7 @@ impl Broker {
         }
         let is_source = |queue: &&Address| {
             view.topology().is_ok_and(|it| {
-                it.is_deleted_with_resource(queue) && it.has_outside_dead_letter_target(queue)
+                it.is_deleted_with_resource(queue) && view.passes_on_dead_letters(queue)
             })
         };
         let removed = delta.removals.iter().map(|it| &it.address);

@@ -77,8 +77,7 @@ impl Node {
 fn with_outside_target(view: &CatalogueView, queues: &[Address]) -> BTreeMap<ShardId, Vec<LogId>> {
     let mut by_shard: BTreeMap<ShardId, Vec<LogId>> = BTreeMap::new();
     for queue in queues {
-        let topology = view.topology();
-        if topology.is_ok_and(|it| it.has_outside_dead_letter_target(queue))
+        if view.passes_on_dead_letters(queue)
             && let Ok((shard, log)) = view.require_queue(queue)
         {
             by_shard.entry(shard).or_default().push(log);

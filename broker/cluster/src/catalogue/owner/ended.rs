@@ -68,9 +68,7 @@ impl CatalogueLayer {
 
     fn have_dead_letter_targets(&self, queues: &[Address]) -> bool {
         let view = self.broker().catalogue().borrow().clone();
-        let mut queues = queues.iter();
-        view.topology()
-            .is_ok_and(|it| queues.any(|queue| it.has_outside_dead_letter_target(queue)))
+        queues.iter().any(|it| view.passes_on_dead_letters(it))
     }
 
     fn spawn_deletion(&self, deletion: impl Future<Output = ()> + Send + 'static) {
