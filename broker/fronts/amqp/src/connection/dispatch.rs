@@ -211,7 +211,8 @@ impl Dispatcher {
         let partial = PartialBody {
             publish,
             memory: self.memory(bytes).await?,
-            properties: header.properties,
+            // Copied like the body: a slice would keep a whole read buffer, which is not counted.
+            properties: Bytes::copy_from_slice(&header.properties),
             body: BytesMut::new(),
             body_bytes,
         };
@@ -232,17 +233,12 @@ impl Dispatcher {
             );
             return Err(Fault::new(Code::FrameError, text).of(MethodId::PUBLISH));
         }
-        let body = if part.len() == partial.body_bytes {
-            part
-        } else {
-            partial.body.extend_from_slice(&part);
-            if part.len() < missing {
-                self.partial.insert(number, Partial::Body(partial));
-                return Ok(());
-            }
-            partial.body.freeze()
-        };
-        let properties = partial.properties;
+        partial.body.extend_from_slice(&part);
+        if part.len() < missing {
+            self.partial.insert(number, Partial::Body(partial));
+            return Ok(());
+        }
+        let (properties, body) = (partial.properties, partial.body.freeze());
         let bytes = body.len() + properties.len();
         let incoming = Incoming {
             publish: partial.publish,
