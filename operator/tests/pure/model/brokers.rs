@@ -55,9 +55,13 @@ impl Brokers {
             .filter(|_| has_majority)
     }
 
-    /// A member is ready while any shard is led.
+    /// A member is ready while any shard is led. Its own only copy counts only with a majority.
     pub(super) fn is_ready(&self, id: &str) -> bool {
-        self.nodes.contains_key(id) && self.voters.keys().any(|it| self.leader(*it).is_some())
+        let counts = |(shard, voters): (&u32, &Vec<String>)| {
+            let is_own = voters.len() == 1 && voters[0] == id;
+            self.leader(*shard).is_some() && (!is_own || self.leader(0).is_some())
+        };
+        self.nodes.contains_key(id) && self.voters.iter().any(counts)
     }
 
     /// A new node replaces the one that had its address.
