@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use millrace_front::{Portion, Unread};
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::lock::lock;
 use crate::wire::Reply;
@@ -162,6 +162,8 @@ impl Outbox {
 
     /// Writes frames and heartbeats until the outbox is sealed and empty.
     pub(crate) async fn write_to(&self, socket: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+        // The writer also wakes for a read that has found nothing, which the client does not hear.
+        let mut silent_since = Instant::now();
         loop {
             let taken = {
                 let state = &mut *lock(&self.state);
@@ -181,13 +183,46 @@ impl Outbox {
                 return Ok(());
             } else {
                 let silence = taken.silence_max.unwrap_or(Duration::MAX);
-                if timeout(silence, self.filled.notified()).await.is_err() {
+                let left = silence.saturating_sub(silent_since.elapsed());
+                if left.is_zero() || timeout(left, self.filled.notified()).await.is_err() {
                     self.probe();
+                    silent_since = Instant::now();
                 }
                 continue;
             }
+            silent_since = Instant::now();
             drop(taken);
             self.emptied.notify_waiters();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt as _;
+
+    use super::*;
+    use crate::wire::HEARTBEAT;
+
+    #[tokio::test]
+    async fn reads_that_deliver_nothing_do_not_delay_a_heartbeat() {
+        let outbox = Outbox::new(None);
+        outbox.beat_after(Duration::from_millis(200), HEARTBEAT);
+        let (mut socket, mut client) = tokio::io::duplex(64);
+        let empty_reads = async {
+            while outbox.put(Traffic::Deliveries, |_| {}) {
+                tokio::task::yield_now().await;
+            }
+        };
+        let mut heard = vec![0; HEARTBEAT.len()];
+        tokio::select! {
+            biased;
+            read = timeout(Duration::from_secs(20), client.read_exact(&mut heard)) => {
+                assert!(matches!(read, Ok(Ok(_))), "no heartbeat: {read:?}");
+            }
+            _ = outbox.write_to(&mut socket) => {}
+            () = empty_reads => {}
+        }
+        assert_eq!(heard, HEARTBEAT);
     }
 }
