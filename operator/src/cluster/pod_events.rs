@@ -7,7 +7,7 @@ use kube::api::ListParams;
 use kube::{Api, Client};
 
 use super::desired::Desired;
-use super::facts::{Observed, PodTrouble};
+use super::facts::{Claim, Observed, PodTrouble};
 use super::object::Kind;
 use super::size::size;
 use crate::reasons;
@@ -65,7 +65,7 @@ pub(super) async fn explain(client: &Client, desired: &Desired, observed: &mut O
                     message: format!("pod {} cannot start: {said}", pod.name),
                 });
             }
-            Some(reasons::POD_UNSCHEDULABLE) => {
+            Some(reason @ reasons::POD_UNSCHEDULABLE) => {
                 let mut claims = observed.claims.iter();
                 let ordinal = desired.key.ordinal(&pod.name);
                 let claim = claims.find(|claim| Some(claim.ordinal) == ordinal);
@@ -80,16 +80,12 @@ pub(super) async fn explain(client: &Client, desired: &Desired, observed: &mut O
                 };
                 let of_claim = events.of(about).await;
                 if let Some(said) = warning(&of_claim, now) {
-                    let mut reason = reasons::POD_UNSCHEDULABLE;
-                    let mut message = format!("pod {} has no disk: PVC {name}: {said}", pod.name);
-                    // The operator itself replaces the claim of a class that was corrected.
-                    let is_wanted =
-                        desired.disk.class.is_none() || claim.class == desired.disk.class;
-                    if is_wanted && lacks_class(&of_claim, now) {
-                        reason = reasons::STORAGE_CLASS_MISSING;
-                        message += ". Correct spec.storage.storageClassName, or create the class";
-                    }
-                    pod.trouble = Some(PodTrouble { reason, message });
+                    let message = format!("pod {} has no disk: PVC {name}: {said}", pod.name);
+                    let stalls = has_wanted_class(desired, claim) && lacks_class(&of_claim, now);
+                    pod.trouble = Some(match stalls {
+                        true => without_class(&message),
+                        false => PodTrouble { reason, message },
+                    });
                 }
             }
             _ => {}
@@ -193,6 +189,18 @@ fn warning(events: &[Event], now: Timestamp) -> Option<&str> {
     let is_old = now.duration_since(first_seen(newest)) >= AGE_MIN;
     let said = newest.message.as_deref().filter(|said| !said.is_empty())?;
     (repeats >= REPEATS_MIN || is_old).then_some(said)
+}
+
+/// The operator itself replaces a claim whose class was corrected in the spec.
+fn has_wanted_class(desired: &Desired, claim: &Claim) -> bool {
+    desired.disk.class.is_none() || claim.class == desired.disk.class
+}
+
+fn without_class(message: &str) -> PodTrouble {
+    PodTrouble {
+        reason: reasons::STORAGE_CLASS_MISSING,
+        message: format!("{message}. Correct spec.storage.storageClassName, or create the class"),
+    }
 }
 
 /// True if the newest event of a claim has long said that its StorageClass does not exist. The
