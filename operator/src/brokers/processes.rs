@@ -94,7 +94,7 @@ fn token() -> Token {
     Token::from_secret(TOKEN.as_bytes()).unwrap()
 }
 
-struct Pod {
+struct LocalPod {
     process: Option<Launch>,
     node: Node,
     wire: Wire,
@@ -103,7 +103,7 @@ struct Pod {
     node_id: String,
 }
 
-impl Pod {
+impl LocalPod {
     /// Has the options that the operator gives.
     fn new(peer: SocketAddr, peers: &str) -> Result<Self> {
         let (node, control, metrics) = (Node::new("")?, ports::free()?, ports::free()?);
@@ -147,7 +147,7 @@ impl Pod {
 
 /// Real brokers and their model.
 struct Pair {
-    pods: Vec<Pod>,
+    pods: Vec<LocalPod>,
     /// All nodes that ever ran.
     ids: Vec<String>,
     model: model::Brokers,
@@ -158,7 +158,9 @@ impl Pair {
         let peers = (0..PODS_MAX).map(|_| ports::free());
         let peers = peers.collect::<Result<Vec<_>>>()?;
         let all: Vec<String> = peers.iter().map(ToString::to_string).collect();
-        let pods = peers.iter().map(|peer| Pod::new(*peer, &all.join(",")));
+        let pods = peers
+            .iter()
+            .map(|peer| LocalPod::new(*peer, &all.join(",")));
         let mut pods = pods.collect::<Result<Vec<_>>>()?;
         let file = pods[0].node.file("single.yaml");
         fs::write(&file, TOPOLOGY)?;
@@ -183,7 +185,8 @@ impl Pair {
         let (holder, level) = until("the shard with one copy", LIMIT, async || {
             let view = pods[0].wire.view(HOST, &token).await.unwrap_or_default();
             let voters = view.shards.get(&(SHARDS + 1)).map(|it| it.voters.clone());
-            let has_it = |pod: &Pod| voters.as_ref().is_some_and(|it| it.contains(&pod.node_id));
+            let has_it =
+                |pod: &LocalPod| voters.as_ref().is_some_and(|it| it.contains(&pod.node_id));
             let holder = pods.iter().position(has_it);
             Ok(holder.map(|it| (it, view.feature_level)))
         })
@@ -195,13 +198,13 @@ impl Pair {
         Ok(Self { pods, ids, model })
     }
 
-    fn running(&self) -> impl Iterator<Item = &Pod> {
+    fn running(&self) -> impl Iterator<Item = &LocalPod> {
         self.pods.iter().filter(|pod| pod.process.is_some())
     }
 
     /// The first member that runs.
     fn asked(&self) -> Result<&Wire> {
-        let is_member = |pod: &&Pod| self.model.nodes.contains_key(&pod.node_id);
+        let is_member = |pod: &&LocalPod| self.model.nodes.contains_key(&pod.node_id);
         let member = self.running().find(is_member);
         member.map(|pod| &pod.wire).context("no member runs")
     }
@@ -287,8 +290,8 @@ impl Pair {
             let caught_up = (!node.is_cordoned).then(|| Question::CaughtUp(id.clone()));
             for question in caught_up.into_iter().chain([Question::CanStop(id.clone())]) {
                 let answer = wire.ask(HOST, &token, &question).await.ok();
-                real.insert(answer_line(&question, answer));
-                modelled.insert(answer_line(&question, model.ask(&question)));
+                real.extend(answer_lines(&question, answer));
+                modelled.extend(answer_lines(&question, model.ask(&question)));
             }
         }
         for pod in self.running() {
@@ -340,16 +343,20 @@ fn lines(view: &View) -> BTreeSet<String> {
 }
 
 /// What the planner tells apart in an answer.
-fn answer_line(question: &Question, answer: Option<Answer>) -> String {
-    let kind = |blocker: &Blocker| match blocker {
-        Blocker::Leads(_) => "leads".to_owned(),
-        Blocker::NoLeader(shard, _) => format!("no leader of {shard}"),
-        Blocker::OnlyCopy(shard, _) => format!("only copy of {shard}"),
-        Blocker::Other(_) => "other".to_owned(),
+fn answer_lines(question: &Question, answer: Option<Answer>) -> Vec<String> {
+    let line = |blocker: &Blocker| match (question, blocker) {
+        // The brokers choose the node to which an only copy moves.
+        (Question::CaughtUp(_), Blocker::NoLeader(shard, _)) if *shard > SHARDS => {
+            format!("a node waits for a leader of {shard}")
+        }
+        (_, Blocker::Leads(_)) => format!("{question:?}: leads"),
+        (_, Blocker::NoLeader(shard, _)) => format!("{question:?}: no leader of {shard}"),
+        (_, Blocker::OnlyCopy(shard, _)) => format!("{question:?}: only copy of {shard}"),
+        (_, Blocker::Other(_)) => format!("{question:?}: other"),
     };
-    let kinds = answer.map(|answer| match answer {
-        Answer::Yes => BTreeSet::new(),
-        Answer::No(blockers) => blockers.iter().map(kind).collect(),
-    });
-    format!("{question:?}: {kinds:?}")
+    match answer {
+        None => vec![format!("{question:?}: no answer")],
+        Some(Answer::Yes) => Vec::new(),
+        Some(Answer::No(blockers)) => blockers.iter().map(line).collect(),
+    }
 }

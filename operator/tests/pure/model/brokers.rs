@@ -150,11 +150,12 @@ impl Brokers {
         let mut blockers = Vec::new();
         for (&shard, voters) in &self.voters {
             let words = || format!("shard {shard}");
+            let stops = matches!(question, Question::CanStop(_));
+            let is_due = !stops && self.next_holder(shard) == Some(id);
             // Every node that may have replicas has the metadata shard.
-            if !voters.contains(id) && (shard > 0 || is_cordoned) {
+            if !voters.contains(id) && (shard > 0 || is_cordoned) && !is_due {
                 continue;
             }
-            let stops = matches!(question, Question::CanStop(_));
             if stops && is_cordoned && shard > 0 && voters.len() == 1 {
                 blockers.push(Blocker::OnlyCopy(shard, words()));
             }
@@ -227,6 +228,17 @@ impl Brokers {
     pub(super) fn shards_of(&self, id: &str) -> Vec<u32> {
         let has_it = |shard: &u32| self.voters[shard].iter().any(|it| it == id);
         self.voters.keys().copied().filter(has_it).collect()
+    }
+
+    /// The node that waits for the only copy of a shard, whose cordoned holder is silent.
+    fn next_holder(&self, shard: u32) -> Option<&String> {
+        let [holder] = self.voters[&shard].as_slice() else {
+            return None;
+        };
+        let leaves = self.nodes[holder].is_cordoned && !self.replaced.contains(holder);
+        let is_stuck = shard > SHARDS && leaves && !self.up.contains(holder);
+        let open = self.nodes.iter().find(|(_, it)| !it.is_cordoned);
+        open.map(|(id, _)| id).filter(|_| is_stuck)
     }
 
     /// New replicas get their votes together, so one on a silent node holds up the others.
