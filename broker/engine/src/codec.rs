@@ -4,6 +4,7 @@
 pub(crate) mod complete;
 pub(crate) mod fields;
 pub(crate) mod first;
+pub(crate) mod joined;
 mod selectors;
 pub(crate) mod with;
 

@@ -50,6 +50,7 @@ pub use ahead::Ahead;
 pub use catalogue::{Catalogue, CatalogueApplied, CatalogueCommand, CatalogueEntry};
 pub use codec::DecodeError;
 pub use codec::fields::Needs;
+pub use codec::joined::JOINED_LEVEL;
 pub use dedup::DedupReach;
 pub use guard::{ClockGuard, Skip};
 pub use held::{HELD_LOG, HeldBodies};

@@ -102,7 +102,9 @@ impl State {
                 catalogue.apply(index, &CatalogueEntry::decode(command)?);
             }
             (Self::Data(shard), RecordKind::Entry) => {
-                shard.apply(index, &Entry::decode(command)?);
+                for (entry, _) in Entry::decode_all(command, record.body.clone())? {
+                    shard.apply(index, &entry);
+                }
             }
             (Self::Metadata(catalogue), _) => catalogue.pass(index),
             (Self::Data(shard), _) => shard.pass(index),

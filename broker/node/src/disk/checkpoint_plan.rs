@@ -28,7 +28,7 @@ const FREE_DISK_BYTES_MIN: u64 = 256 << 10;
 pub(crate) struct Thresholds {
     /// Size of the journal records since the last checkpoint.
     pub(crate) journal_bytes: u64,
-    /// Number of entries since the last checkpoint.
+    /// Number of entries since the last checkpoint. Commands that share one count each.
     pub(crate) entries: u64,
     /// Size of the message bodies in memory.
     pub(crate) resident_bytes: u64,
@@ -40,6 +40,8 @@ pub(crate) struct CheckpointPlan {
     thresholds: Thresholds,
     covered: LogIndex,
     journal_bytes: u64,
+    /// Commands since the start of the last checkpoint that were not the first of their entry.
+    joined: u64,
     /// Start of the running checkpoint, and `journal_bytes` at that time.
     running: Option<(Instant, u64)>,
     not_before: Option<Instant>,
@@ -55,6 +57,7 @@ impl CheckpointPlan {
             thresholds,
             covered,
             journal_bytes,
+            joined: 0,
             running: None,
             not_before: None,
             discarded_at: None,
@@ -66,6 +69,11 @@ impl CheckpointPlan {
         self.journal_bytes += bytes;
     }
 
+    /// Counts a further command of that entry.
+    pub(crate) const fn applied_joined(&mut self) {
+        self.joined += 1;
+    }
+
     /// Whether to make a checkpoint now.
     pub(crate) fn is_due(&self, applied: LogIndex, resident_bytes: u64, now: Instant) -> bool {
         let since = applied.get() - self.covered.get();
@@ -74,7 +82,7 @@ impl CheckpointPlan {
             entries,
             resident_bytes: resident,
         } = self.thresholds;
-        let enough = since >= entries
+        let enough = since + self.joined >= entries
             || self.journal_bytes >= journal_bytes
             || (since > 0 && resident_bytes >= resident);
         enough && self.is_possible(applied, now)
@@ -117,6 +125,7 @@ impl CheckpointPlan {
     /// Notes that a checkpoint has begun.
     pub(crate) const fn started(&mut self, pressure: Pressure, now: Instant) {
         self.running = Some((now, self.journal_bytes));
+        self.joined = 0;
         // On a short disk any entry causes a checkpoint, which is no sign of traffic.
         if pressure.is_quiet || !pressure.is_short {
             self.discarded_at = None;
@@ -141,6 +150,7 @@ impl CheckpointPlan {
     pub(crate) const fn restarted(&mut self, covered: LogIndex) {
         self.covered = covered;
         self.journal_bytes = 0;
+        self.joined = 0;
         self.running = None;
         self.not_before = None;
     }

@@ -134,8 +134,9 @@ pub(crate) trait Apply {
 
 impl Apply for DataState {
     fn apply(&mut self, entry: &Entry) -> Result<(), DecodeError> {
-        let command = Command::decode(&entry.header)?;
-        self.apply(entry.index, &command, entry.body.clone());
+        for (command, body) in Command::decode_all(&entry.header, entry.body.clone())? {
+            self.apply(entry.index, &command, body);
+        }
         Ok(())
     }
 

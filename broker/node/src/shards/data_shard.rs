@@ -13,9 +13,11 @@ mod dedup_ids;
 mod finishing;
 mod guarding;
 mod holding;
+mod joining;
 mod leading;
 mod losses;
 mod marking;
+mod mirroring;
 mod parts;
 mod proposing;
 mod sweep;
@@ -31,7 +33,6 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use millrace_engine::command::{Command, Entry};
-use millrace_engine::mirror::MirrorChange;
 use millrace_engine::outbox::OutboxChange;
 use millrace_engine::outcome::{Delivery, Effect, Outcome};
 use millrace_engine::{Ahead, DecodeError, Shard};
@@ -100,6 +101,7 @@ pub(crate) struct DataWork {
     client_exchange: Option<millrace_types::Address>,
     /// Commands that this replica has ordered as leader and not applied yet.
     ahead: Ahead,
+    joining: joining::Joining<(Entry, Caller)>,
     /// Queues and partitions that had many dedup ids at the last check.
     many_ids: BTreeSet<LogId>,
     tallies: ShardTallies,
@@ -112,8 +114,11 @@ impl ShardWork for DataWork {
     type Proposal = Proposal;
     type Question = Question;
 
-    fn decode(header: &Bytes) -> Result<Entry, DecodeError> {
-        Entry::decode(header)
+    fn decode(
+        header: &Bytes,
+        body: Bytes,
+    ) -> Result<impl Iterator<Item = (Entry, Bytes)>, DecodeError> {
+        Entry::decode_all(header, body)
     }
 
     fn refuse(caller: Caller, refusal: Refusal) {
@@ -165,6 +170,14 @@ impl ShardWork for DataWork {
         shard.complete_for_consumers(&mut proposal.command);
         shard.note_sent(now);
         shard.put_on_its_way(proposal, now);
+    }
+
+    fn flush(shard: &mut DataShard) {
+        shard.append_joined();
+    }
+
+    fn is_flushed(&self) -> bool {
+        self.joining.is_empty()
     }
 
     fn apply(shard: &mut DataShard, next: Ordered<Self>, now: Instant) {
@@ -537,19 +550,6 @@ impl DataShard {
             // Do this first, so that pumps can always find out what has arrived in the queue.
             self.publish_departed(log);
             self.node.catalogue.logs.remove(log);
-        }
-    }
-
-    #[inline(never)]
-    fn note_mirrored(&mut self, command: &Command) {
-        match command.mirror_change() {
-            Some(MirrorChange::Append(it)) if self.publish_extent(it.log) => {
-                self.work.waking.add(it.log);
-            }
-            Some(MirrorChange::Queue(it)) if self.shard().queue(it.log).is_some() => {
-                self.publish_log(it.log);
-            }
-            _ => {}
         }
     }
 

@@ -65,8 +65,11 @@ impl ShardWork for MetadataWork {
     /// Answered with the topology's revision.
     type Question = Reply<u64>;
 
-    fn decode(header: &Bytes) -> Result<CatalogueEntry, DecodeError> {
-        CatalogueEntry::decode(header)
+    fn decode(
+        header: &Bytes,
+        body: Bytes,
+    ) -> Result<impl Iterator<Item = (CatalogueEntry, Bytes)>, DecodeError> {
+        Ok(std::iter::once((CatalogueEntry::decode(header)?, body)))
     }
 
     fn refuse(caller: Reply<u64>, refusal: Refusal) {

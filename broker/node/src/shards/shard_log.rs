@@ -13,6 +13,7 @@ mod keeping;
 mod leader;
 mod members;
 mod proposed;
+mod proposing;
 mod received;
 mod talk;
 mod ticking;
@@ -78,12 +79,14 @@ pub(crate) struct ShardLog {
 
 /// The next committed entry.
 pub(crate) enum CommittedEntry<E> {
-    /// A command that this replica has proposed.
+    /// A command that this replica has proposed. If it shares its entry, the caller takes the
+    /// others with `Proposed::take_at` before it does anything else.
     Own {
         index: LogIndex,
+        term: Term,
         /// The records of a publish.
         body: Bytes,
-        /// Size of header and body.
+        /// Size of the entry's header and body.
         bytes: u64,
         /// The command with its caller.
         entry: E,
@@ -153,36 +156,6 @@ impl ShardLog {
     /// Whether this replica leads, so that it accepts commands.
     pub(crate) const fn leads(&self) -> bool {
         matches!(self.standing, Standing::Leads(_))
-    }
-
-    /// Proposes a command. `entry` is returned with it by `next`.
-    ///
-    /// # Errors
-    /// If this replica does not lead, or its log is full.
-    pub(crate) fn propose<E>(
-        &mut self,
-        (header, body): (Bytes, Bytes),
-        entry: E,
-        proposed: &mut Proposed<E>,
-    ) -> Result<(), NotTaken<E>> {
-        let Status { role, term, .. } = self.replica.status();
-        // The replica may have lost the leadership since the last `gather`.
-        if role != Role::Leader || self.standing != Standing::Leads(term) {
-            let refusal = self.not_leader();
-            return Err(NotTaken { refusal, entry });
-        }
-        let bytes = (header.len() + body.len()) as u64;
-        match self.replica.propose(header, body) {
-            Ok((term, index)) => {
-                self.news = true;
-                proposed.push((index, term), bytes, entry);
-                Ok(())
-            }
-            Err(error) => {
-                let refusal = self.refusal(&error);
-                Err(NotTaken { refusal, entry })
-            }
-        }
     }
 
     /// Asks for the index from which on the state includes everything acknowledged until now.
@@ -311,7 +284,7 @@ impl ShardLog {
         }
         let bytes = entry.bytes();
         let (header, body) = (entry.header, entry.body);
-        let Some(entry) = proposed.take_at((index, term)) else {
+        let Some((entry, records)) = proposed.take_at((index, term)) else {
             return Some(CommittedEntry::Others {
                 index,
                 header,
@@ -321,7 +294,8 @@ impl ShardLog {
         };
         Some(CommittedEntry::Own {
             index,
-            body,
+            term,
+            body: records.unwrap_or(body),
             bytes,
             entry,
         })
@@ -545,6 +519,34 @@ mod tests {
         assert!(
             matches!(theirs, Some(CommittedEntry::Others { header, .. }) if header == "theirs")
         );
+    }
+
+    #[test]
+    fn joined_commands_are_one_entry_and_have_one_fate() {
+        let mut log = leading();
+        let join = |log: &mut Log| {
+            let parts = ["a", "b"].map(|it| (it, Bytes::from(it))).into_iter();
+            let joined = (Bytes::from("both"), Bytes::from("ab"));
+            assert!((log.log.propose_joined(joined, parts, &mut log.proposed)).is_ok());
+        };
+        join(&mut log);
+        assert_eq!((sync(&mut log), log.proposed.bytes()), (2, 6));
+        join(&mut log);
+        let Some(CommittedEntry::Own {
+            index,
+            term,
+            body,
+            entry,
+            ..
+        }) = log.next()
+        else {
+            panic!("the first entry is committed");
+        };
+        assert_eq!((entry, body), ("a", Bytes::from("a")));
+        let second = Some(("b", Some(Bytes::from("b"))));
+        assert_eq!(log.proposed.take_at((index, term)), second);
+        assert_eq!(log.proposed.take_at((index, term)), None);
+        assert_eq!(log.proposed.take_beyond(index), ["a", "b"]);
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod reading;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use millrace_replica::ReadyNumber;
 use millrace_storage::{CheckpointError, Pressure, Reached, Reclaim};
 use millrace_types::{LogIndex, Refusal, ShardId};
@@ -106,7 +107,7 @@ impl<W: ShardWork> ShardReplica<W> {
 
     /// Whether commands are on their way into the log, or in it and not applied yet.
     pub(super) fn has_commands(&self) -> bool {
-        !self.proposed.is_empty() || self.pause.is_some()
+        !self.proposed.is_empty() || self.pause.is_some() || !self.work.is_flushed()
     }
 
     /// Applies the next committed entry. Returns whether there was one.
@@ -117,23 +118,21 @@ impl<W: ShardWork> ShardReplica<W> {
         let Some(next) = self.log.next(&mut self.proposed) else {
             return Ok(false);
         };
-        let (bytes, next) = match next {
+        match next {
             CommittedEntry::Own {
                 index,
+                term,
                 body,
                 bytes,
                 entry: (entry, caller),
             } => {
-                let caller = Some(caller);
-                (
-                    bytes,
-                    Ordered {
-                        index,
-                        entry,
-                        body,
-                        caller,
-                    },
-                )
+                self.plan.applied(bytes);
+                self.apply_one(index, (entry, body), Some(caller), now);
+                while let Some(((entry, caller), records)) = self.proposed.take_at((index, term)) {
+                    self.plan.applied_joined();
+                    let body = records.unwrap_or_default();
+                    self.apply_one(index, (entry, body), Some(caller), now);
+                }
             }
             CommittedEntry::Others {
                 index,
@@ -141,40 +140,46 @@ impl<W: ShardWork> ShardReplica<W> {
                 body,
                 bytes,
             } => {
-                let entry = W::decode(&header)
+                let commands = W::decode(&header, body)
                     .map_err(|error| format!("entry {index} cannot be read: {error}"))?;
-                (
-                    bytes,
-                    Ordered {
-                        index,
-                        entry,
-                        body,
-                        caller: None,
-                    },
-                )
+                self.plan.applied(bytes);
+                for (number, command) in commands.enumerate() {
+                    if number > 0 {
+                        self.plan.applied_joined();
+                    }
+                    self.apply_one(index, command, None, now);
+                }
             }
-            CommittedEntry::Pass { index } => {
-                self.state.pass(index);
-                return Ok(true);
-            }
+            CommittedEntry::Pass { index } => self.state.pass(index),
             CommittedEntry::Begin { index } => {
                 self.state.pass(index);
                 self.begin(now);
-                return Ok(true);
             }
-            CommittedEntry::Replaced((_, caller)) => {
-                W::refuse(caller, self.log.not_leader());
-                return Ok(true);
-            }
-        };
-        self.plan.applied(bytes);
+            CommittedEntry::Replaced((_, caller)) => W::refuse(caller, self.log.not_leader()),
+        }
+        Ok(true)
+    }
+
+    /// Applies one command of an entry.
+    fn apply_one(
+        &mut self,
+        index: LogIndex,
+        (entry, body): (W::Entry, Bytes),
+        caller: Option<W::Caller>,
+        now: Instant,
+    ) {
         let expected = self.expected.as_ref();
-        let is_cut = expected.is_some_and(|it| W::cut_of(&next.entry) == Some(it.cut));
+        let is_cut = expected.is_some_and(|it| W::cut_of(&entry) == Some(it.cut));
+        let next = Ordered {
+            index,
+            entry,
+            body,
+            caller,
+        };
         W::apply(self, next, now);
         if is_cut {
             self.freeze_for_cut();
         }
-        Ok(true)
     }
 
     /// Begins to lead, after all entries of earlier terms are applied.
@@ -248,10 +253,13 @@ impl<W: ShardWork> OwnedShard for ShardReplica<W> {
     }
 
     fn log_mut(&mut self) -> &mut ShardLog {
+        // What the caller does to the log comes after the commands that are ordered.
+        W::flush(self);
         &mut self.log
     }
 
     fn gather(&mut self, now: Instant, out: &mut Outbound) -> Result<(), String> {
+        W::flush(self);
         self.steer(now);
         self.ask_for_reads();
         self.take_offered()?;
@@ -395,6 +403,7 @@ impl<W: ShardWork> OwnedShard for ShardReplica<W> {
     }
 
     fn on_cut(&mut self, cut: u64, step: CutStep, now: Instant) {
+        W::flush(self);
         self.take_cut_step(cut, step, now);
     }
 

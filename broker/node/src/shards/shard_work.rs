@@ -52,11 +52,14 @@ pub(crate) trait ShardWork: Default + Sized {
     /// A question about the state.
     type Question;
 
-    /// Decodes a command of another replica.
+    /// Decodes the commands in an entry of another replica, each with its records.
     ///
     /// # Errors
     /// If this version does not know the command.
-    fn decode(header: &Bytes) -> Result<Self::Entry, DecodeError>;
+    fn decode(
+        header: &Bytes,
+        body: Bytes,
+    ) -> Result<impl Iterator<Item = (Self::Entry, Bytes)>, DecodeError>;
 
     /// Tells a caller that its command is not carried out, or that the outcome is unknown.
     fn refuse(caller: Self::Caller, refusal: Refusal);
@@ -85,6 +88,14 @@ pub(crate) trait ShardWork: Default + Sized {
 
     /// Adds the time to a command and proposes it. Called only while this replica leads.
     fn order(shard: &mut ShardReplica<Self>, proposal: Self::Proposal, now: Instant);
+
+    /// Appends the commands that `order` has kept back to share an entry.
+    fn flush(_shard: &mut ShardReplica<Self>) {}
+
+    /// Whether `flush` has nothing to do.
+    fn is_flushed(&self) -> bool {
+        true
+    }
 
     /// Applies a command and answers its caller.
     fn apply(shard: &mut ShardReplica<Self>, next: Ordered<Self>, now: Instant);

@@ -27,6 +27,7 @@ mod lost_shards;
 mod moves;
 mod names;
 mod received;
+mod shared_entries;
 mod shared_groups;
 mod snapshots;
 mod space;

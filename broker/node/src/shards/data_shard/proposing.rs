@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use bytes::Bytes;
 use millrace_engine::command::{Command, Entry};
 use millrace_types::{REPLICATED_LEVEL, Refusal, Stamp};
 
@@ -9,7 +10,7 @@ use super::DataShard;
 use crate::broker::api::{Acknowledge, Taken};
 use crate::broker::pipeline::Pipeline;
 use crate::shards::shard_log::NotTaken;
-use crate::worker::input::{Proposal, Published};
+use crate::worker::input::{Caller, Proposal, Published};
 
 /// Whether a command follows from the catalogue, which has checked the feature level already.
 /// This node may learn of a new level later than the catalogue, and a shard must not miss any part
@@ -30,6 +31,11 @@ pub(super) const fn is_configuration(command: &Command) -> bool {
 impl DataShard {
     /// Proposes a command. Called only while this replica leads.
     pub(super) fn put_on_its_way(&mut self, mut proposal: Proposal, now: Instant) {
+        let may_join = self.may_join(&proposal);
+        if !may_join {
+            // Do this first: if the log refuses those commands, this one must not overtake them.
+            self.append_joined();
+        }
         if proposal.caller.is_overtaking() {
             return proposal.caller.refuse(Pipeline::overtaking(self.id));
         }
@@ -69,25 +75,16 @@ impl DataShard {
             command: proposal.command,
             guard,
         };
-        let header = entry.encode();
+        let encoded = (entry.encode(), proposal.body);
         let waiting = (entry, proposal.caller);
-        let taken = self
-            .log
-            .propose((header, proposal.body), waiting, &mut self.proposed);
-        let answer = match taken {
-            Ok(()) => {
-                if is_early {
-                    self.log.want_receipts();
-                }
-                Ok(())
+        if may_join {
+            self.work.joining.add(encoded, waiting, is_early);
+            if self.work.joining.is_full() {
+                self.append_joined();
             }
-            Err(NotTaken { refusal, entry }) => {
-                let (entry, caller) = entry;
-                self.undo_proposal(entry.command, &refusal);
-                caller.refuse(refusal.clone());
-                Err(refusal)
-            }
-        };
+            return;
+        }
+        let answer = self.append(encoded, waiting, is_early);
         if let Some(receipt) = receipt {
             receipt.answer(answer.map(|()| Published {
                 taken: Taken::Received,
@@ -96,9 +93,32 @@ impl DataShard {
         }
     }
 
-    /// Forgets a command that the log has refused, so that the leader proposes its own commands
-    /// again.
-    fn undo_proposal(&mut self, command: Command, refusal: &Refusal) {
+    /// Appends a command as an entry of its own.
+    ///
+    /// # Errors
+    /// The refusal of the log, which the caller has got too.
+    pub(super) fn append(
+        &mut self,
+        encoded: (Bytes, Bytes),
+        waiting: (Entry, Caller),
+        is_early: bool,
+    ) -> Result<(), Refusal> {
+        let taken = self.log.propose(encoded, waiting, &mut self.proposed);
+        if let Err(NotTaken { refusal, entry }) = taken {
+            self.undo_proposal(entry, &refusal);
+            return Err(refusal);
+        }
+        if is_early {
+            self.log.want_receipts();
+        }
+        Ok(())
+    }
+
+    /// Tells the caller of a command that the log has refused it, and forgets it, so that the
+    /// leader proposes its own commands again.
+    pub(super) fn undo_proposal(&mut self, (entry, caller): (Entry, Caller), refusal: &Refusal) {
+        caller.refuse(refusal.clone());
+        let command = entry.command;
         self.work.ahead.remove(&command);
         match command {
             Command::Tick => self.work.tick = false,

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
 use millrace_types::{LogIndex, Term};
 
 /// Commands in the order in which they were proposed. `E` is returned to the proposer when the
@@ -18,8 +19,11 @@ pub(crate) struct Proposed<E> {
 struct PendingProposal<E> {
     index: LogIndex,
     term: Term,
+    /// Size of the entry for its first command; 0 for the others.
     bytes: u64,
     entry: E,
+    /// The command's own records, if it shares its entry with others.
+    records: Option<Bytes>,
 }
 
 impl<E> Default for Proposed<E> {
@@ -46,31 +50,43 @@ impl<E> Proposed<E> {
     }
 
     /// Adds a command that the log has accepted at this index and term.
-    pub(super) fn push(&mut self, (index, term): (LogIndex, Term), bytes: u64, entry: E) {
+    pub(super) fn push(
+        &mut self,
+        (index, term): (LogIndex, Term),
+        bytes: u64,
+        entry: E,
+        records: Option<Bytes>,
+    ) {
         self.bytes += bytes;
         self.waiting.push_back(PendingProposal {
             index,
             term,
             bytes,
             entry,
+            records,
         });
     }
 
     /// Takes the first command if its index and term are before `place`. Another entry was
     /// committed in its place.
     pub(super) fn take_before(&mut self, place: (LogIndex, Term)) -> Option<E> {
-        self.take_if(|waiting| waiting < place)
+        Some(self.take_if(|waiting| waiting < place)?.entry)
     }
 
-    /// Takes the first command if it has this index and term.
-    pub(super) fn take_at(&mut self, place: (LogIndex, Term)) -> Option<E> {
-        self.take_if(|waiting| waiting == place)
+    /// Takes the first command if it has this index and term, with its records if it shares its
+    /// entry.
+    pub(crate) fn take_at(&mut self, place: (LogIndex, Term)) -> Option<(E, Option<Bytes>)> {
+        let first = self.take_if(|waiting| waiting == place)?;
+        Some((first.entry, first.records))
     }
 
-    fn take_if(&mut self, is_it: impl FnOnce((LogIndex, Term)) -> bool) -> Option<E> {
+    fn take_if(
+        &mut self,
+        is_it: impl FnOnce((LogIndex, Term)) -> bool,
+    ) -> Option<PendingProposal<E>> {
         let first = self.waiting.pop_front_if(|w| is_it((w.index, w.term)))?;
         self.bytes -= first.bytes;
-        Some(first.entry)
+        Some(first)
     }
 
     /// Takes all commands after this index.

@@ -138,7 +138,10 @@ pub(super) fn shown(entry: &JournalRecord) -> String {
         (RecordKind::Entry, ShardId::METADATA) => {
             format!("{:?}", CatalogueEntry::decode(&entry.header))
         }
-        (RecordKind::Entry, _) => format!("{:?}", Entry::decode(&entry.header)),
+        (RecordKind::Entry, _) => {
+            let all = Entry::decode_all(&entry.header, entry.body.clone());
+            format!("{:?}", all.map(|all| Vec::from_iter(all.map(|it| it.0))))
+        }
         (kind, _) => format!("{kind:?}"),
     }
 }
@@ -157,9 +160,10 @@ fn entry(kinds: &mut Kinds, entry: &JournalRecord) {
             catalogue_command(kinds, &command);
         }
         (RecordKind::Entry, _) => {
-            let command = Entry::decode(&entry.header).unwrap().command;
-            data_command(kinds, &command);
-            arguments(kinds, &command);
+            for (one, _) in Entry::decode_all(&entry.header, entry.body.clone()).unwrap() {
+                data_command(kinds, &one.command);
+                arguments(kinds, &one.command);
+            }
         }
         _ => {}
     }
