@@ -149,11 +149,27 @@ impl<'a> Room<'a> {
     /// # Errors
     /// When it does not exist.
     pub(crate) fn delete_secret(&self) -> Result<()> {
-        let api: Api<Secret> = Api::namespaced(self.lab.client.clone(), &self.namespace);
-        let name = format!("{CLUSTER}-control");
+        let (api, name) = self.secret();
         let how = DeleteParams::default();
         self.lab.runtime.block_on(api.delete(&name, &how))?;
         Ok(())
+    }
+
+    /// Waits until the Secret with the control token exists. Starts the operator if it is down.
+    ///
+    /// # Errors
+    /// When it does not exist in time.
+    pub(crate) fn wait_secret(&mut self) -> Result<()> {
+        let (api, name) = self.secret();
+        wait::until_true("the Secret exists", REST_LIMIT, || {
+            self.operator.ensure()?;
+            Ok(self.lab.runtime.block_on(api.get_opt(&name))?.is_some())
+        })
+    }
+
+    fn secret(&self) -> (Api<Secret>, String) {
+        let api = Api::namespaced(self.lab.client.clone(), &self.namespace);
+        (api, format!("{CLUSTER}-control"))
     }
 
     /// Sets an annotation of the cluster.

@@ -19,11 +19,22 @@ use crate::lab::room::{CLUSTER, Kind, MINUTE, Room};
 use crate::wait;
 use crate::world::World;
 
-pub(crate) const CASES: &[Case] = &[Case {
-    name: "an operator that dies, is refused or sees the past at any write converges all the same",
-    need: Need::None,
-    run: all,
-}];
+pub(crate) const CASES: &[Case] = &[
+    case::<0>(),
+    case::<1>(),
+    case::<2>(),
+    case::<3>(),
+    case::<4>(),
+    case::<5>(),
+];
+
+const fn case<const STORY: usize>() -> Case {
+    Case {
+        name: STORIES[STORY].name,
+        need: Need::None,
+        run: |world| with_every_fault(world, &STORIES[STORY]),
+    }
+}
 
 /// A selection of these tests for every run of the main suite.
 pub(crate) const SAMPLE: &[Case] = &[Case {
@@ -112,31 +123,20 @@ impl fmt::Display for Run {
     }
 }
 
-fn all(world: &mut World) -> Result<Verdict> {
+fn with_every_fault(world: &mut World, story: &'static Story) -> Result<Verdict> {
     let Some(lab) = Lab::open(world)? else {
         return Ok(Verdict::Skipped(crate::lab::CLOSED.to_owned()));
     };
-    let counted = std::sync::Mutex::new(BTreeMap::new());
-    let once = STORIES.each_ref().map(|story| Run { story, fault: None });
-    lab.all(&once, |run| {
-        let writes = tell(&lab, *run)?;
-        println!("  {run}: {writes} writes");
-        let mut counted = counted.lock().ok().context("a story panicked")?;
-        counted.insert(run.story.name, writes);
-        Ok(())
-    })?;
-    let counted = counted.into_inner().ok().context("a story panicked")?;
-    let faults = STORIES.iter().flat_map(|story| {
-        let writes = counted.get(story.name).copied().unwrap_or_default();
-        let each = (1..=writes).flat_map(|n| [Fault::Crash(n), Fault::Conflict(n), Fault::Lost(n)]);
-        each.chain([Fault::Stale]).map(move |fault| Run {
-            story,
-            fault: Some(fault),
-        })
+    let writes = tell(&lab, Run { story, fault: None })?;
+    ensure!(writes > 0, "the operator wrote nothing");
+    let faults = (1..=writes).flat_map(|n| [Fault::Crash(n), Fault::Conflict(n), Fault::Lost(n)]);
+    let runs = faults.chain([Fault::Stale]).map(|fault| Run {
+        story,
+        fault: Some(fault),
     });
-    let runs: Vec<Run> = faults.collect();
+    let runs: Vec<Run> = runs.collect();
     lab.all(&runs, |run| tell(&lab, *run).map(drop))?;
-    println!("runs: {} passed", once.len() + runs.len());
+    println!("runs: {} passed, for {writes} writes", runs.len() + 1);
     Ok(Verdict::Holds)
 }
 
@@ -180,7 +180,7 @@ fn tell(lab: &Lab, run: Run) -> Result<usize> {
         room.operator.kill()?;
     }
     room.gate.arm(run.fault);
-    act(&room, run.story)?;
+    act(&mut room, run.story)?;
     room.wait_declared()?;
     let writes = room.gate.writes();
     let deleted = writes.iter().filter(|write| write.method == Method::DELETE);
@@ -207,11 +207,16 @@ fn created_revisions(room: &Room<'_>) -> BTreeMap<String, u64> {
         .collect()
 }
 
-fn act(room: &Room<'_>, story: &Story) -> Result<()> {
+fn act(room: &mut Room<'_>, story: &Story) -> Result<()> {
     match story.act {
         ClusterChange::Apply => room.apply_cluster(story.after, &json!({})),
         ClusterChange::Change => room.apply_cluster(story.after, &json!({ "changed": "yes" })),
-        ClusterChange::Secret => room.delete_secret(),
+        ClusterChange::Secret => {
+            room.delete_secret()?;
+            // The operator watches no Secrets, so give it a reason to look.
+            room.annotate("changed", "yes")?;
+            room.wait_secret()
+        }
         ClusterChange::Again => {
             room.delete(Kind::Cluster, CLUSTER)?;
             wait::until_true("the cluster is gone", MINUTE, || {
