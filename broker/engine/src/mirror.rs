@@ -4,6 +4,7 @@
 
 mod append;
 mod change;
+mod delayed;
 mod facts;
 mod role;
 mod state;
@@ -14,6 +15,7 @@ pub use change::{
     QueueProgress,
 };
 pub(crate) use change::{PAGE_FAILED_MAX, PAGE_RANGES_MAX};
+pub use delayed::{DelayChange, DelayFacts, DelayKey, DelaySource, DelayStep, ExchangeStage};
 pub use facts::{FormerSource, MirrorFacts, MirrorFault, SourceMark};
 pub use role::{Demoted, Demotion, LinkRole, MirrorSource, Promotion};
 pub(crate) use state::{LogLink, ShardLinks};

@@ -3,6 +3,7 @@
 //! lost at any point and started again. The source keeps nothing for a link, and never waits.
 
 mod book;
+mod delays;
 mod driver;
 mod following;
 mod orders;

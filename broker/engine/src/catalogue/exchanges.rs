@@ -105,15 +105,53 @@ impl Topology {
         }
     }
 
-    /// Replaces the clients' bindings to a destination. Returns true if that changes any.
-    pub(super) fn set_client_routes(
+    /// True for a built-in exchange that no declared object hides.
+    pub(super) fn is_builtin(&self, address: &Address) -> bool {
+        self.objects.get(address).is_none() && DeclaredExchange::builtin(address).is_some()
+    }
+
+    /// The clients' bindings that a link copies with an object: those to it, and, since built-in
+    /// exchanges are not copied, those from it to these, and those among the ones that lead to it.
+    pub(super) fn linked_routes(&self, placed: &Placed) -> BTreeSet<Arc<ExchangeBinding>> {
+        let mut all = BTreeSet::from_iter(self.client_routes_to(&placed.address).cloned());
+        let inward = all.iter().cloned().chain(self.routes_of(placed));
+        let mut next = Vec::from_iter(inward.map(|it| it.source.clone()));
+        while let Some(builtin) = next.pop() {
+            if self.is_builtin(&builtin) {
+                for binding in self.client_routes_to(&builtin) {
+                    if self.is_builtin(&binding.source) && all.insert(Arc::clone(binding)) {
+                        next.push(binding.source.clone());
+                    }
+                }
+            }
+        }
+        let outward = self.routes.of(&placed.address);
+        all.extend(
+            outward
+                .filter(|it| self.is_builtin(&it.destination))
+                .cloned(),
+        );
+        all
+    }
+
+    /// Replaces the `linked_routes` of an object. Returns true if that changes any.
+    pub(super) fn set_linked_routes(
         &mut self,
-        destination: &Address,
+        address: &Address,
         wanted: &BTreeSet<&Arc<ExchangeBinding>>,
     ) -> bool {
-        let gone = self
-            .client_routes_to(destination)
-            .filter(|it| !wanted.contains(it));
+        let present = self.objects.get(address).map(|it| self.linked_routes(it));
+        let present = present.unwrap_or_default();
+        // A binding among built-in exchanges may serve other objects, unless this one still
+        // depends on its destination.
+        let is_ours = |it: &ExchangeBinding| {
+            it.destination == *address
+                || it.source == *address
+                || wanted.iter().any(|own| own.source == it.destination)
+        };
+        let gone = present
+            .iter()
+            .filter(|it| !wanted.contains(it) && is_ours(it));
         let gone = Vec::from_iter(gone.cloned());
         let new = Vec::from_iter(wanted.iter().filter(|it| !self.routes.contains(it)));
         for binding in &gone {

@@ -18,10 +18,10 @@ use super::clients::within_call;
 use super::placed::Placed;
 use super::room::within;
 use super::topology::{Topology, declared_of};
-use super::{Catalogue, DELTA_OBJECTS_MAX};
+use super::{Catalogue, DELTA_OBJECTS_MAX, DeclaredSpec};
 use crate::command::Command;
 use crate::mirror::{
-    Demoted, Demotion, LinkFence, LinkRole, MirrorChange, MirrorSource, Promotion,
+    Demoted, Demotion, ExchangeStage, LinkFence, LinkRole, MirrorChange, MirrorSource, Promotion,
 };
 use crate::refusal;
 
@@ -57,7 +57,7 @@ impl LinkTable {
 
     /// Notes an object as it was before the change to `revision`, or is after it.
     pub(super) fn note_change(&mut self, placed: &Placed, revision: u64) {
-        if is_sealed(placed) {
+        if is_sealed(placed) || exchange_stage(placed).is_some() {
             self.fence_revision = revision;
         }
     }
@@ -184,10 +184,14 @@ impl Catalogue {
         (applied < revision).then(|| {
             let copying = topology.links().filter(|it| !it.is_promoted());
             let sealed = topology.objects.iter().filter(|it| is_sealed(it));
+            let staged = topology.objects.iter().filter_map(|it| {
+                exchange_stage(it).map(|stage| (Address::clone(&it.address), stage))
+            });
             Command::from(MirrorChange::Fence(LinkFence {
                 revision,
                 epochs: copying.map(|it| it.epoch).collect(),
                 sealed: sealed.flat_map(Placed::lanes).map(|it| it.log).collect(),
+                exchanges: staged.collect(),
             }))
         })
     }
@@ -225,7 +229,10 @@ impl Catalogue {
                 synced_at,
             }) => {
                 let mut link = self.link_named(name)?;
-                link.synced_at = link.synced_at.max(*synced_at);
+                // A time in the future is from a clock that was set back, and would hide the lag.
+                let known =
+                    Some(link.synced_at).filter(|it| *it <= now || *synced_at == Wall::default());
+                link.synced_at = known.unwrap_or_default().max(*synced_at);
                 self.note_contact(link, source_cluster, now)
             }
             Some(LinkCommand::Promote {
@@ -419,6 +426,15 @@ impl Catalogue {
 fn is_sealed(placed: &Placed) -> bool {
     let demoted = placed.role.as_ref().and_then(|it| it.demoted.as_ref());
     demoted.is_some_and(|it| it.stage >= Demotion::Sealed)
+}
+
+fn exchange_stage(placed: &Placed) -> Option<ExchangeStage> {
+    let is_delayed = matches!(&*placed.spec, DeclaredSpec::Exchange(it) if it.is_delayed);
+    match placed.role.as_ref().filter(|_| is_delayed)? {
+        role if role.mirror().is_some() => Some(ExchangeStage::Mirror),
+        role if role.has_reached(Demotion::Stopped) => Some(ExchangeStage::Stopped),
+        _ => is_sealed(placed).then_some(ExchangeStage::Sealed),
+    }
 }
 
 fn with_role(placed: &Placed, role: LinkRole) -> Placed {

@@ -1,16 +1,16 @@
 //! The commands of links for data shards. Each can be repeated. A new kind goes to the end.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use millrace_types::{LogId, NOTE_BYTES_MAX, Offset, Refusal, Wall};
+use millrace_types::{Address, LogId, NOTE_BYTES_MAX, Offset, Refusal, Wall};
 use serde::{Deserialize, Serialize};
 
 use super::append::ascend_within;
-use super::{MirrorAppend, SourceMark};
+use super::{DelayChange, ExchangeStage, MirrorAppend, SourceMark};
 use crate::command::Command;
 use crate::group::{GroupCursors, GroupName};
 use crate::refusal;
@@ -22,7 +22,8 @@ pub(crate) const PAGE_RANGES_MAX: usize = 32_768;
 pub(crate) const PAGE_FAILED_MAX: usize = 1_024;
 
 /// What `Command::Mirror` does. A command of another epoch or an earlier round is refused with
-/// `REVISION_CONFLICT`, also while the shard has not heard of the epoch.
+/// `REVISION_CONFLICT`, also while the shard has not heard of the epoch. The refusal has the latest
+/// `round` in its metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MirrorChange {
     /// The outcome is `Done`, or `Cursor` with the mirror's end if that is not `from`. A
@@ -34,6 +35,8 @@ pub enum MirrorChange {
     Group(GroupProgress),
     /// Comes from the catalogue.
     Fence(LinkFence),
+    /// Copies or removes messages of a delayed exchange.
+    Delayed(DelayChange),
 }
 
 /// What has become of the messages and bindings of a source's queue.
@@ -114,6 +117,8 @@ pub struct LinkFence {
     pub epochs: BTreeSet<u64>,
     /// The logs of demoted objects that clients may not change.
     pub sealed: BTreeSet<LogId>,
+    /// The delayed exchanges that are mirrors, or handed over. Any shard can keep their messages.
+    pub exchanges: BTreeMap<Address, ExchangeStage>,
 }
 
 impl ProgressPage {

@@ -1,6 +1,8 @@
 //! The messages that wait in delayed exchanges. They take no room in any queue. When they are due
 //! they enter the outbox, which routes them by the bindings of that moment.
 
+mod linked;
+
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -13,8 +15,10 @@ use crate::codec::DecodeError;
 use crate::dedup::{Attempt, Seen, Time};
 use crate::held::HeldBodies;
 use crate::limits::{APPOINTMENT_LOOK_MS, FORGOTTEN_MAX, PURGED_MAX};
+use crate::mirror::DelayKey;
 use crate::outcome::Outcome;
 use crate::shard::Changes;
+use linked::LinkedExchange;
 
 /// Due messages enter the outbox in portions of this size, so that wills do not wait behind them.
 const PORTION_MAX: usize = 1_000;
@@ -26,34 +30,43 @@ pub struct Delays {
     /// The next due time, apart from messages that wait for a change of the outbox or of the hold.
     next_due: Option<Wall>,
     forgets_at: Option<Elapsed>,
+    linked: BTreeMap<Address, LinkedExchange>,
 }
 
 /// The messages and dedup ids of one exchange.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Delayed {
     /// The size of each message, by due time and body.
-    waiting: Chunks<(Wall, Offset), u32>,
+    waiting: Chunks<DelayKey, u32>,
+    /// The due time of each body, by which a link finds new messages. Computed, not stored.
+    #[serde(skip)]
+    by_body: Chunks<Offset, Wall>,
     bytes: u64,
     seen: Seen,
     dedup_ms: u64,
 }
 
 impl Delays {
-    /// The exchanges in which messages wait, each with the size of these.
+    /// The exchanges in which messages wait, each with the size of these. An exchange comes twice
+    /// if it has a link's copies as well.
     pub fn exchanges(&self) -> impl Iterator<Item = (&Address, u64)> {
         let used = self
             .exchanges
             .iter()
             .filter(|(_, it)| !it.waiting.is_empty());
+        let copies = self
+            .linked
+            .iter()
+            .map(|(address, it)| (address, it.bytes()));
         used.map(|(address, it)| (address, it.bytes))
+            .chain(copies.filter(|it| it.1 > 0))
     }
 
     /// Number of messages that wait.
     #[must_use]
     pub fn messages(&self) -> u64 {
-        self.exchanges
-            .values()
-            .map(|it| it.waiting.len() as u64)
+        let own = self.exchanges.values().map(|it| it.waiting.len() as u64);
+        own.chain(self.linked.values().map(LinkedExchange::messages))
             .sum()
     }
 
@@ -65,6 +78,11 @@ impl Delays {
         held: &mut HeldBodies,
         changes: &mut Changes,
     ) -> Outcome {
+        if !batch.is_moved
+            && let Err(refusal) = self.check_writable(&batch.exchange)
+        {
+            return Outcome::Refused(refusal);
+        }
         let of_shard = self.exchanges.values().map(|it| it.seen.len()).sum();
         let own = self.exchanges.entry(batch.exchange.clone()).or_default();
         own.dedup_ms = own.dedup_ms.max(batch.dedup_ms);
@@ -88,8 +106,7 @@ impl Delays {
         let first = held.append(batch.messages.iter().map(|(_, bytes)| *bytes), changes);
         for (at, (due, bytes)) in (0..).zip(&batch.messages) {
             held.hold(first.plus(at));
-            own.waiting.insert((*due, first.plus(at)), *bytes);
-            own.bytes += u64::from(*bytes);
+            own.insert((*due, first.plus(at)), *bytes);
         }
         held.drop_unheld(first..held.end(), changes);
         Outcome::Appended(first..held.end())
@@ -126,8 +143,9 @@ impl Delays {
         let sharing = self.exchanges.values().filter(|it| is_due(it)).count();
         let (share, mut budget) = (PORTION_MAX.div_ceil(sharing.max(1)), FORGOTTEN_MAX);
         self.exchanges.retain(|exchange, own| {
+            let rests = self.linked.get(exchange).is_some_and(LinkedExchange::rests);
             // No client id has this character.
-            let hash = (has_room && is_due(own)).then(|| session_hash(exchange, "\0"));
+            let hash = (has_room && is_due(own) && !rests).then(|| session_hash(exchange, "\0"));
             if let Some(hash) = hash.filter(|hash| !outbox.lanes.holds_back(|| *hash)) {
                 for (body, bytes) in own.take(now.wall, share) {
                     let (exchange, cause) = (exchange.clone(), Cause::Due(hash));
@@ -166,6 +184,9 @@ impl Delays {
     pub(crate) fn thaw(mut self) -> Result<Self, DecodeError> {
         for own in self.exchanges.values_mut() {
             own.seen.restore()?;
+            for &(due, body) in own.waiting.keys() {
+                own.by_body.insert(body, due);
+            }
         }
         Ok(self)
     }
@@ -181,16 +202,41 @@ impl Delayed {
         Time { now, window_ms }
     }
 
+    fn insert(&mut self, (due, body): DelayKey, bytes: u32) {
+        self.waiting.insert((due, body), bytes);
+        self.by_body.insert(body, due);
+        self.bytes += u64::from(bytes);
+    }
+
+    /// Returns the size.
+    fn remove(&mut self, key: DelayKey) -> u32 {
+        self.by_body.remove(&key.1);
+        let bytes = self.waiting.remove(&key).unwrap_or(0);
+        self.bytes = self.bytes.saturating_sub(bytes.into());
+        bytes
+    }
+
+    /// Removes some messages whose bodies are below an offset, and returns these.
+    fn take_below(&mut self, end: Offset) -> Vec<Offset> {
+        let mut taken = Vec::new();
+        while taken.len() < PURGED_MAX
+            && let Some((&body, &due)) = self.by_body.first()
+            && body < end
+        {
+            self.remove((due, body));
+            taken.push(body);
+        }
+        taken
+    }
+
     /// Removes up to `max` messages that are due by a time, and returns their bodies and sizes.
     fn take(&mut self, by: Wall, max: usize) -> Vec<(Offset, u32)> {
         let mut taken = Vec::new();
         while taken.len() < max
-            && let Some((&(due, body), &bytes)) = self.waiting.first()
+            && let Some((due, body)) = self.waiting.first_key()
             && due <= by
         {
-            self.waiting.remove(&(due, body));
-            self.bytes = self.bytes.saturating_sub(bytes.into());
-            taken.push((body, bytes));
+            taken.push((body, self.remove((due, body))));
         }
         taken
     }

@@ -1,6 +1,7 @@
 //! Checks the epoch and source of a link's commands, and passes them to logs and groups.
 
 use alloc::format;
+use alloc::string::ToString as _;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -11,13 +12,19 @@ use super::{Changes, Shard, own};
 use crate::command::Command;
 use crate::group::{GroupChange, GroupCursors, GroupFault};
 use crate::mirror::{
-    GroupProgress, LogLink, MirrorAppend, MirrorChange, MirrorFacts, ProgressPage, QueueProgress,
-    SourceMark,
+    DelayChange, GroupProgress, LogLink, MirrorAppend, MirrorChange, MirrorFacts, ProgressPage,
+    QueueProgress, SourceMark,
 };
 use crate::outcome::{BodyChange, Effect, Outcome};
 use crate::refusal;
 
 impl Shard {
+    /// Changes when the shard is restored or has lost its data.
+    #[must_use]
+    pub const fn life(&self) -> u64 {
+        self.first_offset.get()
+    }
+
     /// What a link has to know of a queue or partition at this time of day.
     #[must_use]
     pub fn mirror_facts(&self, log: LogId, now: Wall) -> Option<MirrorFacts> {
@@ -25,7 +32,7 @@ impl Shard {
             Some(queue) => queue.mirror_facts(self.first_offset),
             None => self.partition(log)?.mirror_facts(now),
         };
-        (facts.mark.log, facts.mark.life) = (log, self.first_offset.get());
+        (facts.mark.log, facts.mark.life) = (log, self.life());
         if let Some(link) = self.link_of(log) {
             link.describe(&mut facts);
         }
@@ -61,11 +68,14 @@ impl Shard {
             Some(MirrorChange::Append(append)) => self.append_mirrored(append, changes),
             Some(MirrorChange::Queue(progress)) => self.follow_queue(progress, changes),
             Some(MirrorChange::Group(progress)) => self.follow_group(progress),
+            Some(MirrorChange::Delayed(change)) => self.follow_delayed(change, changes),
             Some(MirrorChange::Fence(fence)) => {
                 let links = Arc::make_mut(self.links.get_or_insert_default());
                 if links.fence.revision <= fence.revision {
                     links.fence.clone_from(fence);
                     links.rounds.retain(|epoch, _| fence.epochs.contains(epoch));
+                    self.delays.set_stages(&fence.exchanges, self.held.end());
+                    self.release_delayed(changes);
                 }
                 Ok(Outcome::Done)
             }
@@ -193,12 +203,8 @@ impl Shard {
         let (log, page, stamp) = (progress.log, &progress.page, self.stamp);
         page.check()?;
         self.check_mirror(log, progress.epoch, &page.source)?;
-        if self
-            .link_of(log)
-            .is_some_and(|it| it.round > progress.round)
-        {
-            return Err(outdated(progress.epoch));
-        }
+        let latest = self.link_of(log).map_or(0, |it| it.round);
+        check_round(progress.epoch, progress.round, latest)?;
         Ok(self.on_queue(log, changes, |queue, _| {
             let link = queue.link.get_or_insert_default();
             link.round = progress.round;
@@ -207,13 +213,27 @@ impl Shard {
         }))
     }
 
+    fn follow_delayed(
+        &mut self,
+        change: &DelayChange,
+        changes: &mut Changes,
+    ) -> Result<Outcome, Refusal> {
+        let links = self.links.as_ref();
+        if !links.is_some_and(|it| it.fence.epochs.contains(&change.epoch)) {
+            return Err(outdated(change.epoch));
+        }
+        let outcome = self.delays.follow(change, &mut self.held, changes);
+        self.release_delayed(changes);
+        outcome.ok_or_else(|| outdated(change.epoch))
+    }
+
     fn follow_group(&mut self, progress: &GroupProgress) -> Result<Outcome, Refusal> {
         let (group, epoch, round) = (&progress.group, progress.epoch, progress.round);
-        let links = self.links.as_mut().filter(|it| {
-            let is_current = it.fence.epochs.contains(&epoch) || mutant!(OldEpochAccepted);
-            is_current && it.rounds.get(&epoch) <= Some(&round)
-        });
+        let links = self.links.as_mut();
+        let links =
+            links.filter(|it| it.fence.epochs.contains(&epoch) || mutant!(OldEpochAccepted));
         let links = links.ok_or_else(|| outdated(epoch))?;
+        check_round(epoch, round, links.rounds.get(&epoch).copied().unwrap_or(0))?;
         if self
             .groups
             .get(group)
@@ -248,6 +268,13 @@ fn store_runs(
         changes.bodies.push(BodyChange::Store { log, offsets });
     }
     (holes, from)
+}
+
+fn check_round(epoch: u64, round: u64, latest: u64) -> Result<(), Refusal> {
+    match latest > round {
+        true => Err(outdated(epoch).with("round", latest.to_string())),
+        false => Ok(()),
+    }
 }
 
 fn outdated(epoch: u64) -> Refusal {

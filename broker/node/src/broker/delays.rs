@@ -16,7 +16,7 @@ use super::{Broker, PublishFuture};
 use crate::catalogue::view::Object;
 use crate::last_values::shard_of;
 use crate::marks;
-use crate::node::unanswered;
+use crate::node::{Node, unanswered};
 
 impl Broker {
     /// Approximate memory for the state of this node's replicas, as of their last checkpoints: due
@@ -49,7 +49,7 @@ impl Broker {
         let node = self.node.clone();
         let send = |batch: Batch| {
             let shard = self.delay_shard(exchange)?;
-            self.check_delay_memory(exchange)?;
+            node.check_delay_memory(exchange)?;
             let permit = node.admit(shard, batch.records.len() as u64)?;
             Ok((
                 node.delay(shard, exchange, batch.records, batch.dedup, Way::Publish)?,
@@ -104,11 +104,13 @@ impl Broker {
         if address.is_queue() && !delays_all(object) && !marks::has_due_time(records) {
             return Ok(());
         }
-        self.check_delay_memory(address)
+        self.node.check_delay_memory(address)
     }
+}
 
-    fn check_delay_memory(&self, address: &Address) -> Result<(), Refusal> {
-        let limit = self.node.clients.delays_refused_at.load(Ordering::Relaxed);
+impl Node {
+    pub(crate) fn check_delay_memory(&self, address: &Address) -> Result<(), Refusal> {
+        let limit = self.clients.delays_refused_at.load(Ordering::Relaxed);
         if limit == 0 {
             return Ok(());
         }

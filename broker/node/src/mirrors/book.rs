@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Instant;
 
 use millrace_engine::catalogue::{SourceObject, Topology};
 use millrace_engine::mirror::MirrorFault;
@@ -21,6 +22,10 @@ pub(super) struct LinkBook {
     pub(super) objects: Option<ObjectHalts>,
     /// The logs that are copied, by their ids here.
     pub(super) logs: BTreeMap<LogId, LogCopy>,
+    /// The delayed exchanges that are copied.
+    pub(super) delayed: BTreeSet<Address>,
+    /// Those of them that this cluster has handed to the source in a planned promotion.
+    pub(super) returning: BTreeSet<Address>,
     /// The source's topology revision that `objects` includes.
     pub(super) revision: Option<u64>,
     /// Why objects cannot be followed.
@@ -28,12 +33,16 @@ pub(super) struct LinkBook {
     /// Why rounds or the promotion do not get on.
     pub(super) round_problem: Option<String>,
     pub(super) contact: Option<Wall>,
+    /// When the driver began.
+    pub(super) started: Option<Instant>,
     /// The start of the last pass that has ended.
-    pub(super) synced: Wall,
+    pub(super) synced: Option<Instant>,
     /// The start of the last round that has ended.
-    pub(super) progressed: Wall,
+    pub(super) progressed: Option<Instant>,
     /// Number of appends that have left a hole in a queue.
     pub(super) holes: u64,
+    /// The highest number of a round that the driver has given, or has found in a shard.
+    pub(super) last_round: u64,
     pub(super) rounds: u64,
     pub(super) rounds_at_limit: u64,
     pub(super) busy_groups: BTreeSet<String>,

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::LinkTransport;
-use super::book::{LogCopy, LogPair, SharedBook};
+use super::book::{LinkBook, LogCopy, LogPair, SharedBook};
 use super::remote::RemoteSource;
 use super::rounds::AppliedProgress;
 use crate::Broker;
@@ -102,7 +102,10 @@ impl LinkDriver {
                 node: Arc::clone(node),
                 link,
             },
-            book: SharedBook::default(),
+            book: SharedBook::new(LinkBook {
+                started: Some(node.host.now()),
+                ..LinkBook::default()
+            }),
             doubt: Notify::new(),
         });
         DriverTasks {

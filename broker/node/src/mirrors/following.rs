@@ -1,13 +1,13 @@
 //! Compares the objects of both sides, declares mirrors, and keeps a pull running for their logs.
 //! Deletes nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use millrace_engine::catalogue::{LinkCommand, SourceObject, Topology};
-use millrace_engine::mirror::{MirrorAppend, MirrorChange, MirrorFacts, MirrorFault};
+use millrace_engine::mirror::{MirrorAppend, MirrorChange, MirrorFacts, MirrorFault, Promotion};
 use millrace_types::{Address, ErrorCode, Refusal, Wall};
 use tokio_util::sync::DropGuard;
 
@@ -196,12 +196,21 @@ impl LinkDriver {
         followed
             .told
             .retain(|address, _| halts.get(address) == Some(&None));
-        for (object, _) in followed.told.values() {
+        let (mut delayed, mut returning) = (BTreeSet::new(), BTreeSet::new());
+        for (address, (object, _)) in &followed.told {
             pairs.extend(LogPair::all_of(object, view.topology()?));
+            if self.delays_here(address) {
+                let is_returning = object.role.source.as_ref().is_some_and(|it| {
+                    it.promoted == Some(Promotion::Planned) && it.cluster == self.node.cluster_id()
+                });
+                returning.extend(is_returning.then(|| address.clone()));
+                delayed.insert(address.clone());
+            }
         }
         let slices = sliced(&pairs, |it| it.there.0);
         self.book.send_modify(|book| {
             book.set_pairs(pairs);
+            (book.delayed, book.returning) = (delayed, returning);
             (book.objects, book.revision) = (Some(halts), Some(offer.revision));
         });
         let mut before = std::mem::take(&mut followed.pulls);

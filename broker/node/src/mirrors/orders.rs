@@ -71,7 +71,7 @@ impl Broker {
                 let source_cluster_id = offer.cluster;
                 return Ok(v1::LinkStatus {
                     source_cluster_id,
-                    ..status(topology, link, &book, now)
+                    ..status(topology, link, &book, node)
                 });
             }
             source.store(&offer.cluster).await?;
@@ -241,7 +241,7 @@ impl Broker {
             node.known_view().topology()?,
             &source.link,
             &book,
-            node.time_of_day().wall,
+            node,
         ))
     }
 

@@ -1,6 +1,7 @@
 //! A planned promotion: stops the source step by step, copies the rest, and raises the epoch. After
 //! any failure it begins again, and the source ignores the steps that it has taken.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::try_join3;
@@ -12,7 +13,7 @@ use super::driver::LinkDriver;
 use super::remote::RemoteSource;
 use super::rounds::AppliedProgress;
 use super::status::members;
-use super::wire::{FlushFor, NAMES_MAX, SourceCall};
+use super::wire::{FlushFor, FlushReply, NAMES_MAX, SourceCall};
 use super::{invalid, not_yet};
 
 /// How long workers may take for the messages that they hold.
@@ -60,15 +61,15 @@ impl RemoteSource {
     }
 
     async fn flush(&self) -> Result<(), Refusal> {
-        self.call::<u64>(SourceCall::Flush(FlushFor::Promotion))
-            .await
-            .map(drop)
+        let call = SourceCall::Flush(FlushFor::Promotion, BTreeSet::new());
+        self.call::<FlushReply>(call).await.map(drop)
     }
 }
 
 impl LinkDriver {
     pub(super) async fn promote(&self) -> Result<(), Refusal> {
         // The source serves until the backlog is here.
+        self.flush_source().await?;
         self.pass(|it| it.stable_end).await?;
         if !self.book.borrow().busy_groups.is_empty() {
             self.round(&mut AppliedProgress::default()).await?;

@@ -4,13 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::{join_all, try_join, try_join_all};
 use millrace_engine::group::{CURSOR_TEXT_BYTES_MAX, GroupCursor, GroupName};
 use millrace_engine::mirror::{
-    GroupProgress, MirrorChange, MirrorFacts, ProgressPage, QueueProgress,
+    DelayChange, GroupProgress, MirrorChange, MirrorFacts, ProgressPage, QueueProgress,
 };
 use millrace_engine::outcome::Outcome;
 use millrace_types::{Address, ErrorCode, LogId, Offset, Refusal, ShardId, Wall, mutant};
@@ -20,7 +20,7 @@ use super::book::{LinkBook, LogPair};
 use super::driver::LinkDriver;
 use super::following::PROPOSALS_MAX;
 use super::remote::{FactsByLog, GATHERED_BYTES_MAX, RemoteSource, named, sliced};
-use super::wire::{FlushFor, GroupPage, LogSize, NamedLogs, QueuePage, SourceCall, encoded_bytes};
+use super::wire::{GroupPage, LogSize, NamedLogs, QueuePage, SourceCall, encoded_bytes};
 use super::{invalid, not_yet};
 
 /// Work is missed only if it escapes the copying in this many queues within one round.
@@ -28,17 +28,30 @@ const PASSES_MAX: usize = 8;
 /// While a pass waits, the source's ends are read at this interval for the status.
 const MEASURE_EVERY: Duration = Duration::from_secs(1);
 /// Interval at which the catalogue learns of the lag, for the next driver.
-const RECORD_EVERY_MS: u64 = 30_000;
+const RECORD_EVERY: Duration = Duration::from_secs(30);
 /// Unchanged progress is applied again at this interval, which keeps idle groups from expiring.
-const REFRESH_EVERY_MS: u64 = 600_000;
+const REFRESH_EVERY: Duration = Duration::from_secs(600);
 const BUSY_GROUPS_MAX: usize = 100;
 
 /// What earlier rounds have applied, so that idle objects cost no entries.
 #[derive(Default)]
 pub(super) struct AppliedProgress {
     changes: BTreeMap<ProgressKey, MirrorChange>,
-    refreshed: Wall,
-    recorded: Wall,
+    refreshed: Option<Instant>,
+    recorded: Option<Instant>,
+    /// The exchanges that have dropped what they had handed over.
+    returned: BTreeSet<Address>,
+}
+
+/// What the passes of a round have found.
+#[derive(Default)]
+struct Passes {
+    /// The logs of the last pass.
+    pairs: Vec<LogPair>,
+    /// The delayed messages that had left the source before the first pass.
+    removals: Vec<DelayChange>,
+    /// True if the last pass still found a hole.
+    is_at_limit: bool,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -77,7 +90,13 @@ impl LinkDriver {
     /// Returns true if a queue was missing, or a transaction may still move a group's cursor.
     pub(super) async fn round(&self, applied: &mut AppliedProgress) -> Result<bool, Refusal> {
         self.await_book(|book| book.revision.is_some()).await;
-        let (start, bytes) = (self.now(), AtomicUsize::new(0));
+        let (start, wall, bytes) = (self.node.host.now(), self.now(), AtomicUsize::new(0));
+        let has_passed = |since: Option<Instant>, span| since.is_none_or(|it| start >= it + span);
+        // The time only suggests the number: clocks differ between brokers, and can be set back.
+        let round = wall
+            .as_millis()
+            .max(self.book.borrow().last_round.saturating_add(1));
+        self.note_round(round);
         let mut queues = self.book.borrow().pairs();
         queues.retain(|it| it.address.is_queue());
         let mut reads = Vec::new();
@@ -88,28 +107,38 @@ impl LinkDriver {
             try_join(try_join_all(reads), self.source.group_pages(&bytes)).await?;
         let read = BTreeSet::from_iter(pages.iter().flatten().map(|it| it.source.log)).len();
         let (hidden, is_partial) = (groups.hidden, groups.is_pending || read < queues.len());
-        let (pairs, is_at_limit) = self.passes().await?;
-        if start.millis_since(applied.refreshed) >= REFRESH_EVERY_MS {
-            (applied.changes, applied.refreshed) = (BTreeMap::new(), start);
+        let Passes {
+            pairs,
+            removals,
+            is_at_limit,
+        } = self.passes().await?;
+        if has_passed(applied.refreshed, REFRESH_EVERY) {
+            (applied.changes, applied.refreshed) = (BTreeMap::new(), Some(start));
         }
         let steps = self.translate(&pairs, pages, groups)?;
-        self.apply_all(steps, start.as_millis(), applied).await?;
+        self.apply_all(steps, round, applied).await?;
+        self.remove_delayed(removals, &mut applied.returned).await?;
         self.book.send_modify(|book| {
-            book.progressed = start;
+            book.progressed = Some(start);
             book.rounds += 1;
             book.rounds_at_limit += u64::from(is_at_limit);
         });
-        let is_complete = self.book.borrow().synced >= start;
-        if start.millis_since(applied.recorded) >= RECORD_EVERY_MS && is_complete {
+        let is_complete = self.book.borrow().synced >= Some(start);
+        if has_passed(applied.recorded, RECORD_EVERY) && is_complete {
             self.source
-                .record(&self.source.link.source_cluster, start)
+                .record(&self.source.link.source_cluster, wall)
                 .await?;
-            applied.recorded = start;
+            applied.recorded = Some(start);
         }
         check_hidden(hidden).map(|()| is_partial)
     }
 
-    async fn await_book(&self, holds: impl FnMut(&LinkBook) -> bool) {
+    fn note_round(&self, round: u64) {
+        self.book
+            .send_modify(|it| it.last_round = it.last_round.max(round));
+    }
+
+    pub(super) async fn await_book(&self, holds: impl FnMut(&LinkBook) -> bool) {
         // The driver owns the sender.
         self.book.subscribe().wait_for(holds).await.ok();
     }
@@ -149,42 +178,39 @@ impl LinkDriver {
         Ok(all)
     }
 
-    /// Returns the logs of the last pass, and whether that still found a hole.
-    async fn passes(&self) -> Result<(Vec<LogPair>, bool), Refusal> {
+    async fn passes(&self) -> Result<Passes, Refusal> {
+        let mut found = Passes::default();
         if mutant!(ProgressBeforeMessages) {
-            return Ok((self.book.borrow().pairs(), false));
+            found.pairs = self.book.borrow().pairs();
+            return Ok(found);
         }
-        let mut pairs = Vec::new();
-        for _ in 0..PASSES_MAX {
+        for number in 0..PASSES_MAX {
             let holes = self.book.borrow().holes;
-            let start = self.now();
-            pairs = self.pass(|it| it.end).await?;
+            let start = Some(self.node.host.now());
+            let removals = self.flush_source().await?;
+            if number == 0 {
+                found.removals = removals;
+            }
+            found.pairs = self.pass(|it| it.end).await?;
             // What a stopped object gets at the source would be lost, too.
             if self.book.borrow().first_halt().is_none() {
                 self.book.send_modify(|book| book.synced = start);
             }
             // The work of a hole may have moved on, behind the ends that this pass has read.
             if holes == self.book.borrow().holes || mutant!(OnePassDespiteHoles) {
-                return Ok((pairs, false));
+                return Ok(found);
             }
         }
-        Ok((pairs, true))
+        found.is_at_limit = true;
+        Ok(found)
     }
 
     /// Waits until the mirrors have reached the present ends of the source. Returns their logs.
+    /// `flush_source` comes first.
     pub(super) async fn pass(
         &self,
         end_of: fn(&MirrorFacts) -> Offset,
     ) -> Result<Vec<LogPair>, Refusal> {
-        let revision = Some(
-            self.source
-                .call::<u64>(SourceCall::Flush(FlushFor::Pass))
-                .await?,
-        );
-        if self.book.borrow().revision < revision {
-            self.doubt.notify_one();
-            self.await_book(|book| book.revision >= revision).await;
-        }
         let mut pairs = self.book.borrow().pairs();
         let (mut ends, mut left) = (self.measure(&pairs).await?, pairs.clone());
         loop {
@@ -334,7 +360,12 @@ impl LinkDriver {
                 (ProgressKey::Group(group, _), Err(it)) if it.code == ErrorCode::InUse => {
                     busy.extend((busy.len() < BUSY_GROUPS_MAX).then(|| group.to_string()));
                 }
-                (_, failure) => result = failure,
+                (_, Err(refusal)) => {
+                    // The next round reads after this, so it may have a higher number.
+                    let latest = refusal.metadata.get("round").and_then(|it| it.parse().ok());
+                    self.note_round(latest.unwrap_or(0));
+                    result = Err(refusal);
+                }
             }
         }
         self.book.send_modify(|book| book.busy_groups = busy);
@@ -350,7 +381,7 @@ impl LinkDriver {
                 let cursors = progress.cursors.values_mut().flat_map(BTreeMap::values_mut);
                 cursors.for_each(|it| it.revision = revision);
             }
-            MirrorChange::Append(_) | MirrorChange::Fence(_) => {}
+            MirrorChange::Append(_) | MirrorChange::Fence(_) | MirrorChange::Delayed(_) => {}
         }
         while let Outcome::Cursor(_) = self
             .change(step.shard, change.clone(), Bytes::new())

@@ -9,13 +9,14 @@ use futures::future::try_join_all;
 use millrace_engine::catalogue::{LinkCommand, Topology, link_matches};
 use millrace_engine::group::GroupName;
 use millrace_engine::mirror::Demotion;
-use millrace_types::{Address, CLUSTER_ID_BYTES_MAX, ErrorCode, Refusal, ShardId};
+use millrace_engine::transaction::Ticket;
+use millrace_types::{Address, CLUSTER_ID_BYTES_MAX, ErrorCode, LogId, Refusal, ShardId};
 use serde::de::DeserializeOwned;
 
 use super::wire::{
-    FlushFor, GroupPage, LogChunk, LogPosition, NAMES_MAX, NamedLogs, ObjectPage, OfferedObject,
-    PAGE_BYTES, ShardCall, SourceCall, SourceRequest, UnfinishedWork, decode, encode,
-    encoded_bytes,
+    FlushFor, FlushReply, GroupPage, LogChunk, LogPosition, NAMES_MAX, NamedLogs, ObjectPage,
+    OfferedObject, PAGE_BYTES, ShardCall, SourceCall, SourceRequest, UnfinishedWork, decode,
+    encode, encoded_bytes,
 };
 use super::{LinkRight, LinkRights, NEEDS, invalid, not_yet};
 use crate::Broker;
@@ -120,8 +121,19 @@ impl Broker {
             SourceCall::Groups(shard, after) => {
                 encode(&self.offer_groups(patterns, (shard, after), rights).await?)
             }
-            SourceCall::Flush(purpose) => {
-                encode(&self.flush_for_link(patterns, purpose, rights).await?)
+            SourceCall::Flush(purpose, named) => encode(
+                &self
+                    .flush_for_link(patterns, purpose, named, rights)
+                    .await?,
+            ),
+            SourceCall::Delayed(shard, exchange, from) => {
+                self.check_data_shard(shard)?;
+                if !rights.has(LinkRight::Browse(exchange.clone())).await? {
+                    let text = format!("the link may not browse {exchange}");
+                    return Err(Refusal::new(ErrorCode::Forbidden, text));
+                }
+                let call = ShardCall::Delayed(exchange, from);
+                node.encoded_mirror_call(shard, call).await?
             }
             SourceCall::Demote(addresses, stage) => {
                 check_count(addresses.len())?;
@@ -334,28 +346,49 @@ impl Broker {
         &self,
         patterns: &[String],
         purpose: FlushFor,
+        mut named: BTreeSet<Address>,
         rights: &dyn LinkRights,
-    ) -> Result<u64, Refusal> {
+    ) -> Result<FlushReply, Refusal> {
         let (node, mut flushes, mut open) = (&self.node, Vec::new(), BTreeMap::new());
+        named.retain(|it| node.known_view().is_exchange(it));
         for shard in 1..=node.data_shards() {
-            let call = ShardCall::Flush(patterns.to_vec(), purpose);
+            let call = ShardCall::Flush(patterns.to_vec(), purpose, named.clone());
             flushes.push(node.mirror_call::<UnfinishedWork>(ShardId::new(shard), call));
         }
-        for work in try_join_all(flushes).await? {
-            for exchange in work.delaying {
-                if rights.has(LinkRight::Browse(exchange)).await? {
-                    return Err(not_yet(
-                        "an exchange of the link holds delayed messages, which are not copied; \
-                         wait until they are due, or force the promotion",
-                    ));
+        let flushed = try_join_all(flushes).await?;
+        let (view, mut delays) = (node.current_view().await?, Vec::new());
+        for work in flushed {
+            for facts in work.delays {
+                if view.is_exchange(&facts.exchange)
+                    && rights
+                        .has(LinkRight::Browse(facts.exchange.clone()))
+                        .await?
+                {
+                    delays.push(facts);
                 }
             }
             open.extend(work.open);
         }
-        let (view, mut aborted) = (node.current_view().await?, BTreeSet::new());
-        if open.is_empty() {
-            return Ok(view.revision());
+        if purpose == FlushFor::Promotion {
+            for facts in delays.iter().filter(|it| it.first.is_some()) {
+                check_within_link(view.topology()?, patterns, &facts.exchange)?;
+            }
         }
+        if !open.is_empty() {
+            self.abort_open(patterns, open, rights).await?;
+        }
+        let revision = view.revision();
+        Ok(FlushReply { revision, delays })
+    }
+
+    /// Aborts the transactions in those demoted objects that the caller may manage.
+    async fn abort_open(
+        &self,
+        patterns: &[String],
+        mut open: BTreeMap<LogId, Vec<Ticket>>,
+        rights: &dyn LinkRights,
+    ) -> Result<(), Refusal> {
+        let (view, mut aborted) = (self.node.known_view(), BTreeSet::new());
         for addresses in self.demoted(patterns).await?.into_values() {
             for address in addresses {
                 for (_, log) in view.topology()?.logs(&address) {
@@ -371,7 +404,24 @@ impl Broker {
             // One that has committed finishes by itself. The receiver waits for both kinds.
             self.abort_transaction(ticket).await.ok();
         }
-        Ok(view.revision())
+        Ok(())
+    }
+}
+
+/// Refuses to hand over an exchange whose delayed messages may be for an object that stays here.
+/// The caller may not know that object, so the text does not name it.
+fn check_within_link(
+    topology: &Topology,
+    patterns: &[String],
+    exchange: &Address,
+) -> Result<(), Refusal> {
+    let stays = |it: &Address| topology.lookup(it).is_some() && !link_matches(patterns, it);
+    match topology.reached_from(exchange).into_iter().any(stays) {
+        true => Err(not_yet(format!(
+            "{exchange} holds delayed messages, and routes to an object that the link's patterns \
+             leave out; add that object, or promote when the messages are due"
+        ))),
+        false => Ok(()),
     }
 }
 

@@ -9,8 +9,9 @@ use futures::future::BoxFuture;
 use millrace_engine::Shard;
 use millrace_engine::catalogue::link_matches;
 use millrace_engine::group::{GroupCursors, GroupName};
-use millrace_engine::mirror::{Demotion, MirrorFacts};
-use millrace_types::{LogId, Refusal, ShardId, Wall, mutant};
+use millrace_engine::mirror::{DelayFacts, DelaySource, Demotion, MirrorFacts};
+use millrace_engine::transaction::Ticket;
+use millrace_types::{Address, LogId, Refusal, ShardId, Wall, mutant};
 use prost::Message as _;
 use serde::de::DeserializeOwned;
 
@@ -77,20 +78,25 @@ impl Node {
                 ShardCall::Groups(patterns, after) => {
                     encode(&self.linked_groups(shard, &patterns, after).await?)
                 }
-                ShardCall::Flush(patterns, purpose) => {
+                ShardCall::Flush(patterns, purpose, named) => {
                     let late = format!(
                         "messages in the outbox of shard {shard} have not reached their queue, \
                          which may be full,"
                     );
-                    self.limited(FLUSH_WITHIN, &late, self.flush_lanes(shard, &patterns))
-                        .await?;
-                    encode(&match purpose {
-                        FlushFor::Pass => UnfinishedWork::default(),
-                        FlushFor::Promotion => {
-                            self.ask(shard, move |it| unfinished(it, &patterns, now))
-                                .await?
-                        }
-                    })
+                    let flushed = self.flush_shard(shard, &patterns, named);
+                    let delays = self.limited(FLUSH_WITHIN, &late, flushed).await?;
+                    let open = match purpose {
+                        FlushFor::Pass => Vec::new(),
+                        FlushFor::Promotion => self.ask(shard, move |it| open(it, now)).await?,
+                    };
+                    encode(&UnfinishedWork { delays, open })
+                }
+                ShardCall::Delayed(exchange, from) => {
+                    encode(&self.read_delayed(shard, exchange, from).await?)
+                }
+                ShardCall::DelayedCopies => {
+                    let copies = |it: &Shard| Vec::from_iter(it.delays().copies());
+                    encode(&self.ask_current(shard, copies).await?)
                 }
                 ShardCall::Read(logs, bytes) => encode(&self.read_news(shard, logs, bytes).await?),
                 ShardCall::Status(name) => {
@@ -131,17 +137,36 @@ impl Node {
         Ok(page)
     }
 
-    /// Waits until the linked objects have all that is in the shard's outbox now.
-    async fn flush_lanes(&self, shard: ShardId, patterns: &[String]) -> Result<(), Refusal> {
+    /// Waits until all that is in the shard's outbox now is in linked logs, or in the delayed
+    /// exchanges that the result describes.
+    async fn flush_shard(
+        &self,
+        shard: ShardId,
+        patterns: &[String],
+        named: BTreeSet<Address>,
+    ) -> Result<Vec<DelayFacts>, Refusal> {
         if mutant!(LanesNotAwaited) {
-            return Ok(());
+            return Ok(Vec::new());
         }
-        let unrouted = self.ask_current(shard, |it| it.outbox().last_unrouted());
-        if let Some(last) = unrouted.await? {
-            while self.ask(shard, |it| it.outbox().routed_end()).await? <= last {
-                self.host.sleep(FLUSH_LOOK).await;
-            }
+        let last = self.ask_current(shard, |it| it.outbox().last_unrouted());
+        self.await_routed(shard, last.await?).await?;
+        let linked = patterns.to_vec();
+        let look = move |it: &Shard| (delays(it, &linked, named), it.outbox().last_unrouted());
+        let (delays, last) = self.ask(shard, look).await?;
+        self.await_routed(shard, last).await?;
+        self.flush_lanes(shard, patterns).await.map(|()| delays)
+    }
+
+    async fn await_routed(&self, shard: ShardId, last: Option<u64>) -> Result<(), Refusal> {
+        while let Some(last) = last
+            && self.ask(shard, |it| it.outbox().routed_end()).await? <= last
+        {
+            self.host.sleep(FLUSH_LOOK).await;
         }
+        Ok(())
+    }
+
+    async fn flush_lanes(&self, shard: ShardId, patterns: &[String]) -> Result<(), Refusal> {
         let mut lanes = self.ask(shard, lanes).await?;
         if lanes.is_empty() {
             return Ok(());
@@ -198,15 +223,31 @@ fn pages(shard: &Shard, queues: &[LogPosition], now: Wall) -> Vec<QueuePage> {
     pages
 }
 
-fn unfinished(shard: &Shard, patterns: &[String], now: Wall) -> UnfinishedWork {
-    let exchanges = shard.delays().exchanges().map(|it| it.0);
-    let delaying = exchanges.filter(|it| link_matches(patterns, it));
+fn delays(shard: &Shard, patterns: &[String], mut named: BTreeSet<Address>) -> Vec<DelayFacts> {
+    let waiting = shard.delays().exchanges().map(|it| it.0);
+    named.extend(waiting.filter(|it| link_matches(patterns, it)).cloned());
+    let describe = |exchange| {
+        let (first, last) = shard.delays().span(&exchange).unzip();
+        let source = DelaySource {
+            cluster: String::new(),
+            shard: shard.id(),
+            life: shard.life(),
+        };
+        DelayFacts {
+            exchange,
+            source,
+            first,
+            last,
+            end: shard.held().end(),
+        }
+    };
+    named.into_iter().map(describe).collect()
+}
+
+fn open(shard: &Shard, now: Wall) -> Vec<(LogId, Vec<Ticket>)> {
     let open = shard.partitions().filter(|it| it.stable_end() < it.end());
     let is_sealed = |it: MirrorFacts| it.role.has_reached(Demotion::Sealed);
     let sealed = open.filter(|it| shard.mirror_facts(it.log(), now).is_some_and(is_sealed));
     let open = sealed.map(|it| (it.log(), it.open_transactions().into_keys().collect()));
-    UnfinishedWork {
-        delaying: delaying.cloned().collect(),
-        open: open.collect(),
-    }
+    open.collect()
 }

@@ -3,7 +3,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use millrace_engine::catalogue::{ClusterLink, LinkStage, Topology, no_such_link};
@@ -11,7 +11,7 @@ use millrace_engine::mirror::{MirrorFault, Promotion};
 use millrace_proto::v1;
 use millrace_proto::v1::link_status::Stage;
 use millrace_proto::v1::linked_object::State;
-use millrace_types::{Address, ErrorCode, Refusal, ShardId, Wall};
+use millrace_types::{Address, ErrorCode, Refusal, ShardId};
 use prost::Message as _;
 
 use super::book::{Halt, LinkBook};
@@ -53,7 +53,7 @@ impl Broker {
 
 impl Node {
     pub(super) fn links_here(&self, name: &str) -> Result<v1::LinkStatusResponse, Refusal> {
-        let (view, now) = (self.known_view(), self.time_of_day().wall);
+        let view = self.known_view();
         let (topology, mut links) = (view.topology()?, Vec::new());
         for link in topology
             .links()
@@ -66,7 +66,7 @@ impl Node {
                 .get(&link.epoch)
                 .cloned()
                 .unwrap_or_default();
-            links.push(status(topology, link, &book.borrow(), now));
+            links.push(status(topology, link, &book.borrow(), self));
         }
         match links.is_empty() && !name.is_empty() {
             true => Err(no_such_link(name)),
@@ -100,7 +100,7 @@ pub(super) fn status(
     topology: &Topology,
     link: &ClusterLink,
     book: &LinkBook,
-    now: Wall,
+    node: &Node,
 ) -> v1::LinkStatus {
     let (mut objects, is_promoted) = (
         objects(topology, link, book),
@@ -111,10 +111,13 @@ pub(super) fn status(
     objects.truncate(OBJECTS_SHOWN_MAX);
     // The first copy lacks messages that are older than the link.
     let behind = book.logs.values().filter(|it| it.lag() > 0);
-    let reached = behind.filter_map(|it| it.reached).min().unwrap_or(now);
-    let age = |known: Wall| {
-        let age = Duration::from_millis(now.millis_since(known.max(link.synced_at).min(reached)));
-        prost_types::Duration::try_from(age)
+    let since = |time| Duration::from_millis(node.time_of_day().wall.millis_since(time));
+    let backlog = behind.filter_map(|it| it.reached).min().map(since);
+    let age = |known: Option<Instant>| {
+        // The time of day only adds to the lag, since it can be set back.
+        let passed = known.or(book.started).map(|it| node.host.now() - it);
+        let recorded = known.is_none().then(|| since(link.synced_at));
+        prost_types::Duration::try_from(passed.max(recorded).max(backlog).unwrap_or_default())
             .ok()
             .filter(|_| !is_promoted)
     };

@@ -1,10 +1,15 @@
 //! What the two clusters of a link say to each other: a version, and then a value in postcard.
 //! Variants keep their positions; any other change needs a new version.
 
+#[cfg(test)]
+mod golden;
+
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use millrace_engine::catalogue::SourceObject;
 use millrace_engine::group::{GroupCursors, GroupName};
-use millrace_engine::mirror::{Demotion, MirrorAppend, ProgressPage};
+use millrace_engine::mirror::{DelayFacts, DelayKey, Demotion, MirrorAppend, ProgressPage};
 use millrace_engine::transaction::Ticket;
 use millrace_types::{Address, LogId, Offset, Refusal, ShardId};
 use serde::de::DeserializeOwned;
@@ -40,12 +45,15 @@ pub(super) enum SourceCall {
     Progress(NamedLogs),
     /// The groups of a shard after a name, and those of later shards. Reply: `GroupPage`.
     Groups(ShardId, Option<GroupName>),
-    /// Waits for the messages that are on their way to linked objects. Reply: as `Revision`.
-    Flush(FlushFor),
+    /// Waits for the messages that are on their way to linked objects. The addresses are the
+    /// exchanges of whose delayed messages the receiver has copies. Reply: `FlushReply`.
+    Flush(FlushFor, BTreeSet<Address>),
     /// Without a stage, only checks the permissions. Reply: `()`.
     Demote(Vec<Address>, Option<Demotion>),
     /// Takes the receiver's demotions back. Reply: `u64`, their number.
     Reinstate,
+    /// The messages of a delayed exchange in a shard, from a body on. Reply: `DelayPage`.
+    Delayed(ShardId, Address, Offset),
 }
 
 /// A call of any node to the leader of a shard in its own cluster. Replies are encoded.
@@ -55,26 +63,47 @@ pub(crate) enum ShardCall {
     Progress(Vec<LogPosition>),
     Groups(Vec<String>, Option<GroupName>),
     /// Reply: `UnfinishedWork`.
-    Flush(Vec<String>, FlushFor),
+    Flush(Vec<String>, FlushFor, BTreeSet<Address>),
     /// About this many bytes. Reply: a `LogChunk` for each log with news; none after a second.
     Read(Vec<LogPosition>, u64),
     /// Of the link with this name, or of all. Reply: `millrace.v1.LinkStatusResponse` as `Bytes`.
     Status(String),
+    /// Reply: `DelayPage`.
+    Delayed(Address, Offset),
+    /// Reply: a `DelayFacts` for each exchange and shard of a source.
+    DelayedCopies,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum FlushFor {
     Pass,
-    /// Also aborts the transactions in sealed partitions, and is refused while exchanges delay.
+    /// Also aborts the transactions in sealed partitions. Refused while delayed messages wait for
+    /// an object outside the link.
     Promotion,
 }
 
-/// The work in a shard of the source that holds up a planned promotion.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct FlushReply {
+    pub(super) revision: u64,
+    /// Of the exchanges that the caller may browse, if it has named them or messages wait.
+    pub(super) delays: Vec<DelayFacts>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct DelayPage {
+    pub(super) life: u64,
+    /// The next page begins with this body.
+    pub(super) to: Offset,
+    /// The records are as the shard holds them.
+    pub(super) messages: Vec<(DelayKey, Bytes)>,
+}
+
+/// The work in a shard of the source that has not reached a linked log.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct UnfinishedWork {
-    /// The link's exchanges with delayed messages.
-    pub(super) delaying: Vec<Address>,
-    /// The transactions that are open in sealed partitions.
+    /// All that has left these exchanges before has arrived.
+    pub(super) delays: Vec<DelayFacts>,
+    /// The transactions that are open in sealed partitions; only for a promotion.
     pub(super) open: Vec<(LogId, Vec<Ticket>)>,
 }
 

@@ -3,14 +3,15 @@
 use bytes::Bytes;
 use millrace_engine::command::{BatchHeader, Entry};
 use millrace_engine::mirror::{
-    FailedMessage, MirrorAppend, MirrorChange, MirrorRun, ProgressPage, QueueProgress, SourceMark,
+    DelayChange, DelaySource, DelayStep, ExchangeStage, FailedMessage, LinkFence, MirrorAppend,
+    MirrorChange, MirrorRun, ProgressPage, QueueProgress, SourceMark,
 };
 use millrace_engine::outcome::{BodyChange, Outcome};
 use millrace_engine::{Catalogue, CatalogueEntry, Shard};
 use millrace_node::check_mirrored;
 use millrace_records::{BatchWriter, KafkaBatch};
 use millrace_storage::records::push_record;
-use millrace_types::{LogId, Offset, ShardId, Stamp, Wall};
+use millrace_types::{Address, LogId, Offset, ShardId, Stamp, Wall};
 
 use super::commands::golden_entries;
 use crate::input::{Input, put_chunk};
@@ -111,6 +112,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
             append(PARTITION, 10, &packed),
             append(PARTITION, 20, &plain),
         ],
+        delays().map(|change| (change, Vec::new())),
     ];
     Vec::from(stories.map(|story| {
         let mut input = Vec::new();
@@ -124,6 +126,42 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         assert_eq!(apply(&input), 3, "a seed is valid");
         input
     }))
+}
+
+/// Makes an exchange a mirror, copies two delayed messages, and removes one.
+fn delays() -> [MirrorChange; 3] {
+    let exchange: Address = "topic/test/later".parse().expect("an address");
+    let fence = LinkFence {
+        revision: 100,
+        epochs: [1].into(),
+        exchanges: [(exchange.clone(), ExchangeStage::Mirror)].into(),
+        ..LinkFence::default()
+    };
+    let source = DelaySource {
+        cluster: "east".into(),
+        shard: ShardId::new(1),
+        life: 0,
+    };
+    let key = |body| (Wall::from_millis(body), at(body));
+    let append = DelayStep::Append {
+        source: source.clone(),
+        from: at(0),
+        to: at(9),
+        messages: vec![(key(2), 10), (key(5), 20)],
+    };
+    let (first, end) = (Some(key(5)), at(9));
+    let change = |step| {
+        MirrorChange::Delayed(DelayChange {
+            exchange: exchange.clone(),
+            epoch: 1,
+            step,
+        })
+    };
+    [
+        MirrorChange::Fence(fence),
+        change(append),
+        change(DelayStep::Remove { source, first, end }),
+    ]
 }
 
 fn source(log: LogId) -> SourceMark {

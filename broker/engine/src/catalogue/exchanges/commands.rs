@@ -131,12 +131,14 @@ impl Catalogue {
     /// The bindings of a link's source whose exchanges this cluster has.
     pub(in super::super) fn check_followed_routes<'a>(
         &self,
+        owner: &Address,
         all: &'a [Arc<ExchangeBinding>],
     ) -> Result<BTreeSet<&'a Arc<ExchangeBinding>>, Refusal> {
         all.iter().try_for_each(|binding| binding.check())?;
         let usable = all
             .iter()
-            .filter(|it| self.topology.exchange(&it.source).is_some());
+            .filter(|it| it.source == *owner || self.topology.exchange(&it.source).is_some())
+            .filter(|it| it.destination == *owner || self.topology.is_builtin(&it.destination));
         let new = usable
             .clone()
             .filter(|it| !self.topology.routes.contains(it));

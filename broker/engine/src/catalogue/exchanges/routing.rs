@@ -53,6 +53,18 @@ impl Topology {
         (targets, passed)
     }
 
+    /// All that an exchange can pass a message to, also through other exchanges.
+    #[must_use]
+    pub fn reached_from<'a>(&'a self, start: &'a Address) -> BTreeSet<&'a Address> {
+        let (mut reached, mut next) = (BTreeSet::new(), Vec::from([start]));
+        while let Some(address) = next.pop() {
+            let alternate = self.exchange(address).and_then(|it| it.alternate.as_ref());
+            let bound = self.routes.of(address).map(|it| &it.destination);
+            next.extend(bound.chain(alternate).filter(|it| reached.insert(*it)));
+        }
+        reached
+    }
+
     /// The longest dedup window of the queues and stored topics that are bound to an exchange.
     #[must_use]
     pub fn bound_dedup_ms(&self, exchange: &Address) -> Option<u64> {

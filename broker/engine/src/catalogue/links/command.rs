@@ -76,7 +76,7 @@ pub enum LinkCommand {
         name: String,
         /// Id of the cluster that has answered.
         source_cluster: String,
-        /// Ignored if the link has a later time.
+        /// Ignored if the link has a later time that has come.
         synced_at: Wall,
     },
     /// Makes the link's objects writable. A planned promotion needs the stage `Promoting`.

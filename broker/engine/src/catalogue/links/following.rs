@@ -19,7 +19,7 @@ use crate::catalogue::subscriptions::Bars;
 use crate::catalogue::{
     Catalogue, Declared, DeclaredBinding, DeclaredSpec, Origin, Reference, Topology, check,
 };
-use crate::exchange::ExchangeBinding;
+use crate::exchange::{DeclaredExchange, ExchangeBinding};
 use crate::mirror::{LinkRole, MirrorFault, MirrorSource};
 use crate::refusal;
 
@@ -35,7 +35,7 @@ pub struct SourceObject {
     pub role: LinkRole,
     /// The bindings to stored topics that clients have made.
     bindings: Vec<DeclaredBinding>,
-    /// Bindings from exchanges.
+    /// As `Topology::linked_routes`.
     routes: Vec<Arc<ExchangeBinding>>,
     history: History,
     barred: Bars,
@@ -68,10 +68,20 @@ impl SourceObject {
             DeclaredSpec::Topic(topic) => topic.partitions as usize,
             DeclaredSpec::Exchange(_) => 0,
         };
+        let is_builtin = |it: &Address| {
+            DeclaredExchange::builtin(it).is_some() && it.namespace() == address.namespace()
+        };
+        let is_own = |it: &Arc<ExchangeBinding>| match it.source == *address {
+            true => logs == 0 && (it.destination == *address || is_builtin(&it.destination)),
+            false => {
+                it.destination == *address
+                    || (is_builtin(&it.source) && is_builtin(&it.destination))
+            }
+        };
         let is_sound = logs == self.logs.len()
             && !is_exclusive(&self.declared.spec)
             && (address.is_queue() || self.bindings.is_empty())
-            && self.routes.iter().all(|it| it.destination == *address);
+            && self.routes.iter().all(is_own);
         if !is_sound {
             return Err(check::wrong(
                 address,
@@ -106,7 +116,7 @@ impl Topology {
             logs: self.logs(address),
             role: placed.role.as_deref().cloned().unwrap_or_default(),
             bindings: placed.bindings.clone(),
-            routes: self.client_routes_to(address).cloned().collect(),
+            routes: self.linked_routes(placed).into_iter().collect(),
             history: History::of(placed),
             barred: placed.barred.clone(),
         })
@@ -136,7 +146,7 @@ impl Catalogue {
         }
         let declared = local_declaration(object, old.as_deref());
         check::objects(self, slice::from_ref(&declared), &BTreeSet::new())?;
-        let routes = self.check_followed_routes(&object.routes)?;
+        let routes = self.check_followed_routes(address, &object.routes)?;
         let since = old
             .as_ref()
             .and_then(|it| it.role.as_ref()?.mirror())
@@ -171,7 +181,7 @@ impl Catalogue {
             if change
                 .catalogue
                 .topology
-                .set_client_routes(address, &routes)
+                .set_linked_routes(address, &routes)
             {
                 change.rebound(core::iter::empty());
             }

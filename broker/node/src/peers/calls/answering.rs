@@ -250,8 +250,10 @@ fn check_body(command: &Command, body: &[u8]) -> Result<(), Refusal> {
     if let Some(CommitStep::Decide(commit)) = command.commit_step() {
         return crate::held::check_records(commit.sizes.iter().copied(), body);
     }
-    if let Some(MirrorChange::Append(append)) = command.mirror_change() {
-        return crate::mirror_check::check_framing(append, body);
+    match command.mirror_change() {
+        Some(MirrorChange::Append(it)) => return crate::mirror_check::check_framing(it, body),
+        Some(MirrorChange::Delayed(it)) => return crate::held::check_records(it.sizes(), body),
+        _ => {}
     }
     let batch = match command {
         Command::Clients {

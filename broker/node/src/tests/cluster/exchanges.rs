@@ -203,7 +203,7 @@ fn delayed_messages_of_a_missing_exchange_are_dropped_after_a_minute() {
     live(90, |_| {}, story);
 }
 
-fn after(millis: i64) -> v1::Message {
+pub(super) fn after(millis: i64) -> v1::Message {
     let (name, value) = ("x-delay".into(), Some(v1::header::Value::Integer(millis)));
     v1::Message {
         headers: vec![v1::Header { name, value }],

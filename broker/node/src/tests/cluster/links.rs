@@ -1,5 +1,8 @@
 //! Two clusters of three with a link between them, on a line that tests can cut and garble.
 
+mod calls;
+mod exchanges;
+
 use futures::StreamExt as _;
 use millrace_engine::group::GroupName;
 use millrace_proto::v1;
@@ -29,7 +32,7 @@ enum Fault {
     /// One byte of every fourth request, reply and frame is random.
     Garbled,
     NoManage,
-    NoBrowseOfJobs,
+    NoBrowseOf(&'static str),
 }
 
 /// A cluster, and the line on which the other one reaches it.
@@ -40,7 +43,7 @@ impl LinkRights for Site {
     fn has(&self, right: LinkRight) -> BoxFuture<'_, Result<bool, Refusal>> {
         let has = match (self.fault(), right) {
             (Fault::NoManage, LinkRight::Manage(_)) => false,
-            (Fault::NoBrowseOfJobs, LinkRight::Browse(it)) => it != address(JOBS),
+            (Fault::NoBrowseOf(hidden), LinkRight::Browse(it)) => it != address(hidden),
             _ => true,
         };
         Box::pin(async move { Ok(has) })
@@ -458,7 +461,7 @@ fn a_lost_right_deletes_nothing_and_prevents_a_planned_promotion() {
         west.follows().await;
         east.set(Fault::NoManage);
         west.promote(Mode::Planned).await.unwrap_err();
-        east.set(Fault::NoBrowseOfJobs);
+        east.set(Fault::NoBrowseOf(JOBS));
         west.shows(|it| shown(it, JOBS).state() == State::SourceMissing)
             .await;
         east.publish(JOBS, "hidden").await.unwrap();
@@ -514,9 +517,11 @@ fn rounds_go_on_while_queues_come_and_go_and_one_that_is_made_anew_stops() {
 #[test]
 fn garbled_frames_stop_no_broker() {
     sites(9, |east, west| async move {
+        east.declare_delayed().await;
         west.follows().await;
         east.set(Fault::Garbled);
         for to in [TOPIC, JOBS].repeat(150) {
+            east.delay(&[5_000]).await.unwrap();
             east.publish(to, "more").await.unwrap();
             east.0.host.sleep(ROUND_TRIP).await;
         }

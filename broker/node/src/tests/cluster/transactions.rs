@@ -19,7 +19,7 @@ fn id() -> GroupName {
     GroupName::new("test", "copier").unwrap()
 }
 
-async fn declare(cluster: &Cluster) {
+pub(super) async fn declare(cluster: &Cluster) {
     let queues = QUEUES.map(|queue| bound(queue, TOPIC, "#"));
     cluster
         .declare([topic(TOPIC, 1)].into_iter().chain(queues).collect())
@@ -36,7 +36,7 @@ async fn topic_leader(cluster: &Cluster) -> usize {
 }
 
 /// Begins the transaction of a new producer with one message.
-async fn begin(cluster: &Cluster, text: &str) -> (ProducerEpoch, Ticket) {
+pub(super) async fn begin(cluster: &Cluster, text: &str) -> (ProducerEpoch, Ticket) {
     let (broker, id) = (cluster.broker(0), id());
     let producer = broker
         .init_producer(&id, TIMEOUT.as_secs() * 1_000, None)
@@ -104,7 +104,7 @@ async fn committed(cluster: &Cluster, from: u64) -> (Vec<u64>, u64) {
     .await
 }
 
-async fn until_stable(cluster: &Cluster, end: u64) {
+pub(super) async fn until_stable(cluster: &Cluster, end: u64) {
     let (broker, since) = (cluster.broker(cluster.alive()[0]), cluster.host.elapsed());
     while broker.held(&address(TOPIC), 0).map(|it| it.end.get()) != Some(end) {
         cluster.wait(since, "the last stable offset moves").await;
