@@ -126,13 +126,6 @@ fn add_risk(fields: &mut FieldTable, link: &LinkStatus) {
         "Lost if forced",
         format!("messages of the last {lag}; {known} are known"),
     );
-    // Patterns of topics select exchanges too. The source does not report what these hold.
-    if link.spec.as_ref().is_some_and(|it| !it.topics.is_empty()) {
-        fields.add(
-            "Also lost if forced",
-            "any messages that wait in a delayed exchange; they are not copied or counted",
-        );
-    }
     fields.add(
         "Repeated if forced",
         format!("work of the last {}", span(link.progress_lag)),
@@ -180,21 +173,4 @@ fn as_json(link: &LinkStatus) -> Value {
         "object_count": link.object_count,
         "objects": Value::from_iter(link.objects.iter().map(object)),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_forced_promotion_warns_of_delayed_exchanges_if_the_link_can_have_any() {
-        let warns = |link: &LinkStatus, mode| forecast(link, mode).contains("delayed exchange");
-        let mut link = LinkStatus::default();
-        link.spec.get_or_insert_default().queues = vec!["shop/*".to_owned()];
-        assert!(!warns(&link, Mode::Forced));
-
-        link.spec.get_or_insert_default().topics = vec!["shop/*".to_owned()];
-        assert!(warns(&link, Mode::Forced));
-        assert!(!warns(&link, Mode::Planned));
-    }
 }

@@ -76,6 +76,13 @@ impl ClusterLink {
         matches!(self.stage, LinkStage::Promoted(_))
     }
 
+    /// A known time in the future is from a clock that was set back, and would hide the lag.
+    fn note_synced(&mut self, at: Wall, now: Wall) {
+        if at > self.synced_at || (self.synced_at > now && at != Wall::default()) {
+            self.synced_at = at;
+        }
+    }
+
     fn conflict(&self) -> Refusal {
         let Self {
             name, epoch, stage, ..
@@ -229,10 +236,7 @@ impl Catalogue {
                 synced_at,
             }) => {
                 let mut link = self.link_named(name)?;
-                // A time in the future is from a clock that was set back, and would hide the lag.
-                let known =
-                    Some(link.synced_at).filter(|it| *it <= now || *synced_at == Wall::default());
-                link.synced_at = known.unwrap_or_default().max(*synced_at);
+                link.note_synced(*synced_at, now);
                 self.note_contact(link, source_cluster, now)
             }
             Some(LinkCommand::Promote {

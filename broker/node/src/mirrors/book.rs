@@ -24,7 +24,7 @@ pub(super) struct LinkBook {
     pub(super) logs: BTreeMap<LogId, LogCopy>,
     /// The delayed exchanges that are copied.
     pub(super) delayed: BTreeSet<Address>,
-    /// Those of them that this cluster has handed to the source in a planned promotion.
+    /// The delayed exchanges that this cluster has handed to the source in a planned promotion.
     pub(super) returning: BTreeSet<Address>,
     /// The source's topology revision that `objects` includes.
     pub(super) revision: Option<u64>,

@@ -55,7 +55,7 @@ impl LinkDriver {
             try_join_all(copying).await?;
         }
         if !news.is_empty() {
-            // Those that have become due before they were read are in the outboxes now.
+            // Messages that have become due before they were read are in the outboxes now.
             self.flush(BTreeSet::new()).await?;
         }
         Ok(removals)

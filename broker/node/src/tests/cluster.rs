@@ -290,12 +290,21 @@ impl Cluster {
 
     /// Declares objects and waits until all shards have applied them.
     async fn declare(&self, upserts: Vec<Declared>) {
+        self.change_topology(upserts, Vec::new()).await;
+    }
+
+    async fn change_topology(&self, upserts: Vec<Declared>, removals: Vec<Removed>) {
         let leader = self.leader(ShardId::METADATA, &self.alive()).await;
+        let base_revision = self
+            .broker(leader)
+            .catalogue()
+            .borrow()
+            .resources_revision();
         let delta = TopologyDelta {
             cluster_id: None,
-            base_revision: 0,
+            base_revision,
             upserts,
-            removals: Vec::new(),
+            removals,
         };
         let revision = self.broker(leader).apply_topology(delta).await.unwrap();
         for node in self.alive() {

@@ -2,6 +2,7 @@
 
 mod calls;
 mod exchanges;
+mod replication;
 
 use futures::StreamExt as _;
 use millrace_engine::group::GroupName;
@@ -487,17 +488,8 @@ fn rounds_go_on_while_queues_come_and_go_and_one_that_is_made_anew_stops() {
         for number in (1..30).chain([20]) {
             let new = queue_with(&name(number), |it| it.deletion = DeletionPolicy::Delete);
             let Declared { address, uid, .. } = queue(&name(number.saturating_sub(5)));
-            let leader = east
-                .0
-                .broker(east.0.leader(ShardId::METADATA, &[0, 1, 2]).await);
-            let base_revision = leader.catalogue().borrow().resources_revision();
-            let delta = TopologyDelta {
-                cluster_id: None,
-                base_revision,
-                upserts: vec![new],
-                removals: vec![Removed { address, uid }],
-            };
-            leader.apply_topology(delta).await.unwrap();
+            let removals = vec![Removed { address, uid }];
+            east.0.change_topology(vec![new], removals).await;
             east.0.host.sleep(3 * ROUND_TRIP).await;
         }
 
