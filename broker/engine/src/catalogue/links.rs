@@ -126,6 +126,18 @@ impl Topology {
             .filter_map(|it| Some((&*it.address, it.role.as_deref()?)))
     }
 
+    /// The objects of a link's patterns that were handed to its source, and do not follow it yet.
+    pub fn handed_to_source<'a>(
+        &'a self,
+        link: &'a ClusterLink,
+    ) -> impl Iterator<Item = &'a Address> {
+        let is_handed = move |it: &Demoted| it.to == link.source_cluster;
+        let handed = self
+            .roles()
+            .filter(move |it| it.1.demoted.as_ref().is_some_and(is_handed));
+        handed.map(|it| it.0).filter(move |it| link.matches(it))
+    }
+
     /// The logs of a queue and its implicit dead-letter queue, or those of a topic's partitions.
     #[must_use]
     pub fn logs(&self, address: &Address) -> Vec<(ShardId, LogId)> {
@@ -360,7 +372,13 @@ impl Catalogue {
                 },
             ))
         });
-        let promoted = promoted.collect();
+        let mut promoted = Vec::from_iter(promoted);
+        // Left read-only, these would refuse all that is routed to them.
+        let handed = self.topology.handed_to_source(&link);
+        for placed in handed.filter_map(|it| self.topology.objects.get(it)) {
+            let (source, demoted) = (placed.role.as_ref().and_then(|it| it.source.clone()), None);
+            promoted.push(with_role(placed, LinkRole { source, demoted }));
+        }
         self.replace_all(promoted, now);
         (link.epoch, link.stage) = (epoch, LinkStage::Promoted(promotion));
         self.store_link(link) && self.raise_fence(now)

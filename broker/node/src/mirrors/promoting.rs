@@ -12,7 +12,7 @@ use millrace_types::{Address, Refusal};
 use super::driver::LinkDriver;
 use super::remote::RemoteSource;
 use super::rounds::AppliedProgress;
-use super::status::members;
+use super::status::{left_behind, members};
 use super::wire::{FlushFor, FlushReply, NAMES_MAX, SourceCall};
 use super::{invalid, not_yet};
 
@@ -135,7 +135,10 @@ impl LinkDriver {
 
     /// All objects of the source, in order. Refuses if a promotion would lose or repeat anything.
     fn copied(&self) -> Result<Vec<Address>, Refusal> {
-        let book = self.book.borrow();
+        let (view, book) = (self.node.known_view(), self.book.borrow());
+        if let Some((_, text)) = left_behind(view.topology()?, &self.source.link, &book).pop() {
+            return Err(invalid(text));
+        }
         if let Some(halt) = book.first_halt() {
             return Err(invalid(&halt.text));
         }

@@ -88,6 +88,32 @@ pub(super) fn members(topology: &Topology, link: &ClusterLink) -> Vec<Address> {
     own.map(|(address, _)| address.clone()).collect()
 }
 
+/// The objects that were handed to the source and are gone there, each with words for people. Their
+/// messages may have been settled since, so they keep a planned promotion from beginning.
+pub(super) fn left_behind(
+    topology: &Topology,
+    link: &ClusterLink,
+    book: &LinkBook,
+) -> Vec<(Address, String)> {
+    let is_gone = |it: &&Address| {
+        book.objects
+            .as_ref()
+            .is_some_and(|all| !all.contains_key(*it))
+    };
+    let describe = |it: &Address| {
+        let text = format!(
+            "{it} was handed to the source, which has deleted it or hides it from the link; delete \
+             it here, or let it serve its old messages with `link reclaim`"
+        );
+        (it.clone(), text)
+    };
+    topology
+        .handed_to_source(link)
+        .filter(is_gone)
+        .map(describe)
+        .collect()
+}
+
 /// The patterns as the catalogue stores them.
 pub(super) fn patterns(spec: &v1::LinkSpec) -> Vec<String> {
     let topics = spec.topics.iter().map(|it| format!("topic/{it}"));
@@ -205,6 +231,9 @@ fn objects(topology: &Topology, link: &ClusterLink, book: &LinkBook) -> Vec<v1::
             ),
         };
         all.insert(address.clone(), object(&address, state, problem));
+    }
+    for (address, problem) in left_behind(topology, link, book) {
+        all.insert(address.clone(), object(&address, State::Stopped, &problem));
     }
     for (address, halt) in book.objects.iter().flatten() {
         let copying = || object(address, State::Copying, "");

@@ -79,7 +79,8 @@ pub enum LinkCommand {
         /// Ignored if the link has a later time that has come.
         synced_at: Wall,
     },
-    /// Makes the link's objects writable. A planned promotion needs the stage `Promoting`.
+    /// Makes the link's objects writable, and `Topology::handed_to_source`. A planned promotion
+    /// needs the stage `Promoting`.
     Promote {
         /// Name of the link.
         name: String,

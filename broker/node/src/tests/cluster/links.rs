@@ -1,6 +1,7 @@
 //! Two clusters of three with a link between them, on a line that tests can cut and garble.
 
 mod calls;
+mod deleted;
 mod exchanges;
 mod replication;
 
