@@ -227,6 +227,8 @@ async fn create(args: CreateLinkArgs, control: &Control) -> Result<(), Failure> 
     }
     if args.dry_run {
         tell::line("dry run: nothing was changed");
+        // Nothing has been measured.
+        (status.lag, status.progress_lag) = (None, None);
     }
     let deadline = Instant::now() + LISTED_WITHIN;
     let is_blank = |it: &LinkStatus| it.object_count == 0 && it.problem.is_empty();

@@ -69,6 +69,11 @@ pub trait LinkTransport: Send + Sync + 'static {
         true
     }
 
+    /// False if this cluster's policies would give a source's queue other settings than it has.
+    fn keeps_settings(&self, _declared: &Declared) -> bool {
+        true
+    }
+
     /// Checks the namespace's quota for more bytes, and counts them as memory until the result is
     /// dropped.
     fn admit(&self, _to: Address, _bytes: u64) -> BoxFuture<'_, Result<Box<dyn Send>, Refusal>> {

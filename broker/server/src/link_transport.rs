@@ -113,6 +113,12 @@ impl LinkTransport for GrpcLinks {
         TopologyObject::decode(declared.wire.clone()).is_ok()
     }
 
+    fn keeps_settings(&self, declared: &Declared) -> bool {
+        self.cluster
+            .upgrade()
+            .is_none_or(|it| it.keeps_settings(declared))
+    }
+
     fn admit(&self, to: Address, bytes: u64) -> BoxFuture<'_, Result<Box<dyn Send>, Refusal>> {
         Box::pin(async move {
             let cluster = self.cluster.upgrade().ok_or_else(draining)?;

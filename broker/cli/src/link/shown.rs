@@ -56,7 +56,7 @@ pub(super) fn one(link: &LinkStatus, format: &TableOrJson) -> Result<(), Failure
             fields.add(name, text);
         }
     }
-    if link.stage() != Stage::Promoted {
+    if link.lag.is_some() {
         add_risk(&mut fields, link);
         fields.add("Last contact", table::age(link.last_contact));
         fields.add("Missed messages", link.missed_messages);

@@ -36,6 +36,16 @@ impl CatalogueLayer {
         set.explain(address, wire, present)
     }
 
+    /// False if the policies here would change the settings of another cluster's queue.
+    #[must_use]
+    pub fn keeps_settings(&self, object: &Declared) -> bool {
+        let set = self
+            .local_policies(object.address.namespace())
+            .unwrap_or_default();
+        let settings = set.settings(&object.address, &object.wire, &object.spec);
+        settings.is_ok_and(|it| it == object.spec)
+    }
+
     /// The alerts that a policy gives a consumer group.
     #[must_use]
     pub fn group_alerts(&self, namespace: &str, name: &str) -> AlertRules {

@@ -12,6 +12,9 @@ use tokio::sync::watch;
 
 use super::wire::LogSize;
 
+const REGOVERNED: &str = "policies are not copied, and those here would change its settings after \
+                          a promotion; apply the source's policies here";
+
 pub(super) type SharedBook = watch::Sender<LinkBook>;
 /// The source's objects, each with the reason if it is not copied.
 pub(super) type ObjectHalts = BTreeMap<Address, Option<Halt>>;
@@ -26,6 +29,7 @@ pub(super) struct LinkBook {
     pub(super) delayed: BTreeSet<Address>,
     /// The delayed exchanges that this cluster has handed to the source in a planned promotion.
     pub(super) returning: BTreeSet<Address>,
+    pub(super) cautions: Cautions,
     /// The source's topology revision that `objects` includes.
     pub(super) revision: Option<u64>,
     /// Why objects cannot be followed.
@@ -46,6 +50,17 @@ pub(super) struct LinkBook {
     pub(super) rounds: u64,
     pub(super) rounds_at_limit: u64,
     pub(super) busy_groups: BTreeSet<String>,
+}
+
+/// What a promotion would change or miss, although the objects are copied.
+#[derive(Debug, Default)]
+pub(super) struct Cautions {
+    /// The queues to which this cluster's policies would give other settings.
+    pub(super) regoverned: BTreeSet<Address>,
+    /// The exchanges that also route to objects outside the link.
+    pub(super) split: BTreeSet<Address>,
+    /// True if the link has lost the permission for an object that it has copied.
+    pub(super) has_hidden: bool,
 }
 
 /// A log of the source, and its mirror.
@@ -81,6 +96,24 @@ pub(super) struct Halt {
     pub(super) text: String,
     /// By `LogPair::index`.
     pub(super) only_here: Vec<(u32, Range<Offset>)>,
+}
+
+impl Cautions {
+    /// Says why a planned promotion has to wait for other policies.
+    pub(super) fn policy_problem(&self) -> Option<String> {
+        Some(format!("{}: {REGOVERNED}", self.regoverned.first()?))
+    }
+
+    pub(super) fn of(&self, address: &Address) -> &'static str {
+        match (
+            self.regoverned.contains(address),
+            self.split.contains(address),
+        ) {
+            (true, _) => REGOVERNED,
+            (_, true) => "it also routes to objects outside the link, which get nothing from here",
+            _ => "",
+        }
+    }
 }
 
 impl Halt {

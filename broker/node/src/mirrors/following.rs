@@ -6,16 +6,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use millrace_engine::catalogue::{LinkCommand, SourceObject, Topology};
+use millrace_engine::catalogue::{LinkCommand, Origin, SourceObject, Topology};
 use millrace_engine::mirror::{MirrorAppend, MirrorChange, MirrorFacts, MirrorFault, Promotion};
 use millrace_types::{Address, ErrorCode, Refusal, Wall};
 use tokio_util::sync::DropGuard;
 
-use super::book::{Halt, LogPair, ObjectHalts};
+use super::book::{Cautions, Halt, LogPair, ObjectHalts};
 use super::driver::LinkDriver;
 use super::not_yet;
 use super::remote::{RemoteSource, sliced};
-use super::wire::{ObjectPage, OfferedObject, SourceCall};
+use super::status::members;
+use super::wire::{NAMES_MAX, ObjectPage, OfferedObject, SourceCall};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Permissions and the messages of stopped objects change without a revision.
@@ -121,6 +122,32 @@ impl RemoteSource {
         Ok(behind > 0)
     }
 
+    pub(super) async fn cautions(&self, offer: &ObjectPage) -> Result<Cautions, Refusal> {
+        let (view, mut found) = (self.node.known_view(), Cautions::default());
+        let (topology, transport) = (view.topology()?, self.transport()?);
+        for offered in &offer.objects {
+            let (declared, address) = (&offered.object.declared, &offered.object.declared.address);
+            let is_of_client = topology
+                .lookup(address)
+                .is_none_or(|it| *it.origin == Origin::Client);
+            if address.is_queue() && is_of_client && !transport.keeps_settings(declared) {
+                found.regoverned.insert(address.clone());
+            }
+            found
+                .split
+                .extend(offered.routes_outside.then(|| address.clone()));
+        }
+        let mut missing = members(topology, &self.link);
+        let shown = BTreeSet::from_iter(offer.objects.iter().map(|it| &it.object.declared.address));
+        missing.retain(|it| self.link.matches(it) && !shown.contains(it));
+        for some in missing.chunks(NAMES_MAX) {
+            found.has_hidden |= !self
+                .call::<bool>(SourceCall::MayBrowse(some.to_vec()))
+                .await?;
+        }
+        Ok(found)
+    }
+
     fn is_mirror(&self, topology: &Topology, address: &Address) -> bool {
         let source = topology.role(address).and_then(|it| it.mirror());
         source.is_some_and(|it| it.epoch == self.link.epoch)
@@ -192,6 +219,7 @@ impl LinkDriver {
             followed.told.clear();
             self.declare(&offer, &mut halts, followed).await?;
         }
+        let cautions = self.source.cautions(&offer).await?;
         let (view, mut pairs) = (self.node.current_view().await?, Vec::new());
         followed
             .told
@@ -210,7 +238,7 @@ impl LinkDriver {
         let slices = sliced(&pairs, |it| it.there.0);
         self.book.send_modify(|book| {
             book.set_pairs(pairs);
-            (book.delayed, book.returning) = (delayed, returning);
+            (book.delayed, book.returning, book.cautions) = (delayed, returning, cautions);
             (book.objects, book.revision) = (Some(halts), Some(offer.revision));
         });
         let mut before = std::mem::take(&mut followed.pulls);

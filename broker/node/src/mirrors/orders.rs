@@ -66,6 +66,7 @@ impl Broker {
             if asked.dry_run {
                 let book = LinkBook {
                     objects: Some(halts),
+                    cautions: source.cautions(&offer).await?,
                     ..LinkBook::default()
                 };
                 let source_cluster_id = offer.cluster;
@@ -141,6 +142,7 @@ impl Broker {
             (Mode::Planned, LinkStage::Copying) => {
                 check_complete(&before)?;
                 source.check_promotion().await?;
+                source.check_policies().await?;
                 LinkStage::Promoting
             }
         };
@@ -323,6 +325,14 @@ impl Broker {
 }
 
 impl RemoteSource {
+    async fn check_policies(&self) -> Result<(), Refusal> {
+        let problem = self
+            .cautions(&self.describe().await?)
+            .await?
+            .policy_problem();
+        problem.map_or(Ok(()), |text| Err(invalid(text)))
+    }
+
     async fn store(&self, cluster: &str) -> Result<(), Refusal> {
         let ClusterLink {
             name,

@@ -142,6 +142,9 @@ impl LinkDriver {
         if let Some(halt) = book.first_halt() {
             return Err(invalid(&halt.text));
         }
+        if let Some(text) = book.cautions.policy_problem() {
+            return Err(invalid(text));
+        }
         if let Some(group) = book.busy_groups.first() {
             return Err(busy(group));
         }

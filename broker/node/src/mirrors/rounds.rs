@@ -192,10 +192,12 @@ impl LinkDriver {
                 found.removals = removals;
             }
             found.pairs = self.pass(|it| it.end).await?;
-            // What a stopped object gets at the source would be lost, too.
-            if self.book.borrow().first_halt().is_none() {
-                self.book.send_modify(|book| book.synced = start);
-            }
+            self.book.send_modify(|book| {
+                // What a stopped or hidden object gets at the source would be lost, too.
+                if book.first_halt().is_none() && !book.cautions.has_hidden {
+                    book.synced = start;
+                }
+            });
             // The work of a hole may have moved on, behind the ends that this pass has read.
             if holes == self.book.borrow().holes || mutant!(OnePassDespiteHoles) {
                 return Ok(found);

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use millrace_engine::catalogue::{LinkCommand, Topology, link_matches};
 use millrace_engine::group::GroupName;
-use millrace_engine::mirror::Demotion;
+use millrace_engine::mirror::{DelayFacts, Demotion};
 use millrace_engine::transaction::Ticket;
-use millrace_types::{Address, CLUSTER_ID_BYTES_MAX, ErrorCode, LogId, Refusal, ShardId};
+use millrace_types::{Address, CLUSTER_ID_BYTES_MAX, ErrorCode, LogId, Offset, Refusal, ShardId};
 use serde::de::DeserializeOwned;
 
 use super::wire::{
@@ -127,14 +127,9 @@ impl Broker {
                     .await?,
             ),
             SourceCall::Delayed(shard, exchange, from) => {
-                self.check_data_shard(shard)?;
-                if !rights.has(LinkRight::Browse(exchange.clone())).await? {
-                    let text = format!("the link may not browse {exchange}");
-                    return Err(Refusal::new(ErrorCode::Forbidden, text));
-                }
-                let call = ShardCall::Delayed(exchange, from);
-                node.encoded_mirror_call(shard, call).await?
+                self.offer_delayed(shard, exchange, from, rights).await?
             }
+            SourceCall::MayBrowse(addresses) => encode(&may_browse(addresses, rights).await?),
             SourceCall::Demote(addresses, stage) => {
                 check_count(addresses.len())?;
                 check_manages(&addresses, rights).await?;
@@ -297,6 +292,22 @@ impl Broker {
         Ok(page)
     }
 
+    async fn offer_delayed(
+        &self,
+        shard: ShardId,
+        exchange: Address,
+        from: Offset,
+        rights: &dyn LinkRights,
+    ) -> Result<Bytes, Refusal> {
+        self.check_data_shard(shard)?;
+        if !rights.has(LinkRight::Browse(exchange.clone())).await? {
+            let text = format!("the link may not browse {exchange}");
+            return Err(Refusal::new(ErrorCode::Forbidden, text));
+        }
+        let call = ShardCall::Delayed(exchange, from);
+        self.node.encoded_mirror_call(shard, call).await
+    }
+
     async fn offer_groups(
         &self,
         patterns: &[String],
@@ -369,9 +380,14 @@ impl Broker {
             }
             open.extend(work.open);
         }
-        if purpose == FlushFor::Promotion {
-            for facts in delays.iter().filter(|it| it.first.is_some()) {
-                check_within_link(view.topology()?, patterns, &facts.exchange)?;
+        for DelayFacts { exchange, .. } in delays.iter().filter(|it| it.first.is_some()) {
+            if purpose == FlushFor::Promotion
+                && routes_outside(view.topology()?, patterns, exchange)
+            {
+                return Err(not_yet(format!(
+                    "{exchange} holds delayed messages, and routes to an object that the link's \
+                     patterns leave out; add that object, or promote when the messages are due"
+                )));
             }
         }
         if !open.is_empty() {
@@ -408,21 +424,10 @@ impl Broker {
     }
 }
 
-/// Refuses to hand over an exchange whose delayed messages may be for an object that stays here.
-/// The caller may not know that object, so the text does not name it.
-fn check_within_link(
-    topology: &Topology,
-    patterns: &[String],
-    exchange: &Address,
-) -> Result<(), Refusal> {
+/// True if an exchange can pass messages to an object that the patterns leave out.
+fn routes_outside(topology: &Topology, patterns: &[String], exchange: &Address) -> bool {
     let stays = |it: &Address| topology.lookup(it).is_some() && !link_matches(patterns, it);
-    match topology.reached_from(exchange).into_iter().any(stays) {
-        true => Err(not_yet(format!(
-            "{exchange} holds delayed messages, and routes to an object that the link's patterns \
-             leave out; add that object, or promote when the messages are due"
-        ))),
-        false => Ok(()),
-    }
+    topology.reached_from(exchange).into_iter().any(stays)
 }
 
 fn next_object(
@@ -441,12 +446,27 @@ fn next_object(
         .into_iter()
         .map(|it| it.address().clone()))
     .find(|it| is_stored(it) && !link_matches(patterns, it));
-    Some(OfferedObject { object, outside })
+    let routes_outside = routes_outside(topology, patterns, &object.declared.address);
+    Some(OfferedObject {
+        object,
+        outside,
+        routes_outside,
+    })
 }
 
 fn check_count(names: usize) -> Result<(), Refusal> {
     let refusal = || invalid(format!("a link's request has at most {NAMES_MAX} names"));
     (names <= NAMES_MAX).then_some(()).ok_or_else(refusal)
+}
+
+async fn may_browse(addresses: Vec<Address>, rights: &dyn LinkRights) -> Result<bool, Refusal> {
+    check_count(addresses.len())?;
+    for address in addresses {
+        if !rights.has(LinkRight::Browse(address)).await? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 async fn check_manages(addresses: &[Address], rights: &dyn LinkRights) -> Result<(), Refusal> {

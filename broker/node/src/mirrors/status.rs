@@ -212,9 +212,12 @@ fn problem(link: &ClusterLink, book: &LinkBook) -> Option<String> {
     };
     let is_empty = book.objects.as_ref().is_some_and(BTreeMap::is_empty);
     let nothing = "the source has nothing that matches the patterns and that the link may browse";
+    let hidden = "the link may no longer browse some of its objects at the source";
     (book.source_problem.clone().or_else(of_log))
         .or_else(|| book.round_problem.clone())
         .or_else(|| book.first_halt().map(|it| it.text.clone()))
+        .or_else(|| book.cautions.has_hidden.then(|| hidden.into()))
+        .or_else(|| book.cautions.policy_problem())
         .or_else(|| is_empty.then(|| nothing.into()))
 }
 
@@ -236,7 +239,7 @@ fn objects(topology: &Topology, link: &ClusterLink, book: &LinkBook) -> Vec<v1::
         all.insert(address.clone(), object(&address, State::Stopped, &problem));
     }
     for (address, halt) in book.objects.iter().flatten() {
-        let copying = || object(address, State::Copying, "");
+        let copying = || object(address, State::Copying, book.cautions.of(address));
         all.insert(
             address.clone(),
             halt.as_ref().map_or_else(copying, |it| halted(address, it)),

@@ -54,6 +54,8 @@ pub(super) enum SourceCall {
     Reinstate,
     /// The messages of a delayed exchange in a shard, from a body on. Reply: `DelayPage`.
     Delayed(ShardId, Address, Offset),
+    /// Reply: `bool`, true if the caller may browse all of these names, used or not.
+    MayBrowse(Vec<Address>),
 }
 
 /// A call of any node to the leader of a shard in its own cluster. Replies are encoded.
@@ -136,6 +138,8 @@ pub(super) struct OfferedObject {
     pub(super) object: SourceObject,
     /// A bound topic or dead-letter target that the patterns leave out.
     pub(super) outside: Option<Address>,
+    /// True for an exchange that routes to an object which the patterns leave out.
+    pub(super) routes_outside: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -211,6 +211,26 @@ async fn copies_keep_the_bindings_and_settings_of_their_source() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_planned_promotion_waits_for_the_policies_of_the_source() -> Result<()> {
+    let mut east = Node::new("")?.with(["--client-objects", "10"]);
+    let mut west = Node::new("")?.with(["--client-objects", "10"]);
+    let file = east.file("policy.yaml");
+    let policy = "apiVersion: millrace.dev/v1alpha1\nkind: QueuePolicy\nmetadata: {name: short}\n\
+                  spec: {pattern: work, defaults: {limits: {maxMessages: 5}}}";
+    fs::write(&file, policy)?;
+    let apply = format!("policy apply {}", file.display());
+    let (east, west) = tokio::try_join!(east.start(), west.start())?;
+    says(&east, &apply).await?;
+    says(&east, "declare queue/work queue/other").await?;
+    link(&east, &west, "east").await?;
+    soon_says(&west, "link show", "default/work: policies are not copied").await?;
+    refuses(&west, "link promote east", "policies are not copied").await?;
+
+    says(&west, &apply).await?;
+    says(&west, "link promote east").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_address_ca_token_or_pattern_is_named_and_changes_nothing() -> Result<()> {
     let access = "users: [{name: west, token: right-secret}]\n\
                   rights: [{users: [west], verbs: [browse], queues: ['*/*'], topics: ['*/*']}]";

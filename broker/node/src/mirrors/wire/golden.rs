@@ -86,6 +86,7 @@ fn requests() -> String {
         SourceCall::Demote(vec![topic()], Some(Demotion::Sealed)),
         SourceCall::Reinstate,
         SourceCall::Delayed(SHARD, topic(), at(4)),
+        SourceCall::MayBrowse(vec![topic()]),
     ];
     calls.map(|it| request("call", it)).concat() + &request("pull", named())
 }

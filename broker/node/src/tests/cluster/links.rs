@@ -470,6 +470,8 @@ fn a_lost_right_deletes_nothing_and_prevents_a_planned_promotion() {
         east.publish(TOPIC, "3").await.unwrap();
         west.synced().await;
         assert_eq!(west.records().await.len(), 3);
+        let hidden = west.shows(|it| it.lag.unwrap().seconds >= 5).await;
+        assert!(hidden.problem.contains("no longer browse"), "{hidden:?}");
         west.promote(Mode::Planned).await.unwrap_err();
 
         // Not even a deleted link and a lost source lock the copies away.

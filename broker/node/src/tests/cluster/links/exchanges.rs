@@ -144,7 +144,8 @@ fn a_planned_promotion_is_refused_while_delayed_messages_wait_for_a_queue_outsid
         };
         west.broker().create_link(asked).await.unwrap();
         east.delay(&[10_000]).await.unwrap();
-        west.synced().await;
+        let status = west.synced().await;
+        assert!(shown(&status, DELAYED).problem.contains("outside the link"));
 
         let refusal = west.promote(Mode::Planned).await.unwrap_err();
 
