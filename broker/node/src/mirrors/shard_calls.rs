@@ -149,15 +149,15 @@ impl Node {
             return Ok(Vec::new());
         }
         let last = self.ask_current(shard, |it| it.outbox().last_unrouted());
-        self.await_routed(shard, last.await?).await?;
+        self.await_outbox_routed(shard, last.await?).await?;
         let linked = patterns.to_vec();
         let look = move |it: &Shard| (delays(it, &linked, named), it.outbox().last_unrouted());
         let (delays, last) = self.ask(shard, look).await?;
-        self.await_routed(shard, last).await?;
+        self.await_outbox_routed(shard, last).await?;
         self.flush_lanes(shard, patterns).await.map(|()| delays)
     }
 
-    async fn await_routed(&self, shard: ShardId, last: Option<u64>) -> Result<(), Refusal> {
+    async fn await_outbox_routed(&self, shard: ShardId, last: Option<u64>) -> Result<(), Refusal> {
         while let Some(last) = last
             && self.ask(shard, |it| it.outbox().routed_end()).await? <= last
         {
