@@ -26,11 +26,11 @@
 - {name: queue-64-producers, kind: Queue, nodes: [1], producers: 64, window: 16}
 - {name: queues-100, kind: Queue, nodes: [1], places: 100}
 - {name: queues-1000, kind: Queue, nodes: [1], places: 1000, only: [Millrace, Rabbitmq]}
-- {name: queues-10k, kind: Queue, places: 10000, only: [Millrace], ownCluster: true}
+- {name: queues-10k, kind: Queue, places: 10000, only: [Millrace], ownCluster: true, over: queue}
 
 # A topic with bound queues, of which one matches: at full speed, and for messages that come alone.
 - {name: bound-10, boundQueues: 10, only: [Millrace]}
-- {name: bound-10k, boundQueues: 10000, only: [Millrace], ownCluster: true}
+- {name: bound-10k, boundQueues: 10000, only: [Millrace], ownCluster: true, over: bound-10}
 - {name: bound-10-lone, boundQueues: 10, rate: 100, only: [Millrace]}
 - {name: bound-10k-lone, boundQueues: 10000, rate: 100, only: [Millrace], ownCluster: true}
 # None matches. Processor time includes what the broker uses when it is idle.
@@ -47,6 +47,9 @@
 
 # What is not consumed as it comes.
 - {name: backlog, kind: Queue, nodes: [1], course: Backlog}
+# More than the broker's memory holds, plain and in order by key.
+- {name: drain-plain, course: Drain, backlog: 1000000, only: [Millrace]}
+- {name: drain-keys, course: Drain, backlog: 1000000, keys: 10000, only: [Millrace], over: drain-plain}
 # Whoever takes messages from Kafka's share groups for us cannot be slowed down.
 - name: slow-consumers
   kind: Queue

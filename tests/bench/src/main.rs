@@ -1,9 +1,9 @@
 //! The program `millrace-bench`: parses the arguments and runs the scenarios.
 
 use clap::{Parser, Subcommand};
-use millrace_bench::compare;
 use millrace_bench::figures::{self, FigureScenario};
 use millrace_bench::options::Options;
+use millrace_bench::{compare, costs};
 
 /// Measures a millrace binary on a real disk.
 #[derive(Parser)]
@@ -19,6 +19,8 @@ struct Arguments {
 enum Command {
     /// Compare with other systems under the same load
     Compare(compare::Args),
+    /// Count what a message costs the whole broker
+    Costs(costs::Args),
     #[command(flatten)]
     Figures(FigureScenario),
 }
@@ -29,6 +31,7 @@ fn main() -> anyhow::Result<()> {
     runtime.block_on(async {
         match &command {
             Command::Compare(args) => compare::run(&options, args).await,
+            Command::Costs(args) => costs::run(&options, args).await,
             Command::Figures(scenario) => figures::run(&options, scenario).await,
         }
     })

@@ -45,6 +45,21 @@ pub fn usage(pid: u32) -> Result<Usage> {
     })
 }
 
+/// How often the living threads of a process have waited: for work, a lock or the disk. Being
+/// preempted does not count.
+///
+/// # Errors
+/// When the process has ended.
+pub fn sleeps(pid: u32) -> Result<u64> {
+    let mut sleeps = 0;
+    for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
+        if let Ok(status) = fs::read_to_string(thread?.path().join("status")) {
+            sleeps += field(&status, "voluntary_ctxt_switches")?;
+        }
+    }
+    Ok(sleeps)
+}
+
 /// Bytes that a process has sent over its open TCP connections, without headers. `None` if `ss`
 /// cannot be run.
 #[must_use]

@@ -74,7 +74,7 @@ fn a_comparison_runs_with_whoever_is_there_and_loses_no_message() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let (json, plots) = (dir.path().join("compared.json"), dir.path().join("plots"));
     let mut command = bench(dir.path());
-    command.args(["compare", "--passes", "1"]);
+    command.args(["compare", "--turns", "1"]);
     command.args(["--only", "queue-2000,fan-out,backlog,leader-killed"]);
     command.arg("--json").arg(&json).arg("--plots").arg(&plots);
 
@@ -92,11 +92,11 @@ fn a_comparison_runs_with_whoever_is_there_and_loses_no_message() {
 }
 
 #[test]
-fn a_baseline_runs_in_the_same_pass_also_with_bound_queues() {
+fn a_baseline_runs_in_the_same_rounds_also_with_bound_queues() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let json = dir.path().join("compared.json");
     let mut command = bench(dir.path());
-    command.args(["compare", "--passes", "1", "--only", "bound-10-"]);
+    command.args(["compare", "--turns", "2", "--only", "bound-10-"]);
     command.arg("--baseline").arg(program::path().unwrap());
     command.arg("--json").arg(&json);
 
@@ -112,6 +112,49 @@ fn a_baseline_runs_in_the_same_pass_also_with_bound_queues() {
         assert!(run["published_per_s"].as_f64() > Some(0.0), "{run}");
         let is_consumed = run["consumed_per_s"].as_f64() > Some(0.0);
         assert_eq!(is_consumed, run["scenario"] == "bound-10-lone", "{run}");
+    }
+    let ratio = &compared["own_ratios"][0];
+    assert_eq!(ratio["peer"], "baseline", "{text}");
+    assert_eq!(ratio["rounds"], 2, "{text}");
+}
+
+#[test]
+fn a_scenario_is_compared_with_another_one_on_a_slow_disk() {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let json = dir.path().join("compared.json");
+    let mut command = bench(dir.path());
+    command.args([
+        "compare",
+        "--turns",
+        "1",
+        "--only",
+        "drain-keys,one-at-a-time",
+    ]);
+    command.args(["--sync-delay-ms", "20", "--json"]).arg(&json);
+
+    let text = succeed(command);
+
+    let compared: Value = serde_json::from_slice(&std::fs::read(json).unwrap()).unwrap();
+    assert_eq!(compared["own_ratios"][0]["peer"], "drain-plain", "{text}");
+    let lone = &compared["runs"][2];
+    assert_eq!(lone["scenario"], "one-at-a-time", "{text}");
+    assert!(lone["confirm_p50_ms"].as_f64() >= Some(20.0), "{text}");
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
+}
+
+#[test]
+fn a_lone_message_has_counts_of_the_whole_broker() {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let mut command = bench(dir.path());
+    command.args(["costs", "--only", "one-at-a-time"]);
+
+    let text = succeed(command);
+
+    // System calls need perf and root.
+    for name in ["sleeps", "journal records", "instructions", "allocations"] {
+        let (before, _) = text.split_once(&format!(" {name},")).expect(&text);
+        let count: f64 = before.rsplit(' ').next().unwrap().parse().expect(&text);
+        assert!(count >= 1.0, "{text}");
     }
 }
 

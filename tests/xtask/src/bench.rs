@@ -1,12 +1,13 @@
 //! Compares Millrace with other systems (`tests/bench`): a release build, and the systems that are
-//! installed on this machine.
+//! installed on this machine. Also counts what a message costs.
 
 use std::path::PathBuf;
 
 use anyhow::Result;
 
 use crate::house::{House, succeed};
-use crate::released;
+use crate::tally::Tally;
+use crate::{released, sim};
 
 /// Help text of the comparison. It is committed, so that `--help` does not have to build the
 /// measuring program; a test of `tests/bench` keeps it up to date.
@@ -17,6 +18,17 @@ const HELP: &str = include_str!("../../bench/help.txt");
 #[command(disable_help_flag = true)]
 pub(crate) struct Options {
     /// Options of the comparison; `--help` lists them
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    arguments: Vec<String>,
+}
+
+/// Options of `cargo xtask costs`.
+#[derive(clap::Args)]
+pub(crate) struct CostOptions {
+    /// Only count this broker, which may be of any version; by default `cargo profiling` builds one
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+    /// Options of the counts: --only SCENARIO,SCENARIO and --no-valgrind
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
 }
@@ -58,6 +70,27 @@ pub(crate) fn run(house: &House, options: &Options) -> Result<()> {
     succeed(&mut command)
 }
 
+/// Checks the budgets of a simulated node, and counts what a message costs a real broker.
+///
+/// # Errors
+/// When something does not build, or valgrind is missing.
+pub(crate) fn costs(house: &House, options: &CostOptions) -> Result<Tally> {
+    let (mut tally, binary) = match &options.binary {
+        Some(binary) => (Tally::default(), std::path::absolute(binary)?),
+        None => {
+            let budgets = sim::costs(house)?;
+            succeed(&mut house.cargo(["profiling", "--quiet"]))?;
+            (budgets, house.profiling_broker())
+        }
+    };
+    house.build_release("millrace-bench", &[])?;
+    let mut command = house.command(house.release_binary("millrace-bench"));
+    command.env("MILLRACE_BIN", binary);
+    command.arg("costs").args(&options.arguments);
+    tally += Tally::check("the whole broker", succeed(&mut command));
+    Ok(tally)
+}
+
 /// The value of `--against`.
 fn against(arguments: &[String]) -> Option<&str> {
     let mut arguments = arguments.iter().map(String::as_str);
@@ -96,7 +129,7 @@ mod tests {
     #[test]
     fn the_version_to_compare_with_is_found_in_both_spellings() {
         for (line, version) in [
-            ("--quick --against 0.2.0 --passes 1", Some("0.2.0")),
+            ("--quick --against 0.2.0 --turns 1", Some("0.2.0")),
             ("--against=0.1.0", Some("0.1.0")),
             ("--quick --against", None),
             ("--baseline old", None),

@@ -93,6 +93,11 @@ impl House {
         self.target.join(&self.triple).join("release").join(name)
     }
 
+    /// The broker that `cargo profiling` builds.
+    pub(crate) fn profiling_broker(&self) -> PathBuf {
+        self.target.join(&self.triple).join("profiling/millrace")
+    }
+
     /// Creates a command that runs in the clone, with the environment variables that the test
     /// suites need.
     pub(crate) fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {

@@ -87,8 +87,8 @@ enum Command {
     Fuzz(fuzz::Options),
     /// Simulate nodes with virtual time and faulty disks
     Sim(sim::Options),
-    /// Count the instructions and bytes that a message costs a node, and compare them with budgets
-    Costs,
+    /// Count what a message costs: a node against budgets, and the whole broker
+    Costs(bench::CostOptions),
     /// Run tests on a real Kubernetes; by default on the project's own test cluster
     Kube(kube::Options),
 }
@@ -128,7 +128,7 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Peers(peers) => bench::peers(&house, &peers).map(|()| ExitCode::SUCCESS),
         Command::Fuzz(options) => fuzz::run(&house, &options).map(|()| ExitCode::SUCCESS),
         Command::Sim(options) => Ok(sim::run(&house, &options)?.exit_code()),
-        Command::Costs => Ok(sim::costs(&house)?.exit_code()),
+        Command::Costs(options) => Ok(bench::costs(&house, &options)?.exit_code()),
         Command::Kube(options) => Ok(kube::run(&house, &options)?.exit_code()),
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
 
 use super::System;
 use super::scenario::{Durability, Setting};
@@ -42,7 +43,7 @@ impl Peers {
             home.is_some_and(|home| home.join(path).exists())
         };
         match system {
-            System::Millrace | System::Baseline => true,
+            System::Millrace | System::Baseline | System::Reference => true,
             System::Nats => there("bin/nats-server"),
             System::Kafka => there("jars/share/ShareConsumer.class"),
             System::Rabbitmq => there("trixie/usr/lib/rabbitmq"),
@@ -91,6 +92,8 @@ pub struct Brokers {
     peers: Peers,
     pids: Vec<u32>,
     own: Option<Arc<Cluster>>,
+    /// Data of another system, on the same disk as Millrace's.
+    data: Option<TempDir>,
 }
 
 impl Brokers {
@@ -114,15 +117,21 @@ impl Brokers {
             peers: peers.clone(),
             pids: Vec::new(),
             own: None,
+            data: None,
         };
         if system.is_millrace() {
             let cluster = Cluster::start(options, nodes, shards, "").await?;
+            for broker in cluster.running() {
+                broker::reach_own_feature_level(broker).await?;
+            }
             let pid = |place| Ok(cluster.broker(place)?.pid());
             brokers.pids = (0..nodes).map(pid).collect::<Result<_>>()?;
             brokers.own = Some(Arc::new(cluster));
             return Ok(brokers);
         }
         let mut up = peers.script("up", system)?;
+        let data = TempDir::with_prefix_in("millrace-peer-", &options.dir)?;
+        up.env("MILLRACE_BENCH_DATA", brokers.data.insert(data).path());
         up.arg(nodes.to_string()).arg(match durability {
             Durability::Synced => "synced",
             Durability::Unsynced => "unsynced",
@@ -199,7 +208,7 @@ impl Brokers {
 
 impl Drop for Brokers {
     fn drop(&mut self) {
-        if self.own.is_some() {
+        if self.system.is_millrace() {
             return;
         }
         let down = self.peers.script("down", self.system);

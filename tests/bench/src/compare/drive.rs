@@ -1,28 +1,31 @@
-//! Runs one scenario with one system: starts producers and consumers, and measures.
+//! Runs one scenario with one system. Producers and consumers stay connected from turn to turn,
+//! and between turns nothing is in flight.
 
+use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
+use futures::future::LocalBoxFuture;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 
-use super::brokers::{Brokers, Journal, SystemUsage};
+use super::brokers::{Brokers, SystemUsage};
 use super::meter::{Meter, Sink, Span, Stationery, now, sleep_until};
 use super::outcome::{Cost, Outcome};
 use super::scenario::{Course, Scenario};
 use super::targets::{Sender, Target};
 use crate::process::{self, Device};
 
-/// Until the consumers are ready, a single message is sent in this interval.
-const KNOCK: Duration = Duration::from_millis(100);
+/// The start of a turn, in which the producers' windows fill. It is not measured.
+const RAMP: Duration = Duration::from_millis(300);
 /// Time limit until a consumer receives the first message. Share groups of Kafka need fifteen
 /// seconds.
 const OPEN_MAX: Duration = Duration::from_secs(60);
-/// Time limit for the missing confirmations at the end.
+/// Time limit for the missing confirmations at the end of a turn.
 const CONFIRM_LIMIT: Duration = Duration::from_secs(20);
-/// When producers make no progress for this long, the system counts as dead.
+/// When a producer gets no confirmation for this long, the system counts as dead.
 const STALL_MAX: Duration = Duration::from_secs(120);
 /// When no message arrives for this long, the missing ones count as lost.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -32,13 +35,42 @@ const DRAIN_MAX: Duration = Duration::from_secs(600);
 /// Pause between two checks of that.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Durations of a run.
-#[derive(Clone, Copy, Debug)]
-pub struct Times {
-    /// Duration of the first part, which is not measured.
-    pub warm: Duration,
+/// What a turn needs besides the clients.
+#[derive(Clone, Copy)]
+pub struct Turn<'a> {
+    /// The system.
+    pub brokers: &'a Brokers,
+    /// A directory on its disk.
+    pub dir: &'a Path,
     /// Duration of the measured part.
-    pub measured: Duration,
+    pub time: Duration,
+}
+
+/// A [`Session`] with any system.
+pub trait Load {
+    /// Loads the system for a turn, and waits until everything is consumed.
+    fn take<'a>(&'a mut self, turn: Turn<'a>) -> LocalBoxFuture<'a, Result<Outcome>>;
+
+    /// Disconnects the consumers and deletes the queues or partitions.
+    fn close(&mut self) -> LocalBoxFuture<'_, Result<()>>;
+}
+
+/// The queues or partitions of a scenario, with their clients.
+pub struct Session<T: Target> {
+    scenario: Scenario,
+    target: T,
+    meter: Arc<Meter>,
+    /// Empty while the producers send.
+    producers: Vec<LoadProducer<T::Sender>>,
+    consumers: JoinSet<()>,
+}
+
+/// When a producer stops sending: at the first of both limits.
+#[derive(Clone, Copy)]
+struct Until {
+    /// In nanoseconds of [`now`].
+    time: u64,
+    messages: u64,
 }
 
 /// All counters at one moment.
@@ -48,262 +80,325 @@ struct RunCounters {
     consumed: u64,
     used: SystemUsage,
     device: Option<Device>,
-    journal: Option<Journal>,
 }
 
-impl RunCounters {
-    async fn take(meter: &Meter, brokers: &Brokers, dir: &std::path::Path) -> Self {
-        Self {
-            at: Instant::now(),
-            confirmed: meter.counts.confirmed.load(Relaxed),
-            consumed: meter.counts.consumed.load(Relaxed),
-            used: brokers.used(),
-            device: process::device(dir),
-            journal: brokers.journal().await,
+impl<T: Target> Load for Session<T> {
+    fn take<'a>(&'a mut self, turn: Turn<'a>) -> LocalBoxFuture<'a, Result<Outcome>> {
+        Box::pin(self.measure(turn))
+    }
+
+    fn close(&mut self) -> LocalBoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            self.consumers.shutdown().await;
+            self.target.remove().await.context("removing")
+        })
+    }
+}
+
+impl<T: Target> Session<T> {
+    /// Declares what the scenario needs and connects its clients. Unless the scenario begins with a
+    /// backlog, a message passes through each queue or partition, and then the load runs for
+    /// `warm_up`.
+    ///
+    /// # Errors
+    /// When the system refuses what the scenario needs, or delivers nothing.
+    pub async fn open(scenario: &Scenario, target: T, warm_up: Duration) -> Result<Self> {
+        target.declare().await.context("declaring")?;
+        let meter = Meter::new(scenario.producers, scenario.audiences());
+        let mut producers = Vec::new();
+        for index in 0..scenario.producers {
+            producers.push(LoadProducer {
+                sender: target.sender(index).await.context("a producer")?,
+                scenario: scenario.clone(),
+                index,
+                meter: Arc::clone(&meter),
+                sent: 0,
+            });
         }
-    }
-}
-
-/// Runs the scenario and returns its outcome.
-///
-/// # Errors
-/// When the system refuses what the scenario needs.
-pub async fn run<T: Target>(
-    scenario: &Scenario,
-    times: Times,
-    target: T,
-    brokers: &Brokers,
-    dir: &std::path::Path,
-) -> Result<Outcome> {
-    target.declare().await.context("declaring")?;
-    let senders = senders(&target, scenario.producers).await?;
-    let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-    let audiences = scenario.audiences();
-    let meter = Meter::new(scenario.producers, audiences);
-    let is_backlog = scenario.course == Course::Backlog;
-    let is_consumed = !is_backlog && audiences > 0;
-    let begins_empty = is_consumed && scenario.backlog == 0;
-    let mut consumers = JoinSet::new();
-    if begins_empty {
-        consumers = consume(scenario, &target, &meter);
-    }
-    let stopping = Arc::new(AtomicBool::new(false));
-    let producer = |index| LoadProducer {
-        scenario: scenario.clone(),
-        index,
-        knocks: begins_empty,
-        meter: Arc::clone(&meter),
-        stopping: Arc::clone(&stopping),
-    };
-    let senders = senders.into_iter().enumerate();
-    let producing = senders.map(|(index, sender)| producer(index).run(sender));
-    let producers: JoinSet<()> = producing.collect();
-
-    begun(&meter, begins_empty, scenario.backlog).await?;
-    if is_consumed && !begins_empty {
-        consumers = consume(scenario, &target, &meter);
-    }
-    let from = now() + nanos(times.warm);
-    let to = from + nanos(times.measured);
-    meter.measure(Span { from, to });
-
-    sleep_until(from).await;
-    let before = RunCounters::take(&meter, brokers, dir).await;
-    if scenario.course == Course::LeaderKilled {
-        let leader = target.leader().await?;
-        sleep_until(from + nanos(times.measured / 2)).await;
-        brokers.kill(leader)?;
-    }
-    sleep_until(to).await;
-    let mut after = RunCounters::take(&meter, brokers, dir).await;
-    stopping.store(true, Relaxed);
-    join_producers(producers, &meter).await;
-    if is_backlog {
-        consumers = consume(scenario, &target, &meter);
-        begun(&meter, true, 0).await?;
-    }
-    let draining = Instant::now();
-    drain(&meter).await;
-    let mut consuming = after.at - before.at;
-    if is_backlog {
-        consuming = draining.elapsed();
-        after.consumed = meter.counts.consumed.load(Relaxed);
-    }
-    consumers.shutdown().await;
-    if scenario.course != Course::LeaderKilled {
-        target.remove().await.context("removing")?;
-    }
-    let consumed = (after.consumed - before.consumed) / audiences.max(1) as u64;
-    let consumed_per_s = consumed as f64 / consuming.as_secs_f64();
-    let cost = cost(&before, &after, scenario.payload_bytes * brokers.nodes());
-    Ok(Outcome::new(&meter, &cost, consumed_per_s))
-}
-
-async fn senders<T: Target>(target: &T, count: usize) -> Result<Vec<T::Sender>> {
-    let mut senders = Vec::new();
-    for index in 0..count {
-        senders.push(target.sender(index).await.context("a producer")?);
-    }
-    Ok(senders)
-}
-
-/// Waits until a message has been received, if there are consumers yet, and until the backlog is
-/// large enough.
-async fn begun(meter: &Meter, is_consumed: bool, backlog: u64) -> Result<()> {
-    if is_consumed {
-        let open = tokio::time::timeout(OPEN_MAX, meter.opened(LOOK)).await;
-        open.context("no message has reached a consumer")?;
-    }
-    let (mut moved, mut last) = (Instant::now(), 0);
-    loop {
-        let confirmed = meter.counts.confirmed.load(Relaxed);
-        if confirmed >= backlog {
-            return Ok(());
+        let mut session = Self {
+            scenario: scenario.clone(),
+            target,
+            meter,
+            producers,
+            consumers: JoinSet::new(),
+        };
+        if !scenario.has_backlog() {
+            session.consume();
+            session.pass(scenario.places as u64).await?;
+            let sending = session.send(now() + nanos(warm_up), u64::MAX);
+            session.join(sending).await?;
+            session.drain(SILENCE_MAX).await;
         }
-        if confirmed != last {
-            (last, moved) = (confirmed, Instant::now());
-        }
+        Ok(session)
+    }
+
+    /// Publishes at least this many messages, and waits until they are consumed.
+    ///
+    /// # Errors
+    /// When one is not confirmed or not delivered.
+    pub async fn pass(&mut self, messages: u64) -> Result<u64> {
+        let confirmed = self.fill(messages).await?;
+        self.drain(OPEN_MAX).await;
+        let (missing, why) = (self.meter.missing(), self.meter.complaint());
         ensure!(
-            moved.elapsed() < STALL_MAX,
-            "the backlog stays at {confirmed} of {backlog} messages"
+            missing == 0 && confirmed >= messages,
+            "{confirmed} of {messages} messages are confirmed, {missing} of them missing: {}",
+            why.unwrap_or_default()
         );
-        tokio::time::sleep(LOOK).await; // polls
+        Ok(confirmed)
     }
-}
 
-/// Waits for the end of the producers, and aborts them after [`STALL_MAX`]: a producer with a full
-/// window does not notice the end of the run.
-async fn join_producers(mut producers: JoinSet<()>, meter: &Meter) {
-    let ended = async { while producers.join_next().await.is_some() {} };
-    if tokio::time::timeout(STALL_MAX, ended).await.is_err() {
-        meter.complain("a producer still waited for confirmations at the end");
+    async fn fill(&mut self, messages: u64) -> Result<u64> {
+        let before = self.meter.counts.confirmed.load(Relaxed);
+        let each = messages.div_ceil(self.scenario.producers as u64);
+        let sending = self.send(u64::MAX, each);
+        self.join(sending).await?;
+        Ok(self.meter.counts.confirmed.load(Relaxed) - before)
     }
-    producers.shutdown().await;
-}
 
-/// Resources that were used between two moments for the published messages.
-fn cost(before: &RunCounters, after: &RunCounters, stored_bytes: usize) -> Cost {
-    let device = after.device.zip(before.device);
-    let journal = after.journal.zip(before.journal);
-    Cost {
-        time: after.at - before.at,
-        published: after.confirmed - before.confirmed,
-        stored_bytes,
-        cpu: after.used.cpu.saturating_sub(before.used.cpu),
-        rss_bytes: after.used.rss_bytes,
-        flushes: device.map(|(after, before)| after.flushes - before.flushes),
-        written_bytes: device.map(|(after, before)| after.written_bytes - before.written_bytes),
-        journal: journal.map(|(after, before)| Journal {
-            records: after.records - before.records,
-            bytes: after.bytes - before.bytes,
-        }),
-    }
-}
-
-fn consume<T: Target>(scenario: &Scenario, target: &T, meter: &Arc<Meter>) -> JoinSet<()> {
-    let mut consumers = JoinSet::new();
-    let each = |rate: u32| Duration::from_secs(scenario.consumers as u64) / rate;
-    for index in 0..scenario.consumers {
-        let (target, meter) = (target.clone(), Arc::clone(meter));
-        let audience = if scenario.fan_out { index } else { 0 };
-        let pace = scenario.consume_rate.map(each);
-        consumers.spawn(async move {
-            let sink = Sink::new(Arc::clone(&meter), audience, pace);
-            if let Err(error) = target.consume(index, sink).await {
-                meter.complain(format!("consumer {index}: {error:#}"));
+    async fn measure(&mut self, turn: Turn<'_>) -> Result<Outcome> {
+        // Reading the metrics costs the broker time, so it happens outside of the measured part.
+        let journal = turn.brokers.journal().await;
+        let confirmed = self.meter.counts.confirmed.load(Relaxed);
+        let course = self.scenario.course;
+        self.fill(self.scenario.backlog).await?;
+        let (publishing, consuming) = if course == Course::Drain {
+            let [before, after] = self.empty(turn).await?;
+            let mut cost = self.cost(&before, &after, turn);
+            cost.published = after.consumed - before.consumed;
+            (cost, [before, after])
+        } else {
+            if self.scenario.backlog > 0 && course != Course::Backlog {
+                self.begin_consuming().await?;
             }
-        });
+            let loaded = self.load(turn).await?;
+            let cost = self.cost(&loaded[0], &loaded[1], turn);
+            if course == Course::Backlog {
+                (cost, self.empty(turn).await?)
+            } else {
+                self.drain(SILENCE_MAX).await;
+                (cost, loaded)
+            }
+        };
+        let [before, after] = consuming;
+        let consumed = (after.consumed - before.consumed) / self.scenario.audiences().max(1) as u64;
+        let consumed_per_s = consumed as f64 / (after.at - before.at).as_secs_f64();
+        let mut outcome = Outcome::new(&self.meter, &publishing, consumed_per_s);
+        if let Some((after, before)) = turn.brokers.journal().await.zip(journal) {
+            let all = (self.meter.counts.confirmed.load(Relaxed) - confirmed).max(1) as f64;
+            outcome.commands_per_message = Some((after.records - before.records) / all);
+            outcome.journal_bytes_per_message = Some((after.bytes - before.bytes) / all);
+        }
+        Ok(outcome)
     }
-    consumers
+
+    /// Publishes for a turn. Returns the counters before and after the measured part.
+    async fn load(&mut self, turn: Turn<'_>) -> Result<[RunCounters; 2]> {
+        let leader = match self.scenario.course {
+            Course::LeaderKilled => Some(self.target.leader().await?),
+            _ => None,
+        };
+        let from = now() + nanos(RAMP);
+        let to = from + nanos(turn.time);
+        self.meter.measure(Span { from, to });
+        let sending = self.send(to, u64::MAX);
+        sleep_until(from).await;
+        let before = self.counters(turn);
+        if let Some(leader) = leader {
+            sleep_until(from + nanos(turn.time / 2)).await;
+            turn.brokers.kill(leader)?;
+        }
+        sleep_until(to).await;
+        let after = self.counters(turn);
+        self.join(sending).await?;
+        Ok([before, after])
+    }
+
+    /// Consumes the backlog. Returns the counters at the first message and at the last one.
+    async fn empty(&mut self, turn: Turn<'_>) -> Result<[RunCounters; 2]> {
+        self.begin_consuming().await?;
+        let before = self.counters(turn);
+        self.drain(SILENCE_MAX).await;
+        Ok([before, self.counters(turn)])
+    }
+
+    fn counters(&self, turn: Turn<'_>) -> RunCounters {
+        RunCounters {
+            at: Instant::now(),
+            confirmed: self.meter.counts.confirmed.load(Relaxed),
+            consumed: self.meter.counts.consumed.load(Relaxed),
+            used: turn.brokers.used(),
+            device: process::device(turn.dir),
+        }
+    }
+
+    /// Resources that were used between two moments for the published messages.
+    fn cost(&self, before: &RunCounters, after: &RunCounters, turn: Turn<'_>) -> Cost {
+        let device = after.device.zip(before.device);
+        Cost {
+            time: after.at - before.at,
+            published: after.confirmed - before.confirmed,
+            stored_bytes: self.scenario.payload_bytes * turn.brokers.nodes(),
+            cpu: after.used.cpu.saturating_sub(before.used.cpu),
+            rss_bytes: after.used.rss_bytes,
+            flushes: device.map(|(after, before)| after.flushes - before.flushes),
+            written_bytes: device.map(|(after, before)| after.written_bytes - before.written_bytes),
+        }
+    }
+
+    fn send(&mut self, time: u64, messages: u64) -> Sending<T::Sender> {
+        let until = Until { time, messages };
+        self.producers.drain(..).map(|it| it.run(until)).collect()
+    }
+
+    async fn join(&mut self, mut sending: Sending<T::Sender>) -> Result<()> {
+        while let Some(producer) = sending.join_next().await {
+            self.producers.push(producer??);
+        }
+        Ok(())
+    }
+
+    fn consume(&mut self) {
+        let scenario = &self.scenario;
+        if scenario.audiences() == 0 {
+            return;
+        }
+        let each = |rate: u32| Duration::from_secs(scenario.consumers as u64) / rate;
+        for index in 0..scenario.consumers {
+            let (target, meter) = (self.target.clone(), Arc::clone(&self.meter));
+            let audience = if scenario.fan_out { index } else { 0 };
+            let pace = scenario.consume_rate.map(each);
+            self.consumers.spawn(async move {
+                let sink = Sink::new(Arc::clone(&meter), audience, pace);
+                if let Err(error) = target.consume(index, sink).await {
+                    meter.complain(format!("consumer {index}: {error:#}"));
+                }
+            });
+        }
+    }
+
+    async fn begin_consuming(&mut self) -> Result<()> {
+        self.consume();
+        let open = tokio::time::timeout(OPEN_MAX, self.meter.opened(LOOK)).await;
+        open.context("no message has reached a consumer")
+    }
+
+    /// Waits until all confirmed messages have been received, or none arrives for `silence`.
+    async fn drain(&self, silence: Duration) {
+        let (counts, audiences) = (&self.meter.counts, self.scenario.audiences() as u64);
+        let (begin, mut moved, mut last) = (Instant::now(), Instant::now(), 0);
+        loop {
+            let consumed = counts.consumed.load(Relaxed);
+            // The exact test reads the whole ledger, which would slow the consumers down.
+            let is_enough = consumed >= counts.confirmed.load(Relaxed) * audiences;
+            if is_enough && (counts.failed.load(Relaxed) == 0 || self.meter.missing() == 0) {
+                break;
+            }
+            if consumed != last {
+                (last, moved) = (consumed, Instant::now());
+            }
+            if moved.elapsed() > silence || begin.elapsed() > DRAIN_MAX {
+                break;
+            }
+            tokio::time::sleep(LOOK).await; // polls
+        }
+    }
 }
 
-/// Waits until all confirmed messages have been received, or no more arrive.
-async fn drain(meter: &Meter) {
-    let (begin, mut moved, mut last) = (Instant::now(), Instant::now(), 0);
-    while meter.missing() > 0 {
-        let consumed = meter.counts.consumed.load(Relaxed);
-        if consumed != last {
-            (last, moved) = (consumed, Instant::now());
-        }
-        if moved.elapsed() > SILENCE_MAX || begin.elapsed() > DRAIN_MAX {
-            break;
-        }
-        tokio::time::sleep(LOOK).await; // polls
-    }
+fn nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-struct LoadProducer {
+/// The tasks of the producers. Each returns its producer for the next turn.
+type Sending<S> = JoinSet<Result<LoadProducer<S>>>;
+
+struct LoadProducer<S> {
+    sender: S,
     scenario: Scenario,
     index: usize,
-    /// Whether the producer first has to wait for the consumers.
-    knocks: bool,
     meter: Arc<Meter>,
-    stopping: Arc<AtomicBool>,
+    /// Number of messages in all turns so far.
+    sent: u64,
 }
 
-impl LoadProducer {
-    /// Sends until the run ends: as fast as the window allows, or at the given rate.
-    async fn run(self, mut sender: impl Sender) {
+impl<S: Sender> LoadProducer<S> {
+    /// Sends as fast as the window allows, or at the given rate, and waits for the confirmations.
+    async fn run(mut self, until: Until) -> Result<Self> {
         let window = Arc::new(Semaphore::new(self.scenario.window));
+        let meter = Arc::clone(&self.meter);
+        // One timer for the whole turn, because one for each message would be measured, too.
+        tokio::select! {
+            biased;
+            () = stalled(&meter) => bail!("nothing was confirmed for {STALL_MAX:?}"),
+            sent = self.send(&window, until) => sent?,
+        }
+        // Each confirmation returns its permit to the window, so all permits are free when all
+        // messages are confirmed.
+        let all = u32::try_from(self.scenario.window).unwrap_or(u32::MAX);
+        let limit = match until.time {
+            u64::MAX => STALL_MAX,
+            _ => CONFIRM_LIMIT,
+        };
+        drop(tokio::time::timeout(limit, window.acquire_many(all)).await);
+        Ok(self)
+    }
+
+    async fn send(&mut self, window: &Arc<Semaphore>, until: Until) -> Result<()> {
         let places = self.scenario.places_of_producer(self.index);
+        let skipped = usize::try_from(self.sent)? % places.len();
         let bytes = self.scenario.payload_bytes;
         let stationery = Stationery::new(Arc::clone(&self.meter), self.index, bytes);
-        let mut due = None;
-        for (number, place) in (0_u64..).zip(places.iter().cycle()) {
-            let is_open = !self.knocks || self.meter.is_open();
-            match (is_open, self.index) {
-                (true, _) => {}
-                (false, 0) => tokio::time::sleep(KNOCK).await, // polls: nothing else tells
-                (false, _) => self.meter.opened(LOOK).await,
-            }
-            if is_open && due.is_none() {
-                due = self.scenario.rate.map(|rate| self.due(rate));
-            }
+        let mut due = self.scenario.rate.map(|rate| self.due(rate));
+        for (_, place) in (0..until.messages).zip(places.iter().cycle().skip(skipped)) {
             let intended = match &mut due {
                 Some(due) => due.recv().await,
                 None => None,
             };
-            let Ok(permit) = Arc::clone(&window).acquire_owned().await else {
-                break;
-            };
-            if self.stopping.load(Relaxed) {
+            let permit = Arc::clone(window).acquire_owned().await?;
+            let time = now();
+            if time >= until.time {
                 break;
             }
-            let intended = intended.unwrap_or_else(now);
-            let Some((payload, ticket)) = stationery.write(number, intended, permit) else {
-                self.meter.complain("the meter is full");
-                break;
-            };
-            if let Err(error) = sender.send(*place, payload, ticket).await {
+            let message = stationery.write(self.sent, intended.unwrap_or(time), permit);
+            let (payload, ticket) = message.context("the meter is full")?;
+            self.sent += 1;
+            if let Err(error) = self.sender.send(*place, payload, ticket).await {
                 self.meter
                     .complain(format!("producer {}: {error:#}", self.index));
                 tokio::time::sleep(LOOK).await; // polls
             }
         }
-        // Each confirmation returns its permit to the window, so all permits are free when all
-        // messages are confirmed.
-        let all = u32::try_from(self.scenario.window).unwrap_or(u32::MAX);
-        drop(tokio::time::timeout(CONFIRM_LIMIT, window.acquire_many(all)).await);
+        Ok(())
     }
 
-    /// Emits the time at which each message has to be sent. Uses a thread, because the timer of the
-    /// runtime only has a resolution of a millisecond.
+    /// Emits the time at which each message has to be sent, until the receiver is dropped. Uses a
+    /// thread, because the timer of the runtime only has a resolution of a millisecond.
     fn due(&self, rate: u32) -> mpsc::UnboundedReceiver<u64> {
         let (tell, due) = mpsc::unbounded_channel();
         let producers = self.scenario.producers as u64;
         let step = producers * 1_000_000_000 / u64::from(rate.max(1));
         let first = now() + step * self.index as u64 / producers;
-        let stopping = Arc::clone(&self.stopping);
         std::thread::spawn(move || {
             for number in 0.. {
                 let time = first + number * step;
                 let left = Duration::from_nanos(time.saturating_sub(now()));
                 std::thread::sleep(left); // polls: a clock is what is waited for
-                if tell.send(time).is_err() || stopping.load(Relaxed) {
+                if tell.send(time).is_err() {
                     break;
                 }
             }
         });
         due
+    }
+}
+
+/// Resolves when no message was confirmed for [`STALL_MAX`].
+async fn stalled(meter: &Meter) {
+    loop {
+        let before = meter.counts.confirmed.load(Relaxed);
+        tokio::time::sleep(STALL_MAX).await; // polls
+        if meter.counts.confirmed.load(Relaxed) == before {
+            return;
+        }
     }
 }

@@ -50,11 +50,11 @@ pub struct Span {
 pub struct Counts {
     /// Number of confirmed messages.
     pub confirmed: AtomicU64,
-    /// Number of messages whose confirmation failed.
+    /// Number of messages whose confirmation failed, since the last outcome.
     pub failed: AtomicU64,
     /// Number of messages that were received for the first time, summed over all audiences.
     pub consumed: AtomicU64,
-    /// Number of messages that were received again.
+    /// Number of messages that were received again, since the last outcome.
     pub duplicated: AtomicU64,
 }
 
@@ -87,7 +87,7 @@ impl Meter {
             to: AtomicU64::new(u64::MAX),
             tallies: (0..producers).map(tally).collect(),
             counts: Counts::default(),
-            confirmed_at: AtomicU64::new(0),
+            confirmed_at: AtomicU64::new(u64::MAX),
             gap: AtomicU64::new(0),
             confirm: Mutex::new(histogram()),
             end_to_end: Mutex::new(histogram()),
@@ -95,8 +95,11 @@ impl Meter {
         })
     }
 
-    /// Sets the measured part, before it begins.
+    /// Sets the measured part of a turn before it begins, and forgets the times of the last one.
     pub fn measure(&self, span: Span) {
+        lock(&self.confirm).reset();
+        lock(&self.end_to_end).reset();
+        self.gap.store(0, Relaxed);
         self.confirmed_at.store(span.from, Relaxed);
         self.to.store(span.to, Relaxed);
         self.from.store(span.from, Relaxed);
@@ -260,7 +263,6 @@ impl Drop for Ticket {
 pub struct Sink {
     meter: Arc<Meter>,
     audience: usize,
-    end_to_end: Histogram<u64>,
     /// Minimum time for each message, in nanoseconds, for a slow consumer.
     pace: Option<u64>,
     next: u64,
@@ -273,7 +275,6 @@ impl Sink {
         Self {
             meter,
             audience,
-            end_to_end: histogram(),
             pace: pace.map(|pace| u64::try_from(pace.as_nanos()).unwrap_or(u64::MAX)),
             next: now(),
         }
@@ -313,15 +314,8 @@ impl Sink {
         self.meter.counts.consumed.fetch_add(1, Relaxed);
         if self.meter.is_measured(intended) {
             let took = now.saturating_sub(intended).max(1);
-            self.end_to_end.saturating_record(took);
+            lock(&self.meter.end_to_end).saturating_record(took);
         }
-    }
-}
-
-impl Drop for Sink {
-    fn drop(&mut self) {
-        let added = lock(&self.meter.end_to_end).add(&self.end_to_end);
-        added.expect("all have the same bounds");
     }
 }
 

@@ -1,11 +1,10 @@
-//! The figures of one run, and the median of several.
+//! The figures of one turn, and the median of several.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use serde::Serialize;
 
-use super::brokers::Journal;
 use super::meter::Meter;
 
 /// Resources that were used for a number of messages.
@@ -25,8 +24,6 @@ pub struct Cost {
     pub flushes: Option<u64>,
     /// Bytes written to the disk; `None` if the kernel does not report it.
     pub written_bytes: Option<u64>,
-    /// What each node has written to its journal; `None` for other systems.
-    pub journal: Option<Journal>,
 }
 
 /// The figures of a run. They are meaningless if a message was lost.
@@ -73,7 +70,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Computes the figures when a run has ended.
+    /// Computes the figures when a turn has ended.
     #[must_use]
     pub fn new(meter: &Meter, cost: &Cost, consumed_per_s: f64) -> Self {
         let published = cost.published.max(1) as f64;
@@ -91,12 +88,12 @@ impl Outcome {
             flushes_per_million: cost.flushes.map(|flushes| flushes as f64 / published * 1e6),
             written_bytes_per_message: cost.written_bytes.map(|bytes| bytes as f64 / published),
             written_bytes_per_byte: cost.written_bytes.map(|bytes| bytes as f64 / stored),
-            commands_per_message: cost.journal.map(|journal| journal.records / published),
-            journal_bytes_per_message: cost.journal.map(|journal| journal.bytes / published),
+            commands_per_message: None,
+            journal_bytes_per_message: None,
             rss_mib: cost.rss_bytes as f64 / f64::from(1 << 20),
             lost: meter.missing(),
-            duplicated: meter.counts.duplicated.load(Relaxed),
-            failed: meter.counts.failed.load(Relaxed),
+            duplicated: meter.counts.duplicated.swap(0, Relaxed),
+            failed: meter.counts.failed.swap(0, Relaxed),
             complaint: meter.complaint(),
         }
     }

@@ -140,6 +140,7 @@ fn draw(table: &Table, title: &str, figure: OutcomeValue, path: &Path) -> Result
         .rows()
         .iter()
         .filter(|row| row.outcome.lost == 0 && row.series.is_none())
+        .filter(|row| row.system != System::Reference)
         .collect();
     if rows.is_empty() {
         return Ok(());

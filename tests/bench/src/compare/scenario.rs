@@ -41,6 +41,8 @@ pub enum Course {
     Steady,
     /// Consumers begin when the producers have finished.
     Backlog,
+    /// Like `Backlog` with `backlog` messages, but only their consumption is measured.
+    Drain,
     /// Like `Steady`, but after half of the time, the leader of the first queue or partition is
     /// killed.
     LeaderKilled,
@@ -102,7 +104,11 @@ pub struct Scenario {
     /// Number of queues that are bound to one topic, each with a subject of its own. Producers
     /// publish to the topic, with the subjects of the first `places` queues. Only for Millrace.
     pub bound_queues: usize,
-    /// True if the scenario gets new brokers, so that it shares their memory with no other one.
+    /// Number of keys, by which the queue orders its messages; 0 for no order. Only for Millrace.
+    pub keys: usize,
+    /// Name of a scenario that Millrace runs in the same rounds, for the ratio of the two.
+    pub over: Option<String>,
+    /// True if Millrace gets new brokers, so that it shares their memory with no other one.
     pub own_cluster: bool,
     /// Whether each consumer receives every message.
     pub fan_out: bool,
@@ -135,6 +141,8 @@ impl Default for Scenario {
             prefetch: 256,
             places: 1,
             bound_queues: 0,
+            keys: 0,
+            over: None,
             own_cluster: false,
             fan_out: false,
             backlog: 0,
@@ -155,6 +163,18 @@ impl Scenario {
             _ if self.fan_out => self.consumers,
             _ => 1,
         }
+    }
+
+    /// True if consumers begin after the producers.
+    #[must_use]
+    pub const fn has_backlog(&self) -> bool {
+        self.backlog > 0 || matches!(self.course, Course::Backlog | Course::Drain)
+    }
+
+    /// True if a turn leaves the system as it has found it, so that the next one can follow.
+    #[must_use]
+    pub const fn is_repeatable(&self) -> bool {
+        !self.has_backlog() && !matches!(self.course, Course::LeaderKilled)
     }
 
     /// True if the system can run the scenario.
@@ -209,6 +229,19 @@ pub fn read(path: Option<&Path>) -> Result<Vec<Scenario>> {
         ensure!(
             one.payload_bytes >= HEADER_BYTES,
             "{name}: payloadBytes is too small"
+        );
+        let is_known = |over: &String| scenarios.iter().any(|it| it.name == *over);
+        ensure!(
+            one.over.as_ref().is_none_or(is_known),
+            "{name}: `over` names no scenario"
+        );
+        ensure!(
+            one.course != Course::Drain || one.backlog > 0,
+            "{name}: `course: Drain` needs a backlog"
+        );
+        ensure!(
+            one.keys == 0 || one.kind == Kind::Queue && one.only == [System::Millrace],
+            "{name}: keys need `kind: Queue` and `only: [Millrace]`"
         );
         if one.bound_queues > 0 || one.course == Course::Unmatched {
             ensure!(

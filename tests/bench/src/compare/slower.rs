@@ -1,14 +1,15 @@
 //! Lists the figures in which Millrace is worse than the baseline, another binary of Millrace that
-//! ran in the same passes.
+//! ran in the same rounds.
 
 use std::fmt;
 
 use serde::Serialize;
 
 use super::System;
+use super::spread::Spread;
 use super::table::{METRICS, Row};
 
-/// A smaller difference is not listed: the medians of one binary differ by as much.
+/// A smaller difference is not listed: two copies of one binary differ by as much.
 const WORSE_PERCENT_MIN: f64 = 5.0;
 
 /// A figure that has become worse.
@@ -18,8 +19,8 @@ pub(super) struct Regression<'a> {
     nodes: usize,
     metric: &'static str,
     /// `None` if Millrace has failed, has lost messages, or has no such figure.
-    ours: Option<f64>,
-    baseline: f64,
+    #[serde(flatten)]
+    spread: Option<Spread>,
 }
 
 /// Compares each figure that the baseline has.
@@ -34,10 +35,9 @@ pub(super) fn find(rows: &[Row]) -> Vec<Regression<'_>> {
         let new = of(System::Millrace).find(same);
         for metric in &METRICS {
             let baseline = (metric.of)(&old.outcome);
-            let ours = new.map(|row| (metric.of)(&row.outcome));
-            let ours = ours.filter(|ours| *ours > 0.0);
-            let is_worse = ours.is_none_or(|ours| {
-                let percent = (ours / baseline - 1.0) * 100.0;
+            let spread = new.and_then(|new| Spread::of(new, old, metric));
+            let is_worse = spread.is_none_or(|spread| {
+                let percent = (spread.median - 1.0) * 100.0;
                 (if metric.is_gain { -percent } else { percent }) > WORSE_PERCENT_MIN
             });
             if baseline > 0.0 && is_worse {
@@ -45,8 +45,7 @@ pub(super) fn find(rows: &[Row]) -> Vec<Regression<'_>> {
                     scenario: &old.scenario,
                     nodes: old.nodes,
                     metric: metric.name,
-                    ours,
-                    baseline,
+                    spread,
                 });
             }
         }
@@ -68,15 +67,10 @@ pub(super) fn write(f: &mut fmt::Formatter<'_>, rows: &[Row]) -> fmt::Result {
         writeln!(f, "nowhere")?;
     }
     for one in found {
-        let baseline = one.baseline;
         write!(f, "{:24} {:>5} {:18} ", one.scenario, one.nodes, one.metric)?;
-        match one.ours {
-            Some(ours) => writeln!(
-                f,
-                "{ours:>10.2} / {baseline:>10.2} = {:.2}",
-                ours / baseline
-            )?,
-            None => writeln!(f, "{:>10} / {baseline:>10.2}", "none")?,
+        match one.spread {
+            Some(spread) => writeln!(f, "{spread}")?,
+            None => writeln!(f, "only the baseline has a figure")?,
         }
     }
     Ok(())
@@ -86,24 +80,16 @@ pub(super) fn write(f: &mut fmt::Formatter<'_>, rows: &[Row]) -> fmt::Result {
 mod tests {
     use super::*;
     use crate::compare::outcome::Outcome;
-    use crate::compare::scenario::Durability;
     use crate::compare::table::Table;
 
     fn row(scenario: &str, system: System, rate: f64, cpu: f64) -> Row {
-        Row {
-            scenario: scenario.to_owned(),
-            nodes: 1,
-            durability: Durability::Synced,
-            series: None,
-            system,
-            runs: 1,
-            outcome: Outcome {
-                published_per_s: rate,
-                consumed_per_s: rate,
-                cpu_s_per_million: cpu,
-                ..Outcome::default()
-            },
-        }
+        let turn = Outcome {
+            published_per_s: rate,
+            consumed_per_s: rate,
+            cpu_s_per_million: cpu,
+            ..Outcome::default()
+        };
+        Row::example(scenario, system, vec![turn])
     }
 
     #[test]
@@ -130,6 +116,10 @@ mod tests {
         assert_eq!(found, expected);
         let table = Table::new(rows, Vec::new());
         assert_eq!(table.ratios(), []);
-        assert!(table.to_string().contains("90.00 /     100.00 = 0.90"));
+        assert!(
+            table
+                .to_string()
+                .contains("0.90 (0.90 to 0.90) over baseline")
+        );
     }
 }

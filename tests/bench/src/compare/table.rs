@@ -9,6 +9,7 @@ use super::limits::Limit;
 use super::outcome::Outcome;
 use super::scenario::{Durability, Series};
 use super::slower;
+use super::spread::Spread;
 
 /// The result of one system in one scenario.
 #[derive(Clone, Debug)]
@@ -21,12 +22,30 @@ pub struct Row {
     pub durability: Durability,
     /// Position of the scenario in a series.
     pub series: Option<Series>,
+    /// The scenario that [`System::Reference`] has run.
+    pub over: Option<String>,
     /// The measured system.
     pub system: System,
-    /// Number of runs.
-    pub runs: usize,
-    /// The median of each figure over the runs.
+    /// The figures of each round.
+    pub turns: Vec<Outcome>,
+    /// The median of each figure over the turns.
     pub outcome: Outcome,
+}
+
+#[cfg(test)]
+impl Row {
+    pub(super) fn example(scenario: &str, system: System, turns: Vec<Outcome>) -> Self {
+        Self {
+            scenario: scenario.to_owned(),
+            nodes: 1,
+            durability: Durability::Synced,
+            series: None,
+            over: None,
+            system,
+            outcome: Outcome::median(&turns),
+            turns,
+        }
+    }
 }
 
 /// A figure that is compared.
@@ -64,7 +83,7 @@ pub(super) const METRICS: [Metric; 4] = [
 /// of latency and cost.
 const DELIVERED_MIN: f64 = 0.8;
 
-/// Ratio of Millrace to the best of the other systems.
+/// Ratio of Millrace to another system.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Ratio {
     scenario: String,
@@ -75,6 +94,62 @@ pub struct Ratio {
     peer: System,
     /// What a confirmation of the other system guarantees.
     durability: Durability,
+    /// The scenario of the other system, if it is a different one.
+    over: Option<String>,
+    spread: Spread,
+}
+
+impl Ratio {
+    fn new(own: &Row, other: &Row, metric: &Metric) -> Option<Self> {
+        let is_reference = other.system == System::Reference;
+        Some(Self {
+            scenario: own.scenario.clone(),
+            nodes: own.nodes,
+            metric: metric.name,
+            ours: (metric.of)(&own.outcome),
+            best: (metric.of)(&other.outcome),
+            peer: other.system,
+            durability: other.durability,
+            over: other.over.clone().filter(|_| is_reference),
+            spread: Spread::of(own, other, metric)?,
+        })
+    }
+
+    fn json(&self) -> Value {
+        let mut json = json!(self.spread);
+        json["scenario"] = json!(self.scenario);
+        json["nodes"] = json!(self.nodes);
+        json["metric"] = json!(self.metric);
+        json["ours"] = json!(self.ours);
+        json["best_peer"] = json!(self.best);
+        json["peer"] = json!(self.peer_name());
+        json["peer_durability"] = json!(self.durability);
+        json
+    }
+
+    fn peer_name(&self) -> &str {
+        self.over.as_deref().unwrap_or(self.peer.name())
+    }
+}
+
+impl fmt::Display for Ratio {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{:24} {:>5} {:18} {} over {}{}; medians {:.2} and {:.2}",
+            self.scenario,
+            self.nodes,
+            self.metric,
+            self.spread,
+            self.peer_name(),
+            match self.durability {
+                Durability::Synced => "",
+                Durability::Unsynced => ", unsynced",
+            },
+            self.ours,
+            self.best,
+        )
+    }
 }
 
 /// All results.
@@ -127,15 +202,7 @@ impl Table {
                 }
             };
             let best = others.max_by(better).filter(|_| has_it(&own))?;
-            Some(Ratio {
-                scenario: own.scenario.clone(),
-                nodes: own.nodes,
-                metric: metric.name,
-                ours: (metric.of)(&own.outcome),
-                best: (metric.of)(&best.outcome),
-                peer: best.system,
-                durability,
-            })
+            Ratio::new(own, best, metric)
         };
         ours.flat_map(|own| {
             let both = [Durability::Synced, Durability::Unsynced];
@@ -148,6 +215,21 @@ impl Table {
         .collect()
     }
 
+    /// Compares Millrace with the baseline, and with itself in the scenario that `over` names.
+    #[must_use]
+    pub fn own_ratios(&self) -> Vec<Ratio> {
+        let valid = || self.rows.iter().filter(|row| row.outcome.lost == 0);
+        let mut ratios = Vec::new();
+        for own in valid().filter(|row| row.system == System::Millrace) {
+            let same = |row: &&Row| (row.nodes, &row.scenario) == (own.nodes, &own.scenario);
+            let is_other = |row: &&Row| row.system.is_millrace() && row.system != own.system;
+            for other in valid().filter(same).filter(is_other) {
+                ratios.extend(METRICS.iter().filter_map(|it| Ratio::new(own, other, it)));
+            }
+        }
+        ratios
+    }
+
     /// All results as JSON.
     #[must_use]
     pub fn json(&self) -> Value {
@@ -157,7 +239,7 @@ impl Table {
                 "system": row.system.name(),
                 "nodes": row.nodes,
                 "durability": row.durability,
-                "passes": row.runs,
+                "turns": row.turns.len(),
             });
             let figures = json!(row.outcome);
             if let (Some(run), Some(figures)) = (run.as_object_mut(), figures.as_object()) {
@@ -171,23 +253,12 @@ impl Table {
             }
             run
         };
-        let ratio = |ratio: &Ratio| {
-            json!({
-                "scenario": ratio.scenario,
-                "nodes": ratio.nodes,
-                "metric": ratio.metric,
-                "ours": ratio.ours,
-                "best_peer": ratio.best,
-                "peer": ratio.peer.name(),
-                "peer_durability": ratio.durability,
-                "ratio": ratio.ours / ratio.best,
-            })
-        };
         json!({
             "machine": machine(),
             "limits": self.limits,
             "runs": self.rows.iter().map(run).collect::<Vec<_>>(),
-            "ratios": self.ratios().iter().map(ratio).collect::<Vec<_>>(),
+            "ratios": self.ratios().iter().map(Ratio::json).collect::<Vec<_>>(),
+            "own_ratios": self.own_ratios().iter().map(Ratio::json).collect::<Vec<_>>(),
             "slower": slower::find(&self.rows),
         })
     }
@@ -243,32 +314,29 @@ const HEADS: &str =
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", machine())?;
-        writeln!(f, "{:24} nodes system   {HEADS}", "scenario")?;
+        writeln!(f, "{:24} nodes system    {HEADS}", "scenario")?;
         for row in &self.rows {
             let (scenario, nodes, system) = (&row.scenario, row.nodes, row.system.name());
-            write!(f, "{scenario:24} {nodes:>5} {system:8} ")?;
+            write!(f, "{scenario:24} {nodes:>5} {system:9} ")?;
             match row.outcome.lost {
                 0 => writeln!(f, "{}", row.outcome)?,
                 lost => writeln!(f, "LOST {lost} messages: no figures")?,
             }
         }
-        writeln!(f, "\nours over the best of the others")?;
-        for ratio in self.ratios() {
-            let by = ratio.ours / ratio.best;
-            writeln!(
-                f,
-                "{:24} {:>5} {:18} {:>10.2} / {:>10.2} ({}{}) = {by:.2}",
-                ratio.scenario,
-                ratio.nodes,
-                ratio.metric,
-                ratio.ours,
-                ratio.best,
-                ratio.peer.name(),
-                match ratio.durability {
-                    Durability::Synced => "",
-                    Durability::Unsynced => ", unsynced",
-                },
-            )?;
+        writeln!(
+            f,
+            "\nratios are medians of the rounds, with their quartiles"
+        )?;
+        for (title, ratios) in [
+            ("ours over the best of the others", self.ratios()),
+            ("ours over another binary or scenario", self.own_ratios()),
+        ] {
+            if !ratios.is_empty() {
+                writeln!(f, "\n{title}")?;
+            }
+            for ratio in ratios {
+                writeln!(f, "{ratio}")?;
+            }
         }
         slower::write(f, &self.rows)?;
         writeln!(
@@ -299,21 +367,14 @@ mod tests {
     use super::*;
 
     fn row(system: System, rate: f64, confirm: f64, lost: u64) -> Row {
-        Row {
-            scenario: "queue".to_owned(),
-            nodes: 3,
-            durability: Durability::Synced,
-            series: None,
-            system,
-            runs: 1,
-            outcome: Outcome {
-                published_per_s: rate,
-                consumed_per_s: rate,
-                confirm_p99_ms: confirm,
-                lost,
-                ..Outcome::default()
-            },
-        }
+        let turn = Outcome {
+            published_per_s: rate,
+            consumed_per_s: rate,
+            confirm_p99_ms: confirm,
+            lost,
+            ..Outcome::default()
+        };
+        Row::example("queue", system, vec![turn])
     }
 
     #[test]
@@ -344,6 +405,7 @@ mod tests {
             .map(|system| row(system, 2_000.0, 5.0, 0));
         for (row, cpu) in rows.iter_mut().zip([400.0, 300.0, 450.0]) {
             row.outcome.cpu_s_per_million = cpu;
+            row.turns[0].cpu_s_per_million = cpu;
         }
         rows[1].outcome.consumed_per_s = 700.0;
         let ratios = Table::new(rows.into(), Vec::new()).ratios();

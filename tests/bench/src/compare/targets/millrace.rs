@@ -1,5 +1,7 @@
 //! Millrace, through its public client. Streams are topics with one partition each.
 
+use std::iter::Cycle;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -59,11 +61,16 @@ impl Millrace {
     /// The queue or topic of a place, or one of the further bound queues.
     fn yaml(&self, place: usize) -> String {
         let name = format!("{}-{place}", self.name);
+        let ordering = match self.scenario.keys {
+            0 => "",
+            _ => ", ordering: Key",
+        };
         if self.scenario.bound_queues == 0 {
-            return self.object(self.scenario.kind, &name, "");
+            return self.object(self.scenario.kind, &name, ordering);
         }
         let (topic, subject) = (&self.name, subject(place));
-        let binding = format!(", bindings: [{{topic: {{name: {topic}}}, subject: {subject}}}]");
+        let binding =
+            format!("{ordering}, bindings: [{{topic: {{name: {topic}}}, subject: {subject}}}]");
         self.object(Kind::Queue, &name, &binding)
     }
 
@@ -143,6 +150,7 @@ impl Target for Millrace {
         };
         Ok(Publishers {
             publishers: places.into_iter().map(publisher).collect(),
+            keys: (0..self.scenario.keys).cycle(),
             // The confirmations of a stream arrive in the order of its messages.
             waiting: confirmations(|answer: Result<Ack, Error>| answer.map(drop)),
         })
@@ -274,6 +282,8 @@ struct Destination {
 /// The publishers of a producer: one for each queue or partition.
 pub struct Publishers {
     publishers: Vec<Destination>,
+    /// Empty if messages have no keys.
+    keys: Cycle<Range<usize>>,
     waiting: Unconfirmed<Pending>,
 }
 
@@ -284,8 +294,10 @@ impl Sender for Publishers {
             .ok()
             .with_context(|| format!("no publisher for {place}"))?;
         let own = &self.publishers[own];
+        let key = self.keys.next().map(|key| format!("customer-{key}"));
         let message = Message {
             payload,
+            key: key.unwrap_or_default(),
             subject: own.subject.clone(),
             ..Message::default()
         };
