@@ -177,7 +177,7 @@ impl CatalogueView {
     /// True if the deletion of a queue has to wait for its dead letters.
     #[must_use]
     pub fn passes_on_dead_letters(&self, queue: &Address) -> bool {
-        (self.topology()).is_ok_and(|topology| passes_on_dead_letters(topology, queue))
+        (self.topology()).is_ok_and(|topology| topology.has_outside_dead_letter_target(queue))
     }
 
     /// The queue or topic with an address, also a built-in exchange, or a refusal if there is none.
@@ -266,11 +266,4 @@ fn wrong_kind(address: &Address, wanted: &str) -> Refusal {
         format!("{address} is not {wanted}; this call works on {wanted}"),
     )
     .with("address", address.to_string())
-}
-
-/// True if a queue's dead letters have a target that outlasts it, which may be a built-in exchange.
-pub(crate) fn passes_on_dead_letters(topology: &Topology, queue: &Address) -> bool {
-    let is_builtin = |to: &Address| topology.lookup(to).is_none() && Object::builtin(to).is_some();
-    topology.has_outside_dead_letter_target(queue)
-        || (topology.dead_route(queue)).is_some_and(|route| is_builtin(&route.to))
 }

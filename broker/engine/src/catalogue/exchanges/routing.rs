@@ -87,14 +87,17 @@ impl Topology {
     }
 
     /// True if a queue sends its dead letters elsewhere than to its implicit dead-letter queue, and
-    /// that target is not known to be missing.
+    /// that target is not known to be missing. A built-in exchange always exists.
     #[must_use]
     pub fn has_outside_dead_letter_target(&self, queue: &Address) -> bool {
         let spec = self.objects.get(queue).map(|placed| &*placed.spec);
         let Some(DeclaredSpec::Queue(declared)) = spec else {
             return false;
         };
-        let exists = |target: &Address| self.lookup(target).is_some_and(|it| !it.orphaned);
+        let exists = |target: &Address| match self.lookup(target) {
+            Some(object) => !object.orphaned,
+            None => exchange_at(target, None).is_some(),
+        };
         match &declared.dead_letter.route {
             Some(route) => route.to.is_queue() || exists(&route.to),
             None => declared.dead_letter.queue.as_ref().is_some_and(exists),

@@ -8,7 +8,6 @@ use millrace_engine::catalogue::CatalogueCommand;
 use millrace_types::{Address, Wall};
 
 use super::MetadataShard;
-use crate::catalogue::view::passes_on_dead_letters;
 use crate::pumps::Pumps;
 use crate::worker::reply::Reply;
 
@@ -48,7 +47,7 @@ impl MetadataShard {
             return true;
         }
         let sources = catalogue.due_orphans(now).filter(|queue| {
-            passes_on_dead_letters(catalogue.topology(), queue)
+            catalogue.topology().has_outside_dead_letter_target(queue)
                 && !evacuation.queues.contains(*queue)
         });
         let sources: Vec<Address> = sources.cloned().collect();
