@@ -67,7 +67,6 @@ pub use catalogue::layout::{Layout, NodeDirectory};
 pub use catalogue::lookup::{QueueDeclaration, QueueSearch};
 pub use catalogue::owner::QueueOwner;
 pub use catalogue::policies::checked::CheckedPolicy;
-pub use catalogue::streams::is_stream;
 pub use catalogue::virtual_hosts::VirtualHosts;
 pub use consume::ConsumeLayer;
 pub use consume::client_sessions::ClientSession;
@@ -103,6 +102,7 @@ pub use millrace_access::{
 
 /// Arguments and results of the calls about consumer groups.
 pub use millrace_engine::group::{Committer, GroupFault, GroupName};
+pub use millrace_node::is_stream;
 pub use millrace_node::{
     BeatReply, JoinGroup, JoinedMember, MemberBeat, MemberCall, MemberClaim, MemberReply,
     NamedBytes, NewCursor, OwnedPartition, OwnedPartitions, Presence, SyncGroup, TopicNames,

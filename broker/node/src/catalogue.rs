@@ -9,6 +9,7 @@ pub(crate) mod placement;
 mod queue_addresses;
 pub(crate) mod restored;
 pub(crate) mod routing;
+pub(crate) mod streams;
 pub(crate) mod view;
 
 use std::sync::atomic::{AtomicBool, AtomicU32};

@@ -96,6 +96,7 @@ pub use catalogue::convert::encoded_binding;
 pub use catalogue::placement::standing::{Blocker, BlockerReason, MemberStanding, ShardStanding};
 pub use catalogue::restored::cluster_held;
 pub use catalogue::routing::{MessageRoutes, asked_delay_ms, header_value};
+pub use catalogue::streams::is_stream;
 pub use catalogue::view::{Capacity, CatalogueView, Object, ObjectKind};
 pub use client_sessions::api::{
     ClientConfirm, ClientEvent, ClientWill, ConnectClient, SessionEnd, StoredDelivery, Want,

@@ -168,3 +168,12 @@ fn a_delivery_limit_above_the_highest_becomes_none() {
         "{list}"
     );
 }
+
+#[test]
+fn only_a_user_of_the_default_exchange_may_publish_to_all_streams() {
+    let definitions = DEFINITIONS.replace("^(events|work)$", "^(events|amq.default)$");
+    let yaml = run("import rabbitmq - --print access", definitions.as_bytes()).1;
+    let words: Vec<&str> = yaml.split_whitespace().filter(|it| *it != "-").collect();
+    let expected = "users: shop verbs: publish topics: default/events default/log users:";
+    assert!(words.join(" ").contains(expected), "{yaml}");
+}

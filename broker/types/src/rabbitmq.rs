@@ -2,6 +2,8 @@
 
 use alloc::string::String;
 
+use crate::Address;
+
 /// The version that clients are told. They refuse one below 4, and expect further filters of AMQP
 /// 1.0 from 4.1 on.
 pub const VERSION: &str = "4.0.0";
@@ -13,6 +15,15 @@ pub const STREAM_SUFFIX: &str = "--stream";
 pub const HOST_PREFIX: &str = "vhost:";
 /// Upper bound of a DNS label.
 pub const LABEL_BYTES_MAX: usize = 63;
+
+/// The two topics that a stream with the name of this queue can be: without and with the suffix.
+#[must_use]
+pub fn stream_topics(queue: &Address) -> [Address; 2] {
+    ["", STREAM_SUFFIX].map(|suffix| Address::Topic {
+        namespace: queue.namespace().into(),
+        name: [queue.name(), suffix].concat(),
+    })
+}
 
 /// The DNS label that is closest to a name; empty if the name has no ASCII letter or digit.
 #[must_use]

@@ -3079,6 +3079,11 @@ pub struct QueueSpec {
     /// need the right to publish in order to bind it. Empty if the user is not known.
     #[prost(string, tag = "21")]
     pub creator: ::prost::alloc::string::String,
+    /// Set by the broker alone, with `creator`: the names of the topics that the creator may publish
+    /// to, as far as `dead_letter.by_subject` can lead there; `*` stands for all. Other streams get no
+    /// dead letters from a client's queue, unless a policy sends them.
+    #[prost(string, repeated, tag = "22")]
+    pub dead_letter_streams: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `QueueSpec`.
 pub mod queue_spec {
@@ -3124,8 +3129,8 @@ pub mod queue_spec {
         /// With `topic` or `by_subject`: the new subject of dead letters; unset: each keeps its own.
         #[prost(string, optional, tag = "7")]
         pub subject: ::core::option::Option<::prost::alloc::string::String>,
-        /// In place of `queue` and `topic`: each dead letter goes to the queue of this namespace whose name
-        /// is its subject, as with the default exchange of AMQP. It is dropped as with `topic`.
+        /// In place of `queue` and `topic`: each dead letter goes to the queue or stream of this namespace
+        /// that its subject names, as with the default exchange of AMQP. It is dropped as with `topic`.
         #[prost(bool, tag = "8")]
         pub by_subject: bool,
     }

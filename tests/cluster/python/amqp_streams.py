@@ -120,6 +120,21 @@ def deleting_a_stream_cancels_its_consumers() -> None:
 
 
 @case
+def dead_letters_reach_a_stream_through_the_default_exchange() -> None:
+    channel, (_, early), late, beside = connect(), stream(""), name(), name()
+    channel.exchange_declare(beside, "fanout")
+    for log in [early, late, beside]:
+        dying = queue(channel, dead_letter_exchange="", dead_letter_routing_key=log, message_ttl=1)
+        channel.queue_declare(log, durable=True, arguments=STREAM)
+        publish(channel, dying, "ab")
+    got = [read(channel, log, "first") for log in [early, late, beside]]
+    until(lambda: [text(it) for it in got] == ["ab"] * 3, channel)
+    method, properties, _ = got[0][0]
+    assert (method.exchange, method.routing_key) == ("", early)
+    assert properties.headers["x-death"][0]["reason"] == "expired"
+
+
+@case
 def masstransit_gives_each_endpoint_an_exchange_of_its_name() -> None:
     channel, event = connect(), f"Shop.Contracts:{name()}"
     channel.exchange_declare(event, "fanout", durable=True)

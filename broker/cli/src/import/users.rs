@@ -3,6 +3,7 @@
 
 use millrace_crds::GROUP;
 use millrace_crds::NamePattern;
+use millrace_types::rabbitmq::STREAM_SUFFIX;
 use serde_json::{Value, json};
 
 use super::definitions::{Definitions, ExportedObject, Permission, host, is_set, named, text};
@@ -24,12 +25,12 @@ const DEFAULT_EXCHANGE: &str = "amq.default";
 
 /// Verbs for some queues or topics of a namespace.
 #[derive(Debug)]
-struct Grant<'a> {
+struct Grant {
     verbs: &'static [&'static str],
     /// `queues` or `topics`.
     resource: &'static str,
     /// `None` stands for all.
-    names: Option<Vec<&'a str>>,
+    names: Option<Vec<String>>,
 }
 
 /// A ServiceAccount for each user, and a Role with its binding for each of its virtual hosts.
@@ -52,7 +53,7 @@ pub(super) fn rbac(
         );
         findings.note(&format!("user {user:?}"), text);
         for permission in permissions {
-            let rule = |grant: Grant<'_>| {
+            let rule = |grant: Grant| {
                 let resources = [format!("{}/messages", grant.resource)];
                 let mut rule =
                     json!({"apiGroups": [GROUP], "resources": resources, "verbs": grant.verbs});
@@ -98,7 +99,7 @@ pub(super) fn access_file(
         for permission in permissions {
             let namespace = namespaces.of(&permission.vhost);
             for grant in grants(definitions, permission, findings) {
-                let names = grant.names.map_or(vec!["*"], |names| {
+                let names = grant.names.map_or(vec!["*".to_owned()], |names| {
                     let (wild, plain) = names.into_iter().partition(|it| it.contains('*'));
                     for name in wild {
                         let why = format!("a permission to {name:?} would cover other names, too");
@@ -106,7 +107,7 @@ pub(super) fn access_file(
                     }
                     plain
                 });
-                let qualified = |name: &&str| format!("{namespace}/{name}");
+                let qualified = |name: &String| format!("{namespace}/{name}");
                 let names: Vec<String> = names.iter().map(qualified).collect();
                 if !names.is_empty() {
                     rights.push(
@@ -141,23 +142,28 @@ fn users<'a>(
     users
 }
 
-fn grants<'a>(
-    definitions: &'a Definitions,
+fn is_stream(queue: &ExportedObject) -> bool {
+    queue.kind.as_deref() == Some("stream") || text(&queue.arguments, "x-queue-type") == "stream"
+}
+
+fn grants(
+    definitions: &Definitions,
     permission: &Permission,
     findings: &mut Findings,
-) -> Vec<Grant<'a>> {
+) -> Vec<Grant> {
     let subject = named("permission of", &permission.user, &permission.vhost);
-    let is_stream = |it: &ExportedObject| {
-        it.kind.as_deref() == Some("stream") || text(&it.arguments, "x-queue-type") == "stream"
-    };
     let is_here = |it: &&ExportedObject| it.vhost == permission.vhost;
     let all = definitions.queues.iter().filter(is_here);
     let (streams, queues): (Vec<_>, Vec<_>) = all.partition(|it| is_stream(it));
-    let topics = definitions.exchanges.iter().filter(is_here).chain(streams);
-    let topics = topics
+    let exchanges = definitions.exchanges.iter().filter(is_here);
+    let exchanges = exchanges
         .map(|it| &*it.name)
         .filter(|it| !it.starts_with("amq."));
-    let topics: Vec<&str> = topics.chain(BUILT_IN).collect();
+    let exchanges: Vec<&str> = exchanges.chain(BUILT_IN).collect();
+    let topic_of = |stream: &str| match exchanges.contains(&stream) {
+        true => format!("{stream}{STREAM_SUFFIX}"),
+        false => stream.to_owned(),
+    };
     let queues: Vec<&str> = queues.into_iter().map(|it| &*it.name).collect();
 
     let mut grants = Vec::new();
@@ -179,10 +185,19 @@ fn grants<'a>(
             let text = format!("{right} {expression:?} covers only the names of this file");
             findings.note(&subject, text);
         }
-        for (resource, names) in [("queues", &queues), ("topics", &topics)] {
+        // The default exchange leads to every queue and stream.
+        let reaches_all = right == "write" && pattern.matches(DEFAULT_EXCHANGE);
+        let streams = streams
+            .iter()
+            .filter(|it| reaches_all || pattern.matches(&it.name));
+        for (resource, names) in [("queues", &queues), ("topics", &exchanges)] {
             let matching = names.iter().copied().filter(|name| pattern.matches(name));
+            let streams = streams.clone().filter(|_| resource == "topics");
+            let matching = matching
+                .map(str::to_owned)
+                .chain(streams.map(|it| topic_of(&it.name)));
             let names = match (right, resource) {
-                ("write", "queues") if pattern.matches(DEFAULT_EXCHANGE) => None,
+                ("write", "queues") if reaches_all => None,
                 // In RabbitMQ, the right to write to a queue only lets a user bind it.
                 ("write", "queues") => continue,
                 _ => Some(matching.collect::<Vec<_>>()).filter(|_| !is_all),

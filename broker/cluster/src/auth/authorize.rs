@@ -66,7 +66,7 @@ pub(crate) const OBSERVING: [Verb; 2] = [Verb::Browse, Verb::Manage];
 type StreamRight<O> = (&'static [Verb], O);
 
 /// The right by which a call is allowed and what grants it, or the refusal.
-type Authorization = Result<(Verb, Grounds), Refusal>;
+pub(crate) type Authorization = Result<(Verb, Grounds), Refusal>;
 
 /// Watches the right that an open stream needs. Waiting for its end costs nothing until something
 /// changes.
@@ -411,7 +411,7 @@ impl AuthLayer {
     }
 
     /// Decides whether a principal has one of the rights. Waits for the operator if necessary.
-    async fn decide<O: Protected>(
+    pub(crate) async fn decide<O: Protected>(
         &self,
         caller: &Caller,
         principal: &Principal,

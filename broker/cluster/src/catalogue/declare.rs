@@ -31,6 +31,7 @@ use crate::catalogue::CatalogueLayer;
 
 use queue::Layered;
 pub use quotas::{ClientQuotas, QuotasError};
+pub(crate) use rights::possible_streams;
 
 /// A pattern that matches every subject.
 const EVERYTHING: &str = "#";
@@ -316,6 +317,11 @@ impl CatalogueLayer {
             }
         };
         self.admit_by(caller, verbs, reference.address()).await?;
+        if let Reference::DeadRoute(named @ Address::Queue { .. }) = reference
+            && let Some(stream) = self.known_stream(named)
+        {
+            self.admit_by(caller, verbs, &stream).await?;
+        }
         self.admit_pattern(caller, verbs[0], reference.address(), ALL_SUBJECTS)
             .await?;
         self.list_memory_queue(reference.address()).await?;

@@ -1,21 +1,9 @@
-//! Finds streams: stored topics with a label, which clients of RabbitMQ name like queues. A queue
-//! of the same name comes first. These lookups check no rights; each use of their result does.
+//! Finds streams for the fronts. These lookups check no rights; each use of their result does.
 
-use millrace_proto::v1;
-use millrace_proto::v1::topology_object::Spec;
-use millrace_types::rabbitmq::{STREAM_LABEL, STREAM_SUFFIX};
 use millrace_types::{Address, ErrorCode, Refusal};
-use prost::Message as _;
 
 use crate::base::caller::Caller;
 use crate::catalogue::{CatalogueLayer, memory_queue};
-
-/// True if the topic has the label of a stream.
-#[must_use]
-pub fn is_stream(spec: &v1::TopicSpec) -> bool {
-    let mut labels = spec.labels.iter();
-    labels.any(|it| (&*it.name, &*it.value) == STREAM_LABEL)
-}
 
 impl CatalogueLayer {
     /// True if this node knows the queue, or the name is one that only queues have.
@@ -28,25 +16,13 @@ impl CatalogueLayer {
     /// The topic that a stream with the name of this queue has, or would get.
     #[must_use]
     pub fn stream_topic(&self, queue: &Address) -> Address {
-        let [plain, beside] = ["", STREAM_SUFFIX].map(|suffix| Address::Topic {
-            namespace: queue.namespace().to_owned(),
-            name: [queue.name(), suffix].concat(),
-        });
-        let view = self.broker().catalogue().borrow().clone();
-        let is_beside = self.knows_stream(&beside) && !self.knows_stream(&plain);
-        match view.is_exchange(&plain) || is_beside {
-            true => beside,
-            false => plain,
-        }
+        self.broker().catalogue().borrow().stream_topic(queue)
     }
 
     /// True if this node knows the topic as a stream.
     #[must_use]
     pub fn knows_stream(&self, topic: &Address) -> bool {
-        let view = self.broker().catalogue().borrow().clone();
-        let wire = view.lookup(topic).map(|it| it.wire.clone());
-        let spec = wire.and_then(|it| v1::TopologyObject::decode(it).ok()?.spec);
-        matches!(spec, Some(Spec::Topic(spec)) if is_stream(&spec))
+        self.broker().catalogue().borrow().is_stream(topic)
     }
 
     /// The topic of the stream with the name of this queue, as far as this node knows.

@@ -1,11 +1,13 @@
 //! Tests of queues that send their dead letters to an exchange, or to queues by their subjects.
 
+use millrace_cluster::Caller;
 use millrace_proto::v1;
 use millrace_proto::v1::death::Reason::{Expired, Rejected};
 use millrace_proto::v1::exchange::Type;
 use millrace_proto::v1::queue_spec::DeadLetter;
 use millrace_proto::v1::settlement::Outcome;
 
+use crate::access::using;
 use crate::delayed_exchanges::until;
 use crate::exchanges::{A, B, X, about, binding, bound, exchange, node};
 use crate::redrive::remove;
@@ -56,7 +58,8 @@ async fn has_dropped(node: &Node, queue: &str, count: u64) {
     eventually("the letters are dropped", || async {
         let address = queue.to_owned();
         let mut admin = node.admin().await;
-        let described = admin.describe(v1::DescribeRequest { address }).await;
+        let request = by("of-ann", v1::DescribeRequest { address });
+        let described = admin.describe(request).await;
         let summary = described.unwrap().into_inner().summary.unwrap();
         matches!(summary.stats, Some(v1::summary::Stats::Queue(queue))
             if queue.removed.is_some_and(|removed| removed.dropped == count))
@@ -205,4 +208,95 @@ async fn letters_that_cannot_leave_do_not_keep_a_queue_from_a_caller_with_a_shor
         metrics.contains("millrace_deleted_dead_letters_total 1")
     })
     .await;
+}
+
+/// Both users may do all with queues, but only Ann may publish to topics.
+const STREAM_RIGHTS: &str = "
+users: [{name: ann, token: of-ann}, {name: eve, token: of-eve}]
+rights:
+- {users: [ann, eve], verbs: [declare, publish, consume, browse], queues: ['test/*']}
+- {users: [ann], verbs: [publish], topics: ['test/*']}
+- {users: [eve], verbs: [browse], topics: ['test/*']}
+";
+
+fn user(name: &str) -> Caller {
+    Caller::anyone().showing(format!("Bearer of-{name}").into())
+}
+
+/// The stream `topic/test/log`.
+pub(crate) fn stream() -> v1::TopologyObject {
+    let mut object = topic("log", 1);
+    if let Some(v1::topology_object::Spec::Topic(spec)) = &mut object.spec {
+        let (name, value) = ("x-queue-type".to_owned(), "stream".to_owned());
+        spec.labels.push(v1::Label { name, value });
+    }
+    object
+}
+
+/// A client's queue whose messages expire at once. It claims a right that only the broker may set.
+fn claiming(name: &str, dead_letter: DeadLetter) -> Vec<v1::TopologyObject> {
+    let mut object = dying(name, dead_letter, Some(1));
+    if let Some(v1::topology_object::Spec::Queue(spec)) = &mut object.spec {
+        spec.bindings.clear();
+        spec.dead_letter_streams.push("*".to_owned());
+    }
+    vec![object]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_gets_dead_letters_by_subject_only_from_those_who_may_publish_to_it() {
+    let node = node(vec![dying("yaml", to_named("log"), Some(1))]).await;
+    using(&node, STREAM_RIGHTS);
+    let cluster = node.running().cluster();
+    let any = DeadLetter {
+        subject: None,
+        ..to_named("")
+    };
+    for name in ["ann", "eve"] {
+        for (kind, route) in [("named", to_named("log")), ("any", any.clone())] {
+            let queue = claiming(&format!("{name}-{kind}"), route);
+            cluster.declare(&user(name), queue).await.unwrap();
+        }
+    }
+    let policy = v1::PutPolicyRequest {
+        policy: Some(v1::QueuePolicy {
+            namespace: "test".to_owned(),
+            name: "late".to_owned(),
+            pattern: "^governed$".to_owned(),
+            defaults: Some(v1::PolicySettings {
+                dead_letter: Some(to_named("log")),
+                ..v1::PolicySettings::default()
+            }),
+            ..v1::QueuePolicy::default()
+        }),
+        dry_run: false,
+    };
+    let refused = cluster.put_policy(&user("eve"), policy.clone()).await;
+    assert_eq!(refused.unwrap_err().metadata["verb"], "publish");
+    cluster.put_policy(&user("ann"), policy).await.unwrap();
+    let governed = claiming("governed", DeadLetter::default());
+    cluster.declare(&user("eve"), governed).await.unwrap();
+
+    node.declare(vec![stream()]).await;
+    let late = claiming("late", to_named("log"));
+    let refused = cluster.declare(&user("eve"), late).await;
+    assert_eq!(refused.unwrap_err().metadata["verb"], "publish");
+    for name in [
+        "yaml",
+        "governed",
+        "ann-named",
+        "ann-any",
+        "eve-named",
+        "eve-any",
+    ] {
+        let request = publish_request(&format!("queue/test/{name}"), vec![about("log")]);
+        let reply = node.publisher().await.publish(by("of-ann", request)).await;
+        acknowledged(&reply.unwrap().into_inner().results[0]);
+    }
+    let (eve, log) = (user("eve"), "topic/test/log".parse().unwrap());
+    for address in ["queue/test/eve-named", "queue/test/eve-any"] {
+        has_dropped(&node, address, 1).await;
+    }
+    let arrived = || async { cluster.topic_length(&eve, &log).await == Ok(4) };
+    eventually("the others have arrived", arrived).await;
 }

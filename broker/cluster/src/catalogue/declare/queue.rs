@@ -47,6 +47,7 @@ impl Layered {
         // A client may send back what it has read.
         if let Some(Spec::Queue(spec)) = &mut asked.spec {
             spec.creator.clear();
+            spec.dead_letter_streams.clear();
         }
         if owner(&asked).is_some() {
             return Err(invalid("queue.owner", "is set by the broker alone"));

@@ -5,10 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use millrace_engine::catalogue::{Origin, QueueBinding, Reference};
+use millrace_access::Mode;
+use millrace_engine::catalogue::{DeclaredSpec, Origin, QueueBinding, Reference};
 use millrace_node::{Wanted, Warning};
 use millrace_proto::v1;
 use millrace_proto::v1::topology_object::Spec;
+use millrace_types::rabbitmq::stream_topics;
 use millrace_types::{Address, Refusal};
 use prost::Message as _;
 
@@ -62,7 +64,7 @@ impl CatalogueLayer {
             quotas.insert(namespace.to_owned(), self.quota(namespace)?);
         }
         if !new.is_empty() {
-            self.name_creator(caller, &mut new);
+            self.name_creator(caller, &mut new).await?;
             for one in &mut new {
                 self.check_hides_no_stream(&one.object.address)?;
                 one.object = self.govern(one.object.clone())?;
@@ -111,19 +113,40 @@ impl CatalogueLayer {
         Ok(())
     }
 
-    /// Writes the caller's name into the declarations of new queues.
-    fn name_creator(&self, caller: &Caller, new: &mut [Wanted]) {
-        let has_level = self.broker().feature_level() >= CREATOR_LEVEL;
-        let Some(user) = self.known_user(caller).filter(|_| has_level) else {
-            return;
-        };
-        for wire in new.iter_mut().map(|one| &mut one.object.wire) {
-            if let Ok(mut object) = v1::TopologyObject::decode(wire.clone())
-                && let Some(Spec::Queue(spec)) = &mut object.spec
-            {
-                spec.creator.clone_from(&user);
-                *wire = object.encode_to_vec().into();
+    /// Writes the caller's name into the declarations of new queues, and the streams that it may
+    /// send dead letters to. A stream can be declared after the queue.
+    async fn name_creator(&self, caller: &Caller, new: &mut [Wanted]) -> Result<(), Refusal> {
+        if self.broker().feature_level() < CREATOR_LEVEL {
+            return Ok(());
+        }
+        for one in new.iter_mut().map(|one| &mut one.object) {
+            let Ok(mut object) = v1::TopologyObject::decode(one.wire.clone()) else {
+                continue;
+            };
+            let Some(Spec::Queue(spec)) = &mut object.spec else {
+                continue;
+            };
+            spec.creator = self.known_user(caller).unwrap_or_default();
+            spec.dead_letter_streams.clear();
+            for topic in possible_streams(&one.spec) {
+                if self.may_send(caller, &topic).await? {
+                    spec.dead_letter_streams.push(topic.name().to_owned());
+                }
             }
+            one.wire = object.encode_to_vec().into();
+        }
+        Ok(())
+    }
+
+    /// Decides without recording a refusal, because the caller has not asked for this.
+    async fn may_send(&self, caller: &Caller, topic: &Address) -> Result<bool, Refusal> {
+        if self.access().mode() != Mode::Enforce || caller.was_decided(Mode::Enforce) {
+            return Ok(true);
+        }
+        let principal = self.identity(caller).await?;
+        match self.decide(caller, &principal, &SENDING, topic).await {
+            Err(unknown) if unknown.code.is_retryable() => Err(unknown),
+            decision => Ok(decision.is_ok()),
         }
     }
 
@@ -159,4 +182,16 @@ impl CatalogueLayer {
         let object = view.lookup(address).filter(|object| !object.orphaned)?;
         Some(object.origin.clone())
     }
+}
+
+/// The topics that get a queue's dead letters if they are streams. The name `*` stands for all.
+pub(crate) fn possible_streams(spec: &DeclaredSpec) -> Vec<Address> {
+    let mut topics = Vec::new();
+    for reference in spec.references(&[]) {
+        if let Reference::DeadRoute(named @ Address::Queue { .. }) = reference {
+            topics.extend(stream_topics(named));
+            topics.truncate(if named.name() == "*" { 1 } else { 2 });
+        }
+    }
+    topics
 }

@@ -11,9 +11,10 @@ use tokio::time::timeout;
 
 use super::checked::{CheckedPolicy, check_name};
 use super::rollout::VerifiedQueues;
-use crate::auth::authorize::{DECLARING, OBSERVING, TAKING};
+use crate::auth::authorize::{DECLARING, OBSERVING, SENDING, TAKING};
 use crate::base::caller::Caller;
 use crate::catalogue::CatalogueLayer;
+use crate::catalogue::declare::possible_streams;
 
 /// How long a call waits until its change has reached all queues.
 const ROLLOUT_WAIT: Duration = Duration::from_secs(3);
@@ -86,6 +87,9 @@ impl CatalogueLayer {
         self.admit_policy(caller, &policy).await?;
         for reference in policy.sample.spec.references(&[]) {
             self.admit_reference(caller, reference).await?;
+        }
+        for topic in possible_streams(&policy.sample.spec) {
+            self.admit_by(caller, &SENDING, &topic).await?;
         }
         self.quota(&change.namespace)?;
         self.store_policy(caller, change).await

@@ -154,7 +154,8 @@ async fn letters(
         if route.to.is_queue() {
             await_listing(node, view, &by_subject(&route, &decoded)).await?;
         }
-        let (targets, listened) = targets(view, &route, &decoded).map_err(refused)?;
+        let found = targets(view, &outbox.address, &route, &decoded);
+        let (targets, listened) = found.map_err(refused)?;
         letters.push(Letter {
             number: dead.number,
             record,
@@ -215,17 +216,21 @@ fn for_delay(route: &DeadRoute, letter: &Message) -> Bytes {
 /// The queues and stored topics that get a letter, and the exchanges whose listeners do.
 fn targets(
     view: &CatalogueView,
+    source: &Address,
     route: &DeadRoute,
     letter: &Message,
 ) -> Result<(Vec<Address>, Vec<Address>), Refusal> {
-    let named = by_subject(route, letter);
     let keys = keys(route, letter);
     let start = if route.to.is_queue() {
-        &named
+        let queue = by_subject(route, letter);
+        let stream = view.stream(&queue);
+        stream
+            .filter(|it| view.may_route(source, route, it))
+            .unwrap_or(queue)
     } else {
-        &route.to
+        route.to.clone()
     };
-    let routes = view.routes(start, &keys, &for_routing(letter), view.passage(letter))?;
+    let routes = view.routes(&start, &keys, &for_routing(letter), view.passage(letter))?;
     let mut targets = routes.targets;
     targets.retain(|target| !is_cycle(&letter.death_counts, &target.to_string()));
     let owned = |all: Vec<&Address>| all.into_iter().cloned().collect();
