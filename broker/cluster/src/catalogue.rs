@@ -2,6 +2,7 @@
 
 pub(crate) mod declare;
 pub(crate) mod exchanges;
+pub(crate) mod hiding;
 pub(crate) mod layout;
 pub(crate) mod lookup;
 pub(crate) mod memory_queue;

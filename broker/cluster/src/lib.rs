@@ -63,6 +63,7 @@ pub use catalogue::declare::{BindReport, ClientQuotas, QuotasError};
 pub use catalogue::exchanges::{
     ExchangeBind, ExchangeBindings, ExchangeDeclaration, ExchangeDeletion, ExchangeOwner,
 };
+pub use catalogue::hiding::check_hides_nothing;
 pub use catalogue::layout::{Layout, NodeDirectory};
 pub use catalogue::lookup::{QueueDeclaration, QueueSearch};
 pub use catalogue::owner::QueueOwner;

@@ -27,8 +27,9 @@ struct Removal {
 /// Applies a delta and logs its removals. Returns the new revision.
 ///
 /// # Errors
-/// As `Broker::apply_topology`.
+/// As `Broker::apply_topology` and `check_hides_nothing`.
 pub(crate) async fn apply(broker: &Broker, delta: TopologyDelta) -> Result<u64, Refusal> {
+    millrace_cluster::check_hides_nothing(broker, &delta).await?;
     let view = broker.catalogue().borrow().clone();
     let removed = delta.removals.iter();
     let removals = join_all(removed.map(|one| removal(broker, &view, &one.address))).await;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use millrace_cluster::{Caller, Cluster, Kind, QueueOwner, RepeatingPublisher, RetryPolicy};
-use millrace_front::{Link, Reservation};
+use millrace_front::{Link, ListenerSettings, Reservation};
 use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
@@ -26,6 +26,7 @@ pub(crate) const LEADER_WAIT: RetryPolicy =
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) cluster: Cluster,
+    pub(crate) settings: Arc<ListenerSettings>,
     pub(crate) link: Link,
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) terms: Terms,
@@ -78,6 +79,16 @@ pub(crate) fn patient(caller: Caller, owner: &QueueOwner) -> Caller {
 impl Client {
     pub(crate) fn caller(&self) -> Caller {
         self.callers.borrow().clone()
+    }
+
+    /// Resolves when the virtual host stands for another namespace. Other connections would not
+    /// find what this one declares and publishes from then on.
+    pub(crate) async fn host_moved(&self) -> Fault {
+        let (host, namespace) = (&self.terms.virtual_host, &self.terms.namespace);
+        let hosts = &self.settings.virtual_hosts;
+        hosts.moved(&self.cluster, host, namespace).await;
+        let text = format!("vhost '{host}' is no longer the namespace {namespace}; connect again");
+        Fault::new(Code::ConnectionForced, text)
     }
 
     /// Takes memory for a channel or a consumer. The fault is that of RabbitMQ's limits for these.

@@ -92,6 +92,7 @@ async fn converse(mut welcome: Welcome, source: &mut FrameSource) -> Ending {
             biased;
             () = client.lost.cancelled() => Err(Ending::Lost),
             fault = client.failed() => Err(fault.into()),
+            fault = client.host_moved() => Err(fault.into()),
             () = &mut draining => Err(Fault::shutdown().into()),
             request = client.link.close_requested() => {
                 Err(Fault::new(Code::ConnectionForced, request.text()).into())

@@ -2,6 +2,7 @@
 //! methods themselves are tested with pika, in `tests/cluster`.
 
 mod full;
+mod hiding;
 mod neighbours;
 mod reply_queues;
 pub(crate) mod wire;

@@ -127,6 +127,7 @@ impl Greeting {
         self.link.greeted();
         let client = Client {
             cluster,
+            settings: self.settings,
             link: self.link,
             outbox: self.outbox,
             terms,

@@ -65,6 +65,7 @@ async fn converse(opened: Opened, source: &mut FrameSource) -> Ending {
         biased;
         () = client.lost.cancelled() => Ending::Lost,
         fault = client.failed() => fault.into(),
+        fault = client.host_moved() => fault.into(),
         () = client.link.draining() => Fault::shutdown().into(),
         request = client.link.close_requested() => {
             Fault::new(Code::ConnectionForced, request.text()).into()

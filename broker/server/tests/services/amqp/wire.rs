@@ -72,11 +72,15 @@ impl Wire {
     }
 
     /// Follows a login: opens the virtual host `test` and channel 1.
-    pub(crate) async fn open(mut self, heartbeat_seconds: u8) -> Self {
+    pub(crate) async fn open(self, heartbeat_seconds: u8) -> Self {
+        self.open_host("test", heartbeat_seconds).await
+    }
+
+    pub(super) async fn open_host(mut self, host: &str, heartbeat_seconds: u8) -> Self {
         self.expect((10, 30)).await;
         let tune_ok = method((10, 31), &[&[0; 7], &[heartbeat_seconds]]);
         self.send(&tune_ok).await;
-        self.call((10, 40), &[&short("test"), &[0, 0]]).await;
+        self.call((10, 40), &[&short(host), &[0, 0]]).await;
         self.call((20, 10), &[&[0]]).await;
         self
     }
