@@ -116,6 +116,11 @@ fn reason_of(refusal: &Refusal) -> ReasonCode {
     }
 }
 
+/// True if a client that has logged in lacks a permission.
+pub(crate) fn is_denied(refusal: &Refusal) -> bool {
+    lasting_reason(refusal) == Some(ReasonCode::NotAuthorized)
+}
+
 /// The code by which PUBACK, PUBREC or SUBACK refuses a request. A client gives up after such a
 /// reply, so this is `None` if it should try again over a new connection.
 pub(crate) fn lasting_reason(refusal: &Refusal) -> Option<ReasonCode> {

@@ -185,6 +185,65 @@ async fn a_login_has_the_rights_of_its_user_and_ends_with_its_password() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_bridge_that_may_not_report_its_state_stays_connected_and_reports_nothing() {
+    const STATE: &str = "$SYS/broker/connection/site/state";
+    let node = Node::with(|config| {
+        with_mqtt(config);
+        for listener in &mut config.listeners {
+            listener.settings.mqtt.topic = Some("x".to_owned());
+        }
+    })
+    .await;
+    node.has_every_feature().await;
+    let rule = |user: &str, subjects: &str| millrace_proto::v1::SubjectRule {
+        users: vec![user.to_owned()],
+        publish: vec![subjects.to_owned()],
+        subscribe: vec![subjects.to_owned()],
+        ..Default::default()
+    };
+    let rules = vec![
+        rule("ann", "$SYS.#"),
+        rule("ann", "site.#"),
+        rule("eve", "site.#"),
+    ];
+    node.declare(vec![crate::exchanges::exchange_with("x", |it| {
+        it.subjects = rules
+    })])
+    .await;
+    using(
+        &node,
+        &USERS
+            .replace("amq.topic", "x")
+            .replace("[consume]", "[publish, consume]"),
+    );
+    let login = |user: &str, id: &str| {
+        let connect = Connect {
+            version: Version::V311,
+            user: Some(user.to_owned()),
+            password: Some(format!("of-{user}").into()),
+            ..clean(id)
+        };
+        Device::connect(address_of(&node), with_will(connect, STATE))
+    };
+    let mut monitor = login("ann", "monitor").await;
+    monitor.subscribe("$SYS/#", AtLeastOnce).await;
+    monitor.subscribe("site/#", AtLeastOnce).await;
+
+    let mut bridge = login("eve", "site").await;
+    bridge.publish(message_at(STATE, "1", AtLeastOnce)).await;
+    // The new connection's publishes follow the will of the one that it replaces.
+    let mut bridge = login("eve", "site").await;
+    bridge.publish(message_at("site/a", "", AtLeastOnce)).await;
+    assert_eq!(monitor.receive().await.topic, "site/a");
+
+    let mut allowed = login("ann", "other").await;
+    allowed.publish(message_at(STATE, "1", AtLeastOnce)).await;
+    assert_eq!(monitor.receive().await.payload, "1");
+    drop(allowed);
+    assert_eq!(monitor.receive().await.payload, "other");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn publishes_and_deliveries_are_metered() {
     let (node, address) = node().await;
     let mut device = Device::connect(address, clean("a")).await;

@@ -19,7 +19,7 @@ use super::count_refusal;
 use super::deliveries::Deliveries;
 use super::output::Dialect;
 use super::replies::RECEIVE_MAX;
-use super::requests::check_topic;
+use super::requests::{check_topic, is_bridge_state};
 use super::socket::Socket;
 use crate::codec::Malformed;
 use crate::fault::{self, Fault};
@@ -225,7 +225,7 @@ async fn join(port: &Port, link: Link, connect: Connect) -> Result<Welcome, Refu
         },
         expiry,
         will: match connect.will {
-            Some(will) => Some(checked_will(&client, will).await?),
+            Some(will) => checked_will(&client, will).await?,
             None => None,
         },
         receive_max: window,
@@ -243,8 +243,10 @@ async fn join(port: &Port, link: Link, connect: Connect) -> Result<Welcome, Refu
     })
 }
 
-async fn checked_will(client: &Client, will: Will) -> Result<ClientWill, Refusal> {
+/// `None` for a will that is dropped.
+async fn checked_will(client: &Client, will: Will) -> Result<Option<ClientWill>, Refusal> {
     check_topic(&will.topic)?;
+    let is_notification = is_bridge_state(&will.topic);
     let (qos, retain, sender) = (will.qos, will.retain, Some(client.id.clone()));
     let publish = Publish {
         qos,
@@ -260,10 +262,11 @@ async fn checked_will(client: &Client, will: Will) -> Result<ClientWill, Refusal
         sender,
     };
     let checked = cluster.prepare_live(&client.caller, exchange, message, options);
-    Ok(ClientWill {
-        message: checked.await?,
-        delay: Duration::from_secs(will.delay_s.unwrap_or(0).into()),
-    })
+    let delay = Duration::from_secs(will.delay_s.unwrap_or(0).into());
+    match checked.await {
+        Err(refusal) if is_notification && fault::is_denied(&refusal) => Ok(None),
+        checked => checked.map(|message| Some(ClientWill { message, delay })),
+    }
 }
 
 fn random() -> Result<[u8; 16], Refusal> {

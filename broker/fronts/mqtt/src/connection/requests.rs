@@ -22,7 +22,7 @@ use super::aliases::InboundAliases;
 use super::client::Client;
 use super::output::Output;
 use super::replies::{Confirm, RECEIVE_MAX, Replies, Ticket};
-use crate::fault::Fault;
+use crate::fault::{Fault, is_denied};
 use crate::message;
 use crate::packet::{Publish, ReasonCode, Subscribe, Unsubscribe, Version};
 
@@ -295,7 +295,14 @@ impl Admission {
             retain: publish.retain,
             sender: Some(id.clone()),
         };
+        let is_notification = is_bridge_state(&publish.topic);
         let message = message::native(publish, exchange);
+        if is_notification {
+            let checked = cluster.prepare_live(caller, exchange, message.clone(), options.clone());
+            if checked.await.is_err_and(|it| is_denied(&it)) {
+                return Ok(Admitted::Sent(ticket, Confirm::Known(Ok(false)), None));
+            }
+        }
         if let Some(inbox) = inbox {
             let result = Box::pin(to_inbox(&self.client, inbox, message)).await;
             return Ok(Admitted::Sent(ticket, Confirm::Known(result), None));
@@ -325,6 +332,12 @@ pub(super) fn check_topic(topic: &str) -> Result<(), Refusal> {
             format!("has {bytes} bytes; want at most {SUBJECT_BYTES_MAX}"),
         )),
     }
+}
+
+/// True for the topic at which a Mosquitto bridge reports whether it is connected, by a publish and
+/// a will. It does so unasked, so a report without permission is dropped, as Mosquitto does.
+pub(super) fn is_bridge_state(topic: &str) -> bool {
+    topic.starts_with("$SYS/broker/connection/") && topic.ends_with("/state")
 }
 
 /// Returns false if the requester no longer waits for the reply.
