@@ -59,6 +59,15 @@ def each_consumer_starts_where_it_asks() -> None:
 
 
 @case
+def an_offset_in_the_future_is_waited_for() -> None:
+    (writer, log), channel = stream("a"), connect()
+    got = read(channel, log, 3)
+    publish(writer, log, "bcde")
+    until(lambda: text(got).endswith("e"), channel)
+    assert text(got) == "de"
+
+
+@case
 def acks_and_nacks_only_make_room() -> None:
     (_, log), channel = stream("abc"), connect()
     got = read(channel, log, "first", prefetch=1)

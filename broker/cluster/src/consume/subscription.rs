@@ -161,6 +161,17 @@ impl Subscription {
         Ok(start)
     }
 
+    /// The offset of a partition's last message. After a restore, the next one is far beyond it.
+    ///
+    /// # Errors
+    /// The refusal.
+    #[crate::boxed]
+    pub async fn last(&mut self, partition: u32) -> Result<Offset, Refusal> {
+        let wanted = self.wanted(partition, Position::Latest, (1, 1));
+        let held = self.cluster.read(&self.caller, wanted).await?.available;
+        Ok(Offset::new(held.end.get().saturating_sub(1)))
+    }
+
     /// Moves back in a partition that has not been read yet, or whose last read had messages.
     pub fn rewind(&mut self, partition: u32, to: Offset) {
         self.places.insert(partition, Position::Offset(to));

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use millrace_cluster::{
     ANSWER_BYTES_MAX, Caller, MESSAGES_MAX, PartitionRecords, Position, Subscribe, Subscription,
 };
-use millrace_types::{Address, ErrorCode, Offset, Refusal};
+use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::sync::watch;
 
 use super::holder::{Delivery, HolderId, Notice, Order, Outlet, Post};
@@ -87,7 +87,10 @@ impl StreamConsumer {
                     return Err(Fault::precondition(text));
                 }
                 StreamStart::At(offset) => offset.min(end),
-                StreamStart::Last => Offset::new(end.get().saturating_sub(1)),
+                StreamStart::Last => {
+                    let last = subscription.last(partition).await;
+                    last.map_err(|it| client.refused(&topic, &it))?
+                }
                 _ => end,
             };
             subscription.rewind(partition, start);
@@ -187,6 +190,10 @@ impl StreamConsumer {
             if prefetch.credit() == 0 {
                 self.subscription.rewind(read.partition, record.offset);
                 break;
+            }
+            // An offset that was beyond the end when the consumer asked for it.
+            if matches!(self.arguments.start, StreamStart::At(first) if record.offset < first) {
+                continue;
             }
             let mut message = outlet.decode(record.message, None)?;
             let mut properties = Properties::decode(message.content.properties.clone())?;
