@@ -22,9 +22,9 @@ def connect(host: str = "/") -> Channel:
     return channel
 
 
-def get(path: str, status: int = 200, method: str = "GET") -> Any:
+def get(path: str, status: int = 200, method: str = "GET", sent: str | None = None) -> Any:
     connection = HTTPConnection("127.0.0.1", HTTP)
-    connection.request(method, f"/api/{path}?disable_stats=true")
+    connection.request(method, f"/api/{path}?disable_stats=true", sent)
     reply = connection.getresponse()
     body = json.loads(reply.read() or "null")
     assert reply.status == status, (path, body)
@@ -47,6 +47,16 @@ def hosts_of_similar_names_stay_apart() -> None:
     get("vhosts/new_host", 204, "PUT")
     # Stored queues depend on this value.
     assert get("vhosts/my_app")["namespace"] == "my-app-3fe582255b84"
+
+
+@case
+def a_policy_is_listed_with_the_host_that_it_was_put_at() -> None:
+    hosts = ["/", "default", "/team", "Team_A"]
+    for number, host in enumerate(hosts):
+        policy = json.dumps({"pattern": "^none$", "definition": {"max-length": 1}})
+        get(f"policies/{quote(host, safe='')}/p{number}", 201, "PUT", policy)
+    listed = sorted(get("policies"), key=lambda it: it["name"])
+    assert [it["vhost"] for it in listed] == hosts
 
 
 @case

@@ -107,7 +107,8 @@ impl Call<'_> {
         let object = match *path {
             ["whoami"] => json!({"name": self.user, "tags": []}),
             ["health", "checks", ref check @ ..] => health::check(self, check).await?,
-            ["aliveness-test", _] | ["healthchecks", "node"] => health::aliveness(self).await?,
+            ["aliveness-test", _] => health::aliveness(self, "alarms").await?,
+            ["healthchecks", "node"] => health::aliveness(self, "local-alarms").await?,
             ["feature-flags"] => return Ok(health::feature_flags()),
             ["vhosts", host] => self
                 .namespace(host)
@@ -205,7 +206,8 @@ fn has_no_settings(head: &Parts) -> bool {
 
 fn not_served() -> HttpFault {
     HttpFault::not_found(
-        "below /api, Millrace serves overview, whoami, health/checks, feature-flags, vhosts, \
-         queues, exchanges, bindings and connections",
+        "below /api, Millrace serves overview, whoami, health/checks, aliveness-test, \
+         feature-flags, vhosts, queues, exchanges, bindings, policies, operator-policies and \
+         connections",
     )
 }

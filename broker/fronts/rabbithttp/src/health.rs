@@ -43,10 +43,10 @@ pub(crate) async fn check(call: &Call<'_>, path: &[&str]) -> Result<Value, HttpF
     }
 }
 
-/// Passes if this node would take a message. None is sent.
-pub(crate) async fn aliveness(call: &Call<'_>) -> Result<Value, HttpFault> {
+/// Passes if this node is in service, and so does a check of `alarms`. No message is sent.
+pub(crate) async fn aliveness(call: &Call<'_>, alarms: &str) -> Result<Value, HttpFault> {
     in_service(call).await?;
-    check(call, &["local-alarms"]).await
+    check(call, &[alarms]).await
 }
 
 /// The flags of features that clients ask for before they use them.

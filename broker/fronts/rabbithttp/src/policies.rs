@@ -57,7 +57,11 @@ pub(crate) async fn get(call: &Call<'_>, kind: &str, rest: &[&str]) -> Result<Va
         };
         let (namespace, name) = (policy.namespace.clone(), String::new());
         let mut object = as_put(policy, settings.as_ref()?);
-        object["vhost"] = json!(call.host(host, &Address::Queue { namespace, name }));
+        // Several hosts can lead to a namespace, and a hash does not tell its host.
+        let is_current = |it: &&str| call.namespace(it).is_ok_and(|it| it == policy.namespace);
+        let host = host.or(object["vhost"].as_str().filter(is_current));
+        let host = call.host(host, &Address::Queue { namespace, name });
+        object["vhost"] = json!(host);
         object["name"] = json!(policy.name);
         object["pattern"] = json!(policy.pattern);
         object["priority"] = json!(policy.priority);
@@ -85,7 +89,7 @@ pub(crate) async fn put(
         return Err(HttpFault::bad(text));
     };
     let parsed = serde_json::from_slice(&body.to_bytes()).map_err(|it| format!("no JSON: {it}"));
-    let policy = parsed.and_then(|it: Value| parse(&it, namespace, name));
+    let policy = parsed.and_then(|it: Value| parse(&it, host, namespace, name));
     let policy =
         policy.map_err(|why| HttpFault::bad(format!("policy {name:?} is not applied: {why}")))?;
     let request = v1::PutPolicyRequest {
@@ -141,7 +145,12 @@ fn unknown() -> HttpFault {
     HttpFault::not_found("there is no such policy")
 }
 
-fn parse(body: &Value, namespace: String, name: &str) -> Result<v1::QueuePolicy, String> {
+fn parse(
+    body: &Value,
+    host: &str,
+    namespace: String,
+    name: &str,
+) -> Result<v1::QueuePolicy, String> {
     let definition = body["definition"]
         .as_object()
         .ok_or("definition must be an object")?;
@@ -149,6 +158,7 @@ fn parse(body: &Value, namespace: String, name: &str) -> Result<v1::QueuePolicy,
     let target = queues_meant(apply_to, definition)?;
     let priority = body.get("priority").map_or(Some(0), Value::as_i64);
     let priority = priority.and_then(|it| i32::try_from(it).ok());
+    let sent = json!({"apply-to": apply_to, "definition": definition, "vhost": host});
     Ok(v1::QueuePolicy {
         defaults: Some(settings(definition, &namespace)?),
         namespace,
@@ -159,7 +169,7 @@ fn parse(body: &Value, namespace: String, name: &str) -> Result<v1::QueuePolicy,
             .to_owned(),
         priority: priority.ok_or("priority must be an integer of 32 bits")?,
         apply_to: target.into(),
-        client_data: json!({"apply-to": apply_to, "definition": definition}).to_string(),
+        client_data: sent.to_string(),
         ..v1::QueuePolicy::default()
     })
 }

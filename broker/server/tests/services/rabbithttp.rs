@@ -104,6 +104,7 @@ async fn a_wrong_request_gets_its_reason() {
         ("GET /api/queues/a%0Ab", 404, "virtual host"),
         ("GET /api/queues/test/%0A", 404, "this name"),
         ("GET /api/nodes", 404, "serves overview"),
+        ("GET /api/nodes", 404, "policies"),
         ("PUT /api/queues/test/new", 405, "over AMQP"),
     ] {
         let (status, body) = ask(&node, request, "").await;
