@@ -9,6 +9,7 @@
 mod defaults;
 mod limits;
 mod metadata;
+mod names;
 mod references;
 mod report;
 mod rules;
@@ -91,6 +92,7 @@ impl Checker {
             }
         }
         report.errors.extend(limits::exceeded(&accepted));
+        report.errors.extend(names::taken(&accepted));
         report.text_warnings = text::warnings(&accepted);
         report.warnings = report.text_warnings.clone();
         report.warnings.extend(references::warnings(&accepted));

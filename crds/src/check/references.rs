@@ -16,7 +16,7 @@ const CIRCLE_MAX: usize = 32;
 /// Longest chain of dead-letter queues that brokers follow, including the implicit one at its end.
 const CHAIN_MAX: usize = 16;
 /// The exchanges that every namespace has without a resource.
-const BUILT_IN: [&str; 5] = [
+pub(super) const BUILT_IN: [&str; 5] = [
     "amq.direct",
     "amq.fanout",
     "amq.topic",
