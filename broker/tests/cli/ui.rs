@@ -10,6 +10,22 @@ use crate::node::{Node, TOPOLOGY, eventually, millrace};
 
 const ACCESS: &str = "users: [{name: ann, token: planted-ann}]\nmanagers: [ann]\n";
 
+/// Forms that are refused before any change is tried, each with its audit line.
+const REFUSED: [(&str, &str); 11] = [
+    ("pause?address=queue/default/q", "pause queue/default/q BAD_REQUEST"),
+    ("purge?address=queue/default/q", "purge queue/default/q BAD_REQUEST"),
+    ("publish?address=queue/default/q", "publish queue/default/q BAD_REQUEST"),
+    ("send-back?address=queue/default/q", "send_back queue/default/q BAD_REQUEST"),
+    ("bind?address=queue/default/q", "bind queue/default/q BAD_REQUEST"),
+    ("delete?address=queue/default/no", "delete queue/default/no NOT_FOUND"),
+    ("unbind?address=queue/default/no", "unbind queue/default/no NOT_FOUND"),
+    ("reset?ns=default&group=g", "reset group/default/g BAD_REQUEST"),
+    ("close", "close connection/ BAD_REQUEST"),
+    ("create?kind=exchange", "create topic// BAD_REQUEST"),
+    // The cluster refuses this one, and it gets no second line.
+    ("close?id=7", "close connection/7 FORBIDDEN"),
+];
+
 /// Sends a request to the page at `HOST:PORT`, and returns the whole reply.
 fn ask(address: &str, request: &str, cookie: &str, form: &str) -> String {
     let mut socket = TcpStream::connect(address).unwrap();
@@ -64,6 +80,9 @@ fn the_browser_gets_a_link_that_logs_it_in_and_its_actions_are_audited() {
         );
         reply.starts_with("HTTP/1.1 303")
     });
+    for (form, _) in REFUSED {
+        ask(address, &format!("POST /{form}"), cookie, "");
+    }
     ask(address, "POST /logout", cookie, "");
     eventually("the audit log has the logout", || {
         node.disk.last_audit_log().contains("\"logout\"")
@@ -72,11 +91,15 @@ fn the_browser_gets_a_link_that_logs_it_in_and_its_actions_are_audited() {
     let lines = audit
         .lines()
         .filter_map(|it| serde_json::from_str::<Value>(it).ok());
-    let lines = lines.filter(|line| line["message"] == "page" && line["outcome"] == "done");
-    let done: Vec<String> = lines
-        .map(|line| format!("{} {}", line["principal"], line["action"]).replace('"', ""))
-        .collect();
-    assert_eq!(done, ["ann login", "ann pause", "ann logout"], "{audit}");
+    let lines = lines.filter(|line| line["message"] == "page" && line["principal"] == "ann");
+    let (done, refused): (Vec<_>, Vec<_>) = lines.partition(|line| line["outcome"] == "done");
+    let done = Vec::from_iter(done.iter().map(|line| line["action"].clone()));
+    assert_eq!(done, ["login", "pause", "logout"], "{audit}");
+    let text = |it: &Value| format!("{} {} {}", it["action"], it["object"], it["outcome"]);
+    let refused = Vec::from_iter(refused.iter().map(|it| text(it).replace('"', "")));
+    // The pause may have been refused while the broker started.
+    let refused = &refused[refused.len().saturating_sub(REFUSED.len())..];
+    assert_eq!(refused, REFUSED.map(|it| it.1), "{audit}");
     let logs = audit + &node.broker().log();
     for secret in [
         "planted",

@@ -165,7 +165,7 @@ impl AuthLayer {
         session: &BrowserSession,
     ) -> Result<String, Refusal> {
         let caller = self.verified(client, session).await?;
-        self.note_page_action(&caller, "login", &session.id, None);
+        self.note_page_action(&caller, "login", &session.id, "done");
         self.seal_cookie(session)
     }
 
@@ -222,19 +222,19 @@ impl AuthLayer {
         let mut session = self.opened_cookie(caller, cookie).await?;
         let renewed = self.kept_session(&session).map_or(0, |it| it.until);
         session.until = session.until.max(renewed);
-        self.note_page_action(caller, "logout", &session.id, None);
+        self.note_page_action(caller, "logout", &session.id, "done");
         self.spread_logout(session).await;
         Ok(())
     }
 
     /// Writes the audit line of something that a visitor of the web page has done, in every access
-    /// mode. `refusal` is `None` if it has succeeded.
+    /// mode. `outcome` is `done`, or the reason why it has failed.
     pub fn note_page_action(
         &self,
         caller: &Caller,
         action: &str,
         object: &str,
-        refusal: Option<&Refusal>,
+        outcome: &str,
     ) {
         tracing::info!(
             target: "audit",
@@ -244,7 +244,7 @@ impl AuthLayer {
             client = caller.source().address.map(tracing::field::display),
             action,
             object,
-            outcome = refusal.map_or("done", |it| it.code.reason()),
+            outcome,
             "page"
         );
     }

@@ -15,6 +15,8 @@ mod reset;
 mod send_back;
 pub(crate) mod unbind;
 
+use std::sync::atomic::Ordering;
+
 use hyper::StatusCode;
 use maud::{Markup, html};
 use millrace_cluster::{Description, GroupName, QueueFacts, SummaryKind};
@@ -30,6 +32,8 @@ use crate::visit::Visit;
 
 /// Characters of a name in the line above a heading.
 const NAME_CHARS_MAX: usize = 80;
+/// Characters of an unchecked name in an audit line.
+const AUDITED_CHARS_MAX: usize = 400;
 
 /// The actions that a visitor gets for one queue or topic.
 #[derive(Clone, Copy, Debug, Default)]
@@ -158,6 +162,43 @@ impl Action {
         };
         done.unwrap_or_else(|fault| fault.reply(Some(visit)))
     }
+
+    /// Writes the audit line of a form that was refused before its call to the cluster. The object
+    /// is what the request names, and the outcome is the name of the HTTP status.
+    pub(crate) fn audit_refusal(self, visit: &Visit<'_>, form: &Query, status: StatusCode) {
+        let is_refused = status.is_client_error() || status.is_server_error();
+        if !is_refused || visit.is_audited.load(Ordering::Relaxed) {
+            return;
+        }
+        let action = match self {
+            Self::Pause if form.get("resume").is_some() => "resume",
+            Self::Pause => "pause",
+            Self::Publish => "publish",
+            Self::Purge => "purge",
+            Self::Reset => "reset",
+            Self::SendBack if visit.query.get("task").is_some() => "stop_send_back",
+            Self::SendBack => "send_back",
+            Self::Bind => "bind",
+            Self::Close => "close",
+            Self::Create => "create",
+            Self::Delete => "delete",
+            Self::Unbind => "unbind",
+        };
+        let named = |field| visit.query.text(field);
+        let parts = match self {
+            Self::Reset => vec!["group", named("ns"), named("group")],
+            Self::Close => vec!["connection", named("id")],
+            Self::Create if named("kind") == "queue" => {
+                vec!["queue", form.text("ns"), form.text("name")]
+            }
+            Self::Create => vec!["topic", form.text("ns"), form.text("name")],
+            _ => vec![named("address")],
+        };
+        let object = format!("{:.AUDITED_CHARS_MAX$}", parts.join("/"));
+        let outcome = status.canonical_reason().unwrap_or("refused");
+        let outcome = outcome.to_ascii_uppercase().replace(' ', "_");
+        (visit.cluster).note_page_action(&visit.caller, action, &object, &outcome);
+    }
 }
 
 impl Target {
@@ -219,8 +260,10 @@ impl Target {
         action: &str,
         result: Result<T, Refusal>,
     ) -> Result<T, Fault> {
-        let (cluster, refusal) = (visit.cluster, result.as_ref().err());
-        cluster.note_page_action(&visit.caller, action, &self.name, refusal);
+        let refusal = result.as_ref().err();
+        let outcome = refusal.map_or("done", |it| it.code.reason());
+        (visit.cluster).note_page_action(&visit.caller, action, &self.name, outcome);
+        visit.is_audited.store(true, Ordering::Relaxed);
         result.map_err(|mut refusal| {
             if refusal.applied != Applied::No {
                 let advice = ". It may have taken effect all the same: look before you retry.";

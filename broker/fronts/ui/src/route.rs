@@ -3,6 +3,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -107,7 +108,13 @@ async fn run(
             login::log_out(browser, head, &visitor, extra).await
         }
         None if name == "logout" => Ok(login::logout_form(&visitor, &visit(site, &visitor, query))),
-        Some(_) if !visitor.may_act => Ok(read_only().reply(Some(&visit(site, &visitor, query)))),
+        Some(action) if !visitor.may_act => {
+            let (visit, fault) = (visit(site, &visitor, query), read_only());
+            if is_post {
+                action.audit_refusal(&visit, &Query::default(), fault.status);
+            }
+            Ok(fault.reply(Some(&visit)))
+        }
         Some(action) if is_post => act(browser, action, visitor, query, body).await,
         _ => {
             let _turn = site.turns.of_page().await?;
@@ -131,14 +138,22 @@ async fn act(
     query: Query,
     body: Incoming,
 ) -> Result<Reply, Fault> {
-    let (form, memory) = body::form(&browser.link, body).await?;
+    let read = body::form(&browser.link, body).await;
+    let (form, memory) = read.inspect_err(|fault| {
+        let visit = visit(&browser.site, &visitor, query.clone());
+        action.audit_refusal(&visit, &Query::default(), fault.status);
+    })?;
     let (site, (sender, done)) = (Arc::clone(&browser.site), oneshot::channel());
     visitor.caller = visitor.caller.awaiting_leader(LEADER_WAIT);
     let task = async move {
-        let reply = match site.turns.of_action().await {
-            Ok(_turn) => Ok(action.run(&visit(&site, &visitor, query), &form).await),
+        let turn = site.turns.of_action().await;
+        let visit = visit(&site, &visitor, query);
+        let reply = match turn {
+            Ok(_turn) => Ok(action.run(&visit, &form).await),
             Err(busy) => Err(busy),
         };
+        let status = reply.as_ref().map_or_else(|it| it.status, |it| it.status);
+        action.audit_refusal(&visit, &form, status);
         drop((sender.send(reply), memory));
         Ok::<(), Infallible>(())
     };
@@ -159,6 +174,7 @@ fn visit<'a>(site: &'a Site, visitor: &Visitor, query: Query) -> Visit<'a> {
         user: principal.map(|it| it.user().to_owned()),
         shows_payloads: visitor.may_act && !site.settings.page.hides_payloads,
         may_act: visitor.may_act,
+        is_audited: AtomicBool::new(false),
     }
 }
 

@@ -1,5 +1,7 @@
 //! One request for a page, after the guards have passed it.
 
+use std::sync::atomic::AtomicBool;
+
 use millrace_cluster::{Caller, Cluster};
 
 use crate::query::Query;
@@ -18,4 +20,6 @@ pub(crate) struct Visit<'a> {
     pub(crate) shows_payloads: bool,
     /// False if the listener only reads.
     pub(crate) may_act: bool,
+    /// True once an action has written an audit line.
+    pub(crate) is_audited: AtomicBool,
 }
