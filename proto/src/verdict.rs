@@ -1,5 +1,6 @@
 //! Names, words and severities of verdicts, which are the same wherever a verdict is shown.
 
+use crate::v1::OverviewResponse;
 use crate::v1::verdict::{Kind, Severity};
 
 impl Kind {
@@ -89,6 +90,20 @@ impl Kind {
             | Self::NobodyConsumes
             | Self::ConsumersStuck => Severity::Bad,
         }
+    }
+}
+
+impl OverviewResponse {
+    /// The evidence for dead letters that were deleted with their queue, if there are any.
+    #[must_use]
+    pub fn deletion_evidence(&self) -> Option<String> {
+        let (letters, queues) = (self.deleted_dead_letters, self.deleted_queues.join(", "));
+        (letters > 0).then(|| {
+            format!(
+                "Dead letters that had not reached their target when their queue was deleted: \
+                 {letters}. The brokers' logs say what held them up. Queues: {queues}."
+            )
+        })
     }
 }
 

@@ -12,14 +12,38 @@ const ACCESS: &str = "users: [{name: ann, token: planted-ann}]\nmanagers: [ann]\
 
 /// Forms that are refused before any change is tried, each with its audit line.
 const REFUSED: [(&str, &str); 11] = [
-    ("pause?address=queue/default/q", "pause queue/default/q BAD_REQUEST"),
-    ("purge?address=queue/default/q", "purge queue/default/q BAD_REQUEST"),
-    ("publish?address=queue/default/q", "publish queue/default/q BAD_REQUEST"),
-    ("send-back?address=queue/default/q", "send_back queue/default/q BAD_REQUEST"),
-    ("bind?address=queue/default/q", "bind queue/default/q BAD_REQUEST"),
-    ("delete?address=queue/default/no", "delete queue/default/no NOT_FOUND"),
-    ("unbind?address=queue/default/no", "unbind queue/default/no NOT_FOUND"),
-    ("reset?ns=default&group=g", "reset group/default/g BAD_REQUEST"),
+    (
+        "pause?address=queue/default/q",
+        "pause queue/default/q BAD_REQUEST",
+    ),
+    (
+        "purge?address=queue/default/q",
+        "purge queue/default/q BAD_REQUEST",
+    ),
+    (
+        "publish?address=queue/default/q",
+        "publish queue/default/q BAD_REQUEST",
+    ),
+    (
+        "send-back?address=queue/default/q",
+        "send_back queue/default/q BAD_REQUEST",
+    ),
+    (
+        "bind?address=queue/default/q",
+        "bind queue/default/q BAD_REQUEST",
+    ),
+    (
+        "delete?address=queue/default/no",
+        "delete queue/default/no NOT_FOUND",
+    ),
+    (
+        "unbind?address=queue/default/no",
+        "unbind queue/default/no NOT_FOUND",
+    ),
+    (
+        "reset?ns=default&group=g",
+        "reset group/default/g BAD_REQUEST",
+    ),
     ("close", "close connection/ BAD_REQUEST"),
     ("create?kind=exchange", "create topic// BAD_REQUEST"),
     // The cluster refuses this one, and it gets no second line.

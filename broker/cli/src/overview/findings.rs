@@ -144,6 +144,9 @@ fn of_cluster(overview: &OverviewResponse) -> Vec<Finding> {
         let runbook = "docs/runbooks.md#accessfileinvalid".into();
         add("AccessFileInvalid", runbook, text);
     }
+    if let Some(text) = overview.deletion_evidence() {
+        add("MessagesLost", "docs/runbooks.md#messageslost".into(), text);
+    }
     if overview.held {
         let runbook = "docs/runbooks.md#clusterheld".into();
         add("ClusterHeld", runbook, shown::HELD.into());
@@ -237,6 +240,11 @@ mod tests {
             ..well.clone()
         };
         assert_eq!(headline(invalid_access), "1 thing needs a look");
+        let deleted_letters = OverviewResponse {
+            deleted_dead_letters: 2,
+            ..well.clone()
+        };
+        assert_eq!(headline(deleted_letters), "1 thing needs a look");
         for (queue_count, expected) in [(0, "You see no queue"), (1, "All that you may browse")] {
             let limited = OverviewResponse {
                 filtered: true,

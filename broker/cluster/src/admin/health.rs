@@ -5,6 +5,7 @@
 //! or replicated: a new leader begins anew.
 
 mod course;
+mod deleted;
 mod evidence;
 mod flows;
 mod groups;
@@ -40,6 +41,7 @@ use tokio::sync::watch;
 use crate::admin::AdminLayer;
 use crate::base::system::{lock, wall_now};
 use crate::base::tasks::Kind;
+use deleted::DeletedLetters;
 pub use namespace::{WatchedNamespace, WatchedShard};
 pub use object::{ActivityDetail, WatchedName, WatchedObject};
 pub(crate) use observation::INFLOWS_MAX;
@@ -55,6 +57,7 @@ pub struct Watched {
     pub shards: BTreeMap<ShardId, WatchedShard>,
     /// What this node has routed, whichever shards it leads. Has only topics and totals.
     pub exchanges: WatchedShard,
+    deleted: DeletedLetters,
 }
 
 /// The queues that declare whether they have metrics of their own.
@@ -93,6 +96,11 @@ impl Watched {
         let parts = self.shards.values().chain([&self.exchanges]);
         let all = parts.flat_map(|part| &part.namespaces);
         all.map(|(name, namespace)| (name.as_str(), &**namespace))
+    }
+
+    /// The dead letters that this node has lately deleted with their queue, by queue.
+    pub fn deleted_letters(&self) -> impl Iterator<Item = (&Address, u64)> {
+        self.deleted.by_queue()
     }
 
     /// Memory for the last hour of all objects and namespaces.

@@ -229,13 +229,7 @@ impl AuthLayer {
 
     /// Writes the audit line of something that a visitor of the web page has done, in every access
     /// mode. `outcome` is `done`, or the reason why it has failed.
-    pub fn note_page_action(
-        &self,
-        caller: &Caller,
-        action: &str,
-        object: &str,
-        outcome: &str,
-    ) {
+    pub fn note_page_action(&self, caller: &Caller, action: &str, object: &str, outcome: &str) {
         tracing::info!(
             target: "audit",
             cluster = self.cluster_id(),

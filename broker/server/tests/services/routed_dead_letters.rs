@@ -10,8 +10,16 @@ use millrace_proto::v1::settlement::Outcome;
 use crate::access::using;
 use crate::delayed_exchanges::until;
 use crate::exchanges::{A, B, X, about, binding, bound, exchange, node};
+use crate::overview::overview;
 use crate::redrive::remove;
 use crate::support::*;
+
+const BROWSERS: &str = "
+users: [{name: ann, token: of-ann}, {name: bob, token: of-bob}]
+rights:
+- {users: [ann], verbs: [browse], queues: ['test/*']}
+- {users: [bob], verbs: [browse], queues: ['test/b']}
+";
 
 pub(crate) fn to_exchange(subject: Option<&str>) -> DeadLetter {
     DeadLetter {
@@ -205,9 +213,23 @@ async fn letters_that_cannot_leave_do_not_keep_a_queue_from_a_caller_with_a_shor
     .await;
     eventually("the letter is counted", || async {
         let (_, metrics) = node.get("/metrics").await;
+        let lost = r#"{namespace="test",name="a",cause="dead_letter_deleted"} 1"#;
         metrics.contains("millrace_deleted_dead_letters_total 1")
+            && metrics.contains(&format!("millrace_lost_messages{lost}"))
     })
     .await;
+
+    using(&node, BROWSERS);
+    let found = async |token: &str, namespace: &str| {
+        let all = overview(&node, token, namespace).await.unwrap();
+        (all.deleted_dead_letters, all.deleted_queues)
+    };
+    eventually("the letter is a finding", || async {
+        found("of-ann", "").await == (1, vec![A.to_owned()])
+    })
+    .await;
+    assert_eq!(found("of-ann", "other").await, (0, Vec::new()));
+    assert_eq!(found("of-bob", "").await, (0, Vec::new()));
 }
 
 /// Both users may do all with queues, but only Ann may publish to topics.

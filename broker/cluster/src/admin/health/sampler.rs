@@ -75,6 +75,8 @@ impl NodeSampler {
         let broker = cluster.broker();
         self.tidy(broker, now);
         cluster.note_syncs();
+        let deleted = broker.take_deleted_letters();
+        self.watched.deleted.add(deleted, &self.timing, now);
         if broker.feature_level() < RULES_LEVEL {
             return;
         }

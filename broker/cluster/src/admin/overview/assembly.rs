@@ -69,7 +69,12 @@ impl AdminLayer {
         let count = |nodes: usize| u32::try_from(nodes).unwrap_or(u32::MAX);
         let serving = vitals.0.values().flatten();
         let invalid = serving.filter(|it| it.has_invalid_access_file);
+        let mut deleted = vitals.deleted_letters();
+        deleted.retain(|queue, _| assembly.selected.covers(queue));
+        let first_deleted = deleted.keys().take(assembly.objects_max);
         Ok(v1::OverviewResponse {
+            deleted_dead_letters: deleted.values().sum(),
+            deleted_queues: first_deleted.map(ToString::to_string).collect(),
             invalid_access_files: count(invalid.count()),
             namespaces: namespaces.into_iter().take(NAMESPACES_MAX).collect(),
             brokers: count(vitals.0.len()),

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use millrace_access::Resource;
 use millrace_proto::v1;
-use millrace_types::{ErrorCode, NodeId, Refusal, ShardId};
+use millrace_types::{Address, ErrorCode, NodeId, Refusal, ShardId};
 use prost::Message;
 
 use super::reporters::Reporters;
@@ -34,6 +34,9 @@ pub(crate) struct NodeVitals {
     group_namespaces: Vec<String>,
     #[prost(bool, tag = "3")]
     pub(super) has_invalid_access_file: bool,
+    /// Dead letters that were deleted with their queue, by its address.
+    #[prost(btree_map = "string, uint64", tag = "4")]
+    deleted_letters: BTreeMap<String, u64>,
 }
 
 /// The vitals of all nodes; `None` for a node that does not answer.
@@ -44,6 +47,17 @@ impl ClusterVitals {
     pub(super) fn group_namespaces(&self) -> BTreeSet<String> {
         let nodes = self.0.values().flatten();
         nodes.flat_map(|it| it.group_namespaces.clone()).collect()
+    }
+
+    /// The queues that were deleted with dead letters, and the number of these.
+    pub(super) fn deleted_letters(&self) -> BTreeMap<Address, u64> {
+        let mut all = BTreeMap::<Address, u64>::new();
+        for (queue, letters) in self.0.values().flatten().flat_map(|it| &it.deleted_letters) {
+            if let Ok(queue) = queue.parse() {
+                *all.entry(queue).or_default() += letters;
+            }
+        }
+        all
     }
 }
 
@@ -73,8 +87,10 @@ impl Operation for ReportVitals {
         let namespaces = namespaces.filter(|(_, part)| !part.groups.is_empty());
         let namespaces: BTreeSet<&str> = namespaces.map(|(name, _)| name).collect();
         let namespaces = namespaces.into_iter().take(GROUP_NAMESPACES_MAX);
+        let deleted = watched.deleted_letters();
         Ok(NodeVitals {
             figures,
+            deleted_letters: deleted.map(|(it, count)| (it.to_string(), count)).collect(),
             has_invalid_access_file: cluster.access().is_file_invalid(),
             group_namespaces: namespaces.map(str::to_owned).collect(),
         })

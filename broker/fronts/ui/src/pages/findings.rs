@@ -62,6 +62,7 @@ impl Findings {
         let mut listed: Vec<Finding> = of_cluster(all).into_iter().collect();
         listed.extend(brokers.iter().filter_map(of_disk));
         listed.extend(of_access(all));
+        listed.extend(of_deleted_letters(all));
         listed.extend(all.links.iter().filter_map(of_link));
         listed.extend(all.topics.iter().filter_map(of_object));
         listed.extend(objects);
@@ -195,6 +196,17 @@ fn of_dead_letters(queue: &v1::Summary, cause: Option<String>) -> Option<Finding
     })
 }
 
+fn of_deleted_letters(all: &v1::OverviewResponse) -> Option<Finding> {
+    let letters = counted(all.deleted_dead_letters, "dead letter");
+    Some(Finding {
+        tone: Tone::Bad,
+        title: format!("Deleting queues has dropped {letters}"),
+        text: all.deletion_evidence()?,
+        href: Href::to("queues"),
+        link: "See the remaining queues",
+    })
+}
+
 fn of_link(link: &v1::LinkStatus) -> Option<Finding> {
     Some(Finding {
         tone: Tone::Bad,
@@ -320,6 +332,8 @@ mod tests {
             said(&all, ""),
             "One thing needs a look in what you may browse"
         );
+        all.deleted_dead_letters = 1;
+        assert!(said(&all, "").starts_with("Two things"));
     }
 
     #[test]

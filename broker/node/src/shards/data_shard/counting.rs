@@ -139,6 +139,7 @@ impl DataShard {
         );
         tracing::warn!(%address, letters, %cause, "dead letters are deleted with their queue");
         self.node.figures.deleted_dead_letters.add(letters);
+        (self.node.figures.deleted_letters).add(address.clone(), letters);
     }
 
     pub(super) fn count_settled(

@@ -31,6 +31,7 @@ pub(super) fn add(details: &mut Details, sources: Sources<'_>) {
     details.add(Series::new(&LEADERLESS, &[], leaderless));
 
     add_findings(details, sources);
+    add_deleted_letters(details, sources);
 
     let groups = troubled(sources, |namespace| &namespace.groups);
     let taken = details.fill(8, groups.iter().map(|group| verdict(group)));
@@ -68,6 +69,16 @@ fn add_findings(details: &mut Details, sources: Sources<'_>) {
     });
     let taken = details.fill(8, series);
     details.omit("losses", found.len(), taken);
+}
+
+/// The losses of queues that are gone.
+fn add_deleted_letters(details: &mut Details, sources: Sources<'_>) {
+    let all = || sources.sampled.watched.deleted_letters();
+    let series = all().map(|(queue, letters)| {
+        vec![Series::new(&LOST, &named(queue), letters).with("cause", "dead_letter_deleted")]
+    });
+    let taken = details.fill(16, series);
+    details.omit("deleted_queues", all().count(), taken);
 }
 
 /// A queue that is in no sample is idle. The verdicts of a shard without a sample are unknown.
