@@ -168,10 +168,10 @@ pub mod access_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Served on the control port, for the operator: rights that only Kubernetes' RBAC knows.
     #[derive(Debug, Clone)]
     pub struct AccessClient<T> {
@@ -200,13 +200,14 @@ pub mod access_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             AccessClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -248,27 +249,42 @@ pub mod access_client {
             &mut self,
             request: impl tonic::IntoRequest<super::DecideRequest>,
         ) -> std::result::Result<tonic::Response<super::DecideResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Access/Decide");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Access/Decide",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Access", "Decide"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Access", "Decide"));
             self.inner.unary(req, path, codec).await
         }
         /// Replaces all access keys of ServiceAccounts. The broker keeps them on its disk.
         pub async fn set_access_keys(
             &mut self,
             request: impl tonic::IntoRequest<super::SetAccessKeysRequest>,
-        ) -> std::result::Result<tonic::Response<super::SetAccessKeysResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::SetAccessKeysResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Access/SetAccessKeys");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Access/SetAccessKeys",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Access", "SetAccessKeys"));
@@ -279,13 +295,22 @@ pub mod access_client {
         pub async fn check_accounts(
             &mut self,
             request: impl tonic::IntoRequest<super::CheckAccountsRequest>,
-        ) -> std::result::Result<tonic::Response<super::CheckAccountsResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::CheckAccountsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Access/CheckAccounts");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Access/CheckAccounts",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Access", "CheckAccounts"));
@@ -296,13 +321,22 @@ pub mod access_client {
         pub async fn review_tokens(
             &mut self,
             request: impl tonic::IntoRequest<super::ReviewTokensRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReviewTokensResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ReviewTokensResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Access/ReviewTokens");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Access/ReviewTokens",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Access", "ReviewTokens"));
@@ -317,7 +351,7 @@ pub mod access_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with AccessServer.
@@ -334,19 +368,28 @@ pub mod access_server {
         async fn set_access_keys(
             &self,
             request: tonic::Request<super::SetAccessKeysRequest>,
-        ) -> std::result::Result<tonic::Response<super::SetAccessKeysResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::SetAccessKeysResponse>,
+            tonic::Status,
+        >;
         /// Tells the broker which ServiceAccounts still exist, and returns those that it wants to have
         /// checked next. Waits for up to `wait` while there are none.
         async fn check_accounts(
             &self,
             request: tonic::Request<super::CheckAccountsRequest>,
-        ) -> std::result::Result<tonic::Response<super::CheckAccountsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::CheckAccountsResponse>,
+            tonic::Status,
+        >;
         /// Gives the broker the API server's verdicts on tokens, and returns those for which it has no key.
         /// Waits for up to `wait` while there are none.
         async fn review_tokens(
             &self,
             request: tonic::Request<super::ReviewTokensRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReviewTokensResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ReviewTokensResponse>,
+            tonic::Status,
+        >;
     }
     /// Served on the control port, for the operator: rights that only Kubernetes' RBAC knows.
     #[derive(Debug)]
@@ -370,7 +413,10 @@ pub mod access_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -425,15 +471,21 @@ pub mod access_server {
                 "/millrace.v1.Access/Decide" => {
                     #[allow(non_camel_case_types)]
                     struct DecideSvc<T: Access>(pub Arc<T>);
-                    impl<T: Access> tonic::server::UnaryService<super::DecideRequest> for DecideSvc<T> {
+                    impl<T: Access> tonic::server::UnaryService<super::DecideRequest>
+                    for DecideSvc<T> {
                         type Response = super::DecideResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DecideRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Access>::decide(&inner, request).await };
+                            let fut = async move {
+                                <T as Access>::decide(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -462,9 +514,15 @@ pub mod access_server {
                 "/millrace.v1.Access/SetAccessKeys" => {
                     #[allow(non_camel_case_types)]
                     struct SetAccessKeysSvc<T: Access>(pub Arc<T>);
-                    impl<T: Access> tonic::server::UnaryService<super::SetAccessKeysRequest> for SetAccessKeysSvc<T> {
+                    impl<
+                        T: Access,
+                    > tonic::server::UnaryService<super::SetAccessKeysRequest>
+                    for SetAccessKeysSvc<T> {
                         type Response = super::SetAccessKeysResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SetAccessKeysRequest>,
@@ -501,16 +559,23 @@ pub mod access_server {
                 "/millrace.v1.Access/CheckAccounts" => {
                     #[allow(non_camel_case_types)]
                     struct CheckAccountsSvc<T: Access>(pub Arc<T>);
-                    impl<T: Access> tonic::server::UnaryService<super::CheckAccountsRequest> for CheckAccountsSvc<T> {
+                    impl<
+                        T: Access,
+                    > tonic::server::UnaryService<super::CheckAccountsRequest>
+                    for CheckAccountsSvc<T> {
                         type Response = super::CheckAccountsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CheckAccountsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Access>::check_accounts(&inner, request).await };
+                            let fut = async move {
+                                <T as Access>::check_accounts(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -539,16 +604,23 @@ pub mod access_server {
                 "/millrace.v1.Access/ReviewTokens" => {
                     #[allow(non_camel_case_types)]
                     struct ReviewTokensSvc<T: Access>(pub Arc<T>);
-                    impl<T: Access> tonic::server::UnaryService<super::ReviewTokensRequest> for ReviewTokensSvc<T> {
+                    impl<
+                        T: Access,
+                    > tonic::server::UnaryService<super::ReviewTokensRequest>
+                    for ReviewTokensSvc<T> {
                         type Response = super::ReviewTokensResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ReviewTokensRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Access>::review_tokens(&inner, request).await };
+                            let fut = async move {
+                                <T as Access>::review_tokens(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -574,19 +646,25 @@ pub mod access_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -626,7 +704,17 @@ pub struct Verdict {
 /// Nested message and enum types in `Verdict`.
 pub mod verdict {
     /// The first kind that fits is the verdict.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Kind {
         /// Not known, for example below feature level 4.
@@ -702,7 +790,17 @@ pub mod verdict {
             }
         }
     }
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Severity {
         Unspecified = 0,
@@ -986,8 +1084,10 @@ pub struct Error {
     pub retry_after: ::core::option::Option<::prost_types::Duration>,
     /// Details for programs: `address`, `limit`, `actual`, `field`.
     #[prost(map = "string, string", tag = "5")]
-    pub metadata:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub metadata: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// Whether an operation that returned an error has taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -1155,7 +1255,17 @@ pub struct LinkStatus {
 }
 /// Nested message and enum types in `LinkStatus`.
 pub mod link_status {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Stage {
         Unspecified = 0,
@@ -1210,7 +1320,17 @@ pub struct LinkedObject {
 }
 /// Nested message and enum types in `LinkedObject`.
 pub mod linked_object {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum State {
         Unspecified = 0,
@@ -1288,7 +1408,17 @@ pub struct PromoteLinkRequest {
 }
 /// Nested message and enum types in `PromoteLinkRequest`.
 pub mod promote_link_request {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Mode {
         Unspecified = 0,
@@ -1357,7 +1487,10 @@ pub struct LinkCredentials {
     pub name: ::prost::alloc::string::String,
     /// By the names `token`, `ca.crt`, `tls.crt` and `tls.key`. Files that are left out are removed.
     #[prost(map = "string, bytes", tag = "2")]
-    pub files: ::std::collections::HashMap<::prost::alloc::string::String, ::prost::bytes::Bytes>,
+    pub files: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::bytes::Bytes,
+    >,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetLinkCredentialsResponse {}
@@ -1375,7 +1508,17 @@ pub struct LinkRole {
 }
 /// Nested message and enum types in `LinkRole`.
 pub mod link_role {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Kind {
         Unspecified = 0,
@@ -1420,10 +1563,10 @@ pub mod links_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Links, by which this cluster copies queues and topics of another one. Served on the control port
     /// of every broker. Each call can be repeated. Needs feature level 5.
     #[derive(Debug, Clone)]
@@ -1453,13 +1596,14 @@ pub mod links_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             LinksClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -1501,46 +1645,62 @@ pub mod links_client {
             &mut self,
             request: impl tonic::IntoRequest<super::CreateLinkRequest>,
         ) -> std::result::Result<tonic::Response<super::LinkStatus>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/millrace.v1.Links/Create");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Links", "Create"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Links", "Create"));
             self.inner.unary(req, path, codec).await
         }
         /// Any broker answers for the whole cluster, without asking the source.
         pub async fn status(
             &mut self,
             request: impl tonic::IntoRequest<super::LinkStatusRequest>,
-        ) -> std::result::Result<tonic::Response<super::LinkStatusResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::LinkStatusResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/millrace.v1.Links/Status");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Links", "Status"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Links", "Status"));
             self.inner.unary(req, path, codec).await
         }
         /// Ends the copying. Deletes no queue, topic or message.
         pub async fn delete(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteLinkRequest>,
-        ) -> std::result::Result<tonic::Response<super::DeleteLinkResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteLinkResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/millrace.v1.Links/Delete");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Links", "Delete"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Links", "Delete"));
             self.inner.unary(req, path, codec).await
         }
         /// Begins or cancels a promotion, and returns while it runs.
@@ -1548,14 +1708,20 @@ pub mod links_client {
             &mut self,
             request: impl tonic::IntoRequest<super::PromoteLinkRequest>,
         ) -> std::result::Result<tonic::Response<super::LinkStatus>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Links/Promote");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Links/Promote",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Links", "Promote"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Links", "Promote"));
             self.inner.unary(req, path, codec).await
         }
         /// Gives up the local messages of the objects that cannot follow their source.
@@ -1563,14 +1729,20 @@ pub mod links_client {
             &mut self,
             request: impl tonic::IntoRequest<super::DiscardLinkRequest>,
         ) -> std::result::Result<tonic::Response<super::LinkStatus>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Links/Discard");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Links/Discard",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Links", "Discard"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Links", "Discard"));
             self.inner.unary(req, path, codec).await
         }
         /// At a source: lets objects serve again that a planned promotion has stopped. Only for a
@@ -1578,28 +1750,46 @@ pub mod links_client {
         pub async fn reclaim(
             &mut self,
             request: impl tonic::IntoRequest<super::ReclaimRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReclaimResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ReclaimResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Links/Reclaim");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Links/Reclaim",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Links", "Reclaim"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Links", "Reclaim"));
             self.inner.unary(req, path, codec).await
         }
         /// Replaces a link's credential files on the broker that is called.
         pub async fn set_credentials(
             &mut self,
             request: impl tonic::IntoRequest<super::LinkCredentials>,
-        ) -> std::result::Result<tonic::Response<super::SetLinkCredentialsResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::SetLinkCredentialsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Links/SetCredentials");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Links/SetCredentials",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Links", "SetCredentials"));
@@ -1614,7 +1804,7 @@ pub mod links_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LinksServer.
@@ -1631,12 +1821,18 @@ pub mod links_server {
         async fn status(
             &self,
             request: tonic::Request<super::LinkStatusRequest>,
-        ) -> std::result::Result<tonic::Response<super::LinkStatusResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::LinkStatusResponse>,
+            tonic::Status,
+        >;
         /// Ends the copying. Deletes no queue, topic or message.
         async fn delete(
             &self,
             request: tonic::Request<super::DeleteLinkRequest>,
-        ) -> std::result::Result<tonic::Response<super::DeleteLinkResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteLinkResponse>,
+            tonic::Status,
+        >;
         /// Begins or cancels a promotion, and returns while it runs.
         async fn promote(
             &self,
@@ -1657,7 +1853,10 @@ pub mod links_server {
         async fn set_credentials(
             &self,
             request: tonic::Request<super::LinkCredentials>,
-        ) -> std::result::Result<tonic::Response<super::SetLinkCredentialsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::SetLinkCredentialsResponse>,
+            tonic::Status,
+        >;
     }
     /// Links, by which this cluster copies queues and topics of another one. Served on the control port
     /// of every broker. Each call can be repeated. Needs feature level 5.
@@ -1682,7 +1881,10 @@ pub mod links_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -1737,15 +1939,21 @@ pub mod links_server {
                 "/millrace.v1.Links/Create" => {
                     #[allow(non_camel_case_types)]
                     struct CreateSvc<T: Links>(pub Arc<T>);
-                    impl<T: Links> tonic::server::UnaryService<super::CreateLinkRequest> for CreateSvc<T> {
+                    impl<T: Links> tonic::server::UnaryService<super::CreateLinkRequest>
+                    for CreateSvc<T> {
                         type Response = super::LinkStatus;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CreateLinkRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Links>::create(&inner, request).await };
+                            let fut = async move {
+                                <T as Links>::create(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1774,15 +1982,21 @@ pub mod links_server {
                 "/millrace.v1.Links/Status" => {
                     #[allow(non_camel_case_types)]
                     struct StatusSvc<T: Links>(pub Arc<T>);
-                    impl<T: Links> tonic::server::UnaryService<super::LinkStatusRequest> for StatusSvc<T> {
+                    impl<T: Links> tonic::server::UnaryService<super::LinkStatusRequest>
+                    for StatusSvc<T> {
                         type Response = super::LinkStatusResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::LinkStatusRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Links>::status(&inner, request).await };
+                            let fut = async move {
+                                <T as Links>::status(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1811,15 +2025,21 @@ pub mod links_server {
                 "/millrace.v1.Links/Delete" => {
                     #[allow(non_camel_case_types)]
                     struct DeleteSvc<T: Links>(pub Arc<T>);
-                    impl<T: Links> tonic::server::UnaryService<super::DeleteLinkRequest> for DeleteSvc<T> {
+                    impl<T: Links> tonic::server::UnaryService<super::DeleteLinkRequest>
+                    for DeleteSvc<T> {
                         type Response = super::DeleteLinkResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DeleteLinkRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Links>::delete(&inner, request).await };
+                            let fut = async move {
+                                <T as Links>::delete(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1848,15 +2068,21 @@ pub mod links_server {
                 "/millrace.v1.Links/Promote" => {
                     #[allow(non_camel_case_types)]
                     struct PromoteSvc<T: Links>(pub Arc<T>);
-                    impl<T: Links> tonic::server::UnaryService<super::PromoteLinkRequest> for PromoteSvc<T> {
+                    impl<T: Links> tonic::server::UnaryService<super::PromoteLinkRequest>
+                    for PromoteSvc<T> {
                         type Response = super::LinkStatus;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::PromoteLinkRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Links>::promote(&inner, request).await };
+                            let fut = async move {
+                                <T as Links>::promote(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1885,15 +2111,21 @@ pub mod links_server {
                 "/millrace.v1.Links/Discard" => {
                     #[allow(non_camel_case_types)]
                     struct DiscardSvc<T: Links>(pub Arc<T>);
-                    impl<T: Links> tonic::server::UnaryService<super::DiscardLinkRequest> for DiscardSvc<T> {
+                    impl<T: Links> tonic::server::UnaryService<super::DiscardLinkRequest>
+                    for DiscardSvc<T> {
                         type Response = super::LinkStatus;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DiscardLinkRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Links>::discard(&inner, request).await };
+                            let fut = async move {
+                                <T as Links>::discard(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1922,15 +2154,21 @@ pub mod links_server {
                 "/millrace.v1.Links/Reclaim" => {
                     #[allow(non_camel_case_types)]
                     struct ReclaimSvc<T: Links>(pub Arc<T>);
-                    impl<T: Links> tonic::server::UnaryService<super::ReclaimRequest> for ReclaimSvc<T> {
+                    impl<T: Links> tonic::server::UnaryService<super::ReclaimRequest>
+                    for ReclaimSvc<T> {
                         type Response = super::ReclaimResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ReclaimRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Links>::reclaim(&inner, request).await };
+                            let fut = async move {
+                                <T as Links>::reclaim(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1959,16 +2197,21 @@ pub mod links_server {
                 "/millrace.v1.Links/SetCredentials" => {
                     #[allow(non_camel_case_types)]
                     struct SetCredentialsSvc<T: Links>(pub Arc<T>);
-                    impl<T: Links> tonic::server::UnaryService<super::LinkCredentials> for SetCredentialsSvc<T> {
+                    impl<T: Links> tonic::server::UnaryService<super::LinkCredentials>
+                    for SetCredentialsSvc<T> {
                         type Response = super::SetLinkCredentialsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::LinkCredentials>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Links>::set_credentials(&inner, request).await };
+                            let fut = async move {
+                                <T as Links>::set_credentials(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1994,19 +2237,25 @@ pub mod links_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -2035,10 +2284,10 @@ pub mod link_source_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// What the brokers of another cluster call to copy queues and topics of this one. Served on the
     /// client port of every broker. Reading needs the right `browse`, and a planned promotion `manage`.
     #[derive(Debug, Clone)]
@@ -2068,13 +2317,14 @@ pub mod link_source_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             LinkSourceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -2114,11 +2364,18 @@ pub mod link_source_client {
             &mut self,
             request: impl tonic::IntoRequest<super::LinkFrame>,
         ) -> std::result::Result<tonic::Response<super::LinkFrame>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.LinkSource/Exchange");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.LinkSource/Exchange",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.LinkSource", "Exchange"));
@@ -2132,11 +2389,18 @@ pub mod link_source_client {
             tonic::Response<tonic::codec::Streaming<super::LinkFrame>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.LinkSource/Pull");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.LinkSource/Pull",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.LinkSource", "Pull"));
@@ -2151,7 +2415,7 @@ pub mod link_source_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LinkSourceServer.
@@ -2165,7 +2429,8 @@ pub mod link_source_server {
         /// Server streaming response type for the Pull method.
         type PullStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::LinkFrame, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// The messages of some logs of one shard, as far ahead as flow control allows.
         async fn pull(
@@ -2196,7 +2461,10 @@ pub mod link_source_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -2251,16 +2519,21 @@ pub mod link_source_server {
                 "/millrace.v1.LinkSource/Exchange" => {
                     #[allow(non_camel_case_types)]
                     struct ExchangeSvc<T: LinkSource>(pub Arc<T>);
-                    impl<T: LinkSource> tonic::server::UnaryService<super::LinkFrame> for ExchangeSvc<T> {
+                    impl<T: LinkSource> tonic::server::UnaryService<super::LinkFrame>
+                    for ExchangeSvc<T> {
                         type Response = super::LinkFrame;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::LinkFrame>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as LinkSource>::exchange(&inner, request).await };
+                            let fut = async move {
+                                <T as LinkSource>::exchange(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2289,17 +2562,24 @@ pub mod link_source_server {
                 "/millrace.v1.LinkSource/Pull" => {
                     #[allow(non_camel_case_types)]
                     struct PullSvc<T: LinkSource>(pub Arc<T>);
-                    impl<T: LinkSource> tonic::server::ServerStreamingService<super::LinkFrame> for PullSvc<T> {
+                    impl<
+                        T: LinkSource,
+                    > tonic::server::ServerStreamingService<super::LinkFrame>
+                    for PullSvc<T> {
                         type Response = super::LinkFrame;
                         type ResponseStream = T::PullStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::LinkFrame>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as LinkSource>::pull(&inner, request).await };
+                            let fut = async move {
+                                <T as LinkSource>::pull(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2325,19 +2605,25 @@ pub mod link_source_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -2536,7 +2822,17 @@ pub struct Death {
 }
 /// Nested message and enum types in `Death`.
 pub mod death {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Reason {
         Unspecified = 0,
@@ -2631,7 +2927,17 @@ pub struct RecordBatch {
 }
 /// Nested message and enum types in `RecordBatch`.
 pub mod record_batch {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Codec {
         /// `records` is not compressed.
@@ -2905,7 +3211,17 @@ pub struct QueueRules {
 /// Nested message and enum types in `QueueRules`.
 pub mod queue_rules {
     /// What happens to a publish when the queue is full.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Overflow {
         /// It is refused.
@@ -2938,7 +3254,17 @@ pub mod queue_rules {
         }
     }
     /// Which messages have to wait for each other.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Ordering {
         None = 0,
@@ -3003,7 +3329,17 @@ pub struct Binding {
 }
 /// Nested message and enum types in `Binding`.
 pub mod binding {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Start {
         /// With the earliest message that the topic still keeps.
@@ -3034,7 +3370,17 @@ pub mod binding {
             }
         }
     }
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Match {
         Unspecified = 0,
@@ -3197,7 +3543,17 @@ pub struct Exchange {
 /// Nested message and enum types in `Exchange`.
 pub mod exchange {
     /// How the pattern of a binding is compared with the subject of a message.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Type {
         /// With wildcards.
@@ -3478,7 +3834,17 @@ pub struct QueuePolicy {
 }
 /// Nested message and enum types in `QueuePolicy`.
 pub mod queue_policy {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Target {
         Queues = 0,
@@ -3562,7 +3928,17 @@ pub struct SettingSource {
 }
 /// Nested message and enum types in `SettingSource`.
 pub mod setting_source {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Kind {
         Protocol = 0,
@@ -3667,10 +4043,10 @@ pub mod policies_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Settings for the queues that clients declare, by a pattern of names. Needs feature level 5. On the
     /// client port, the policies of resources and topology files cannot be changed. On the control port,
     /// the calls act for resources, and have no dry run.
@@ -3701,13 +4077,14 @@ pub mod policies_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             PoliciesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -3746,16 +4123,24 @@ pub mod policies_client {
         pub async fn list(
             &mut self,
             request: impl tonic::IntoRequest<super::ListPoliciesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListPoliciesResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListPoliciesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Policies/List");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Policies/List",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Policies", "List"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Policies", "List"));
             self.inner.unary(req, path, codec).await
         }
         /// Creates or replaces a policy. For the new and the old one, the caller needs `declare` on all
@@ -3765,14 +4150,18 @@ pub mod policies_client {
             &mut self,
             request: impl tonic::IntoRequest<super::PutPolicyRequest>,
         ) -> std::result::Result<tonic::Response<super::PolicyOutcome>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/millrace.v1.Policies/Put");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Policies", "Put"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Policies", "Put"));
             self.inner.unary(req, path, codec).await
         }
         /// Needs the same rights. A policy that does not exist is no error.
@@ -3780,11 +4169,18 @@ pub mod policies_client {
             &mut self,
             request: impl tonic::IntoRequest<super::DeletePolicyRequest>,
         ) -> std::result::Result<tonic::Response<super::PolicyOutcome>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Policies/Delete");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Policies/Delete",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Policies", "Delete"));
@@ -3799,7 +4195,7 @@ pub mod policies_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with PoliciesServer.
@@ -3809,7 +4205,10 @@ pub mod policies_server {
         async fn list(
             &self,
             request: tonic::Request<super::ListPoliciesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListPoliciesResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListPoliciesResponse>,
+            tonic::Status,
+        >;
         /// Creates or replaces a policy. For the new and the old one, the caller needs `declare` on all
         /// names that it can match; with `defaults` or `ceilings` also `consume`, and `publish` at the new
         /// target of dead letters. A dry run needs only `browse` on those names.
@@ -3847,7 +4246,10 @@ pub mod policies_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -3902,15 +4304,23 @@ pub mod policies_server {
                 "/millrace.v1.Policies/List" => {
                     #[allow(non_camel_case_types)]
                     struct ListSvc<T: Policies>(pub Arc<T>);
-                    impl<T: Policies> tonic::server::UnaryService<super::ListPoliciesRequest> for ListSvc<T> {
+                    impl<
+                        T: Policies,
+                    > tonic::server::UnaryService<super::ListPoliciesRequest>
+                    for ListSvc<T> {
                         type Response = super::ListPoliciesResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListPoliciesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Policies>::list(&inner, request).await };
+                            let fut = async move {
+                                <T as Policies>::list(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3939,15 +4349,23 @@ pub mod policies_server {
                 "/millrace.v1.Policies/Put" => {
                     #[allow(non_camel_case_types)]
                     struct PutSvc<T: Policies>(pub Arc<T>);
-                    impl<T: Policies> tonic::server::UnaryService<super::PutPolicyRequest> for PutSvc<T> {
+                    impl<
+                        T: Policies,
+                    > tonic::server::UnaryService<super::PutPolicyRequest>
+                    for PutSvc<T> {
                         type Response = super::PolicyOutcome;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::PutPolicyRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Policies>::put(&inner, request).await };
+                            let fut = async move {
+                                <T as Policies>::put(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -3976,15 +4394,23 @@ pub mod policies_server {
                 "/millrace.v1.Policies/Delete" => {
                     #[allow(non_camel_case_types)]
                     struct DeleteSvc<T: Policies>(pub Arc<T>);
-                    impl<T: Policies> tonic::server::UnaryService<super::DeletePolicyRequest> for DeleteSvc<T> {
+                    impl<
+                        T: Policies,
+                    > tonic::server::UnaryService<super::DeletePolicyRequest>
+                    for DeleteSvc<T> {
                         type Response = super::PolicyOutcome;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DeletePolicyRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Policies>::delete(&inner, request).await };
+                            let fut = async move {
+                                <T as Policies>::delete(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -4010,19 +4436,25 @@ pub mod policies_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -4375,7 +4807,17 @@ pub struct ListRequest {
 }
 /// Nested message and enum types in `ListRequest`.
 pub mod list_request {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Kind {
         Unspecified = 0,
@@ -4689,7 +5131,17 @@ pub struct Redrive {
 }
 /// Nested message and enum types in `Redrive`.
 pub mod redrive {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum State {
         Unspecified = 0,
@@ -4856,10 +5308,10 @@ pub mod admin_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Looks at queues and topics, and declares some for clients. What resources and topology files
     /// declare is changed on the control port.
     #[derive(Debug, Clone)]
@@ -4889,13 +5341,14 @@ pub mod admin_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             AdminClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -4934,25 +5387,39 @@ pub mod admin_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ListRequest>,
         ) -> std::result::Result<tonic::Response<super::ListResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/millrace.v1.Admin/List");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Admin", "List"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Admin", "List"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn describe(
             &mut self,
             request: impl tonic::IntoRequest<super::DescribeRequest>,
-        ) -> std::result::Result<tonic::Response<super::DescribeResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Admin/Describe");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Admin/Describe",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Admin", "Describe"));
@@ -4963,15 +5430,24 @@ pub mod admin_client {
         pub async fn declare(
             &mut self,
             request: impl tonic::IntoRequest<super::DeclareRequest>,
-        ) -> std::result::Result<tonic::Response<super::DeclareResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::DeclareResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Admin/Declare");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Admin/Declare",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Admin", "Declare"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Admin", "Declare"));
             self.inner.unary(req, path, codec).await
         }
         /// Deletes queues and topics that clients have declared.
@@ -4979,14 +5455,18 @@ pub mod admin_client {
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteRequest>,
         ) -> std::result::Result<tonic::Response<super::DeleteResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/millrace.v1.Admin/Delete");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Admin", "Delete"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Admin", "Delete"));
             self.inner.unary(req, path, codec).await
         }
         /// Makes and removes bindings of queues to topics, also of queues that clients have not declared.
@@ -4995,14 +5475,18 @@ pub mod admin_client {
             &mut self,
             request: impl tonic::IntoRequest<super::BindRequest>,
         ) -> std::result::Result<tonic::Response<super::BindResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/millrace.v1.Admin/Bind");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Admin", "Bind"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Admin", "Bind"));
             self.inner.unary(req, path, codec).await
         }
         /// Says which queues and stored topics would get a message that is published to an exchange or a
@@ -5011,14 +5495,18 @@ pub mod admin_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RouteRequest>,
         ) -> std::result::Result<tonic::Response<super::RouteResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/millrace.v1.Admin/Route");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Admin", "Route"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Admin", "Route"));
             self.inner.unary(req, path, codec).await
         }
         /// Shows the quotas of namespaces and what is used of them. Namespaces in which the caller may not
@@ -5027,14 +5515,18 @@ pub mod admin_client {
             &mut self,
             request: impl tonic::IntoRequest<super::QuotasRequest>,
         ) -> std::result::Result<tonic::Response<super::QuotasResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/millrace.v1.Admin/Quotas");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Admin", "Quotas"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Admin", "Quotas"));
             self.inner.unary(req, path, codec).await
         }
         /// Lists the connections of clients, of all protocols and at all brokers; below feature level 4,
@@ -5044,13 +5536,22 @@ pub mod admin_client {
         pub async fn list_connections(
             &mut self,
             request: impl tonic::IntoRequest<super::ListConnectionsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListConnectionsResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListConnectionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Admin/ListConnections");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Admin/ListConnections",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Admin", "ListConnections"));
@@ -5060,13 +5561,22 @@ pub mod admin_client {
         pub async fn close_connection(
             &mut self,
             request: impl tonic::IntoRequest<super::CloseConnectionRequest>,
-        ) -> std::result::Result<tonic::Response<super::CloseConnectionResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::CloseConnectionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Admin/CloseConnection");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Admin/CloseConnection",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Admin", "CloseConnection"));
@@ -5076,13 +5586,22 @@ pub mod admin_client {
         pub async fn change_topic(
             &mut self,
             request: impl tonic::IntoRequest<super::ChangeTopicRequest>,
-        ) -> std::result::Result<tonic::Response<super::ChangeTopicResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeTopicResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Admin/ChangeTopic");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Admin/ChangeTopic",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Admin", "ChangeTopic"));
@@ -5095,14 +5614,18 @@ pub mod admin_client {
             &mut self,
             request: impl tonic::IntoRequest<super::TrimRequest>,
         ) -> std::result::Result<tonic::Response<super::TrimResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/millrace.v1.Admin/Trim");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Admin", "Trim"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Admin", "Trim"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -5114,7 +5637,7 @@ pub mod admin_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with AdminServer.
@@ -5127,7 +5650,10 @@ pub mod admin_server {
         async fn describe(
             &self,
             request: tonic::Request<super::DescribeRequest>,
-        ) -> std::result::Result<tonic::Response<super::DescribeResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeResponse>,
+            tonic::Status,
+        >;
         /// Creates queues and topics. Those that exist are compared: if one differs in a field that the
         /// request sets, the call is refused with DECLARED_DIFFERENTLY.
         async fn declare(
@@ -5164,17 +5690,26 @@ pub mod admin_server {
         async fn list_connections(
             &self,
             request: tonic::Request<super::ListConnectionsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListConnectionsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListConnectionsResponse>,
+            tonic::Status,
+        >;
         /// Closes a connection that the caller could list. Its client may connect again.
         async fn close_connection(
             &self,
             request: tonic::Request<super::CloseConnectionRequest>,
-        ) -> std::result::Result<tonic::Response<super::CloseConnectionResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::CloseConnectionResponse>,
+            tonic::Status,
+        >;
         /// Changes settings of a topic that a client has declared, where `Declare` works.
         async fn change_topic(
             &self,
             request: tonic::Request<super::ChangeTopicRequest>,
-        ) -> std::result::Result<tonic::Response<super::ChangeTopicResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeTopicResponse>,
+            tonic::Status,
+        >;
         /// Removes the oldest messages of a partition. Needs the right `manage`, or `declare` if a client
         /// has declared the topic. Removes nothing, and is refused with IN_USE, if a bound queue has not
         /// looked at all of them.
@@ -5206,7 +5741,10 @@ pub mod admin_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -5261,15 +5799,21 @@ pub mod admin_server {
                 "/millrace.v1.Admin/List" => {
                     #[allow(non_camel_case_types)]
                     struct ListSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::ListRequest> for ListSvc<T> {
+                    impl<T: Admin> tonic::server::UnaryService<super::ListRequest>
+                    for ListSvc<T> {
                         type Response = super::ListResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Admin>::list(&inner, request).await };
+                            let fut = async move {
+                                <T as Admin>::list(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5298,15 +5842,21 @@ pub mod admin_server {
                 "/millrace.v1.Admin/Describe" => {
                     #[allow(non_camel_case_types)]
                     struct DescribeSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::DescribeRequest> for DescribeSvc<T> {
+                    impl<T: Admin> tonic::server::UnaryService<super::DescribeRequest>
+                    for DescribeSvc<T> {
                         type Response = super::DescribeResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DescribeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Admin>::describe(&inner, request).await };
+                            let fut = async move {
+                                <T as Admin>::describe(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5335,15 +5885,21 @@ pub mod admin_server {
                 "/millrace.v1.Admin/Declare" => {
                     #[allow(non_camel_case_types)]
                     struct DeclareSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::DeclareRequest> for DeclareSvc<T> {
+                    impl<T: Admin> tonic::server::UnaryService<super::DeclareRequest>
+                    for DeclareSvc<T> {
                         type Response = super::DeclareResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DeclareRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Admin>::declare(&inner, request).await };
+                            let fut = async move {
+                                <T as Admin>::declare(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5372,15 +5928,21 @@ pub mod admin_server {
                 "/millrace.v1.Admin/Delete" => {
                     #[allow(non_camel_case_types)]
                     struct DeleteSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::DeleteRequest> for DeleteSvc<T> {
+                    impl<T: Admin> tonic::server::UnaryService<super::DeleteRequest>
+                    for DeleteSvc<T> {
                         type Response = super::DeleteResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DeleteRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Admin>::delete(&inner, request).await };
+                            let fut = async move {
+                                <T as Admin>::delete(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5409,15 +5971,21 @@ pub mod admin_server {
                 "/millrace.v1.Admin/Bind" => {
                     #[allow(non_camel_case_types)]
                     struct BindSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::BindRequest> for BindSvc<T> {
+                    impl<T: Admin> tonic::server::UnaryService<super::BindRequest>
+                    for BindSvc<T> {
                         type Response = super::BindResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::BindRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Admin>::bind(&inner, request).await };
+                            let fut = async move {
+                                <T as Admin>::bind(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5446,15 +6014,21 @@ pub mod admin_server {
                 "/millrace.v1.Admin/Route" => {
                     #[allow(non_camel_case_types)]
                     struct RouteSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::RouteRequest> for RouteSvc<T> {
+                    impl<T: Admin> tonic::server::UnaryService<super::RouteRequest>
+                    for RouteSvc<T> {
                         type Response = super::RouteResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RouteRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Admin>::route(&inner, request).await };
+                            let fut = async move {
+                                <T as Admin>::route(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5483,15 +6057,21 @@ pub mod admin_server {
                 "/millrace.v1.Admin/Quotas" => {
                     #[allow(non_camel_case_types)]
                     struct QuotasSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::QuotasRequest> for QuotasSvc<T> {
+                    impl<T: Admin> tonic::server::UnaryService<super::QuotasRequest>
+                    for QuotasSvc<T> {
                         type Response = super::QuotasResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::QuotasRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Admin>::quotas(&inner, request).await };
+                            let fut = async move {
+                                <T as Admin>::quotas(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5520,11 +6100,15 @@ pub mod admin_server {
                 "/millrace.v1.Admin/ListConnections" => {
                     #[allow(non_camel_case_types)]
                     struct ListConnectionsSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::ListConnectionsRequest>
-                        for ListConnectionsSvc<T>
-                    {
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::ListConnectionsRequest>
+                    for ListConnectionsSvc<T> {
                         type Response = super::ListConnectionsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListConnectionsRequest>,
@@ -5561,11 +6145,15 @@ pub mod admin_server {
                 "/millrace.v1.Admin/CloseConnection" => {
                     #[allow(non_camel_case_types)]
                     struct CloseConnectionSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::CloseConnectionRequest>
-                        for CloseConnectionSvc<T>
-                    {
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::CloseConnectionRequest>
+                    for CloseConnectionSvc<T> {
                         type Response = super::CloseConnectionResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CloseConnectionRequest>,
@@ -5602,16 +6190,21 @@ pub mod admin_server {
                 "/millrace.v1.Admin/ChangeTopic" => {
                     #[allow(non_camel_case_types)]
                     struct ChangeTopicSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::ChangeTopicRequest> for ChangeTopicSvc<T> {
+                    impl<T: Admin> tonic::server::UnaryService<super::ChangeTopicRequest>
+                    for ChangeTopicSvc<T> {
                         type Response = super::ChangeTopicResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ChangeTopicRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Admin>::change_topic(&inner, request).await };
+                            let fut = async move {
+                                <T as Admin>::change_topic(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5640,15 +6233,21 @@ pub mod admin_server {
                 "/millrace.v1.Admin/Trim" => {
                     #[allow(non_camel_case_types)]
                     struct TrimSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::TrimRequest> for TrimSvc<T> {
+                    impl<T: Admin> tonic::server::UnaryService<super::TrimRequest>
+                    for TrimSvc<T> {
                         type Response = super::TrimResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::TrimRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Admin>::trim(&inner, request).await };
+                            let fut = async move {
+                                <T as Admin>::trim(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -5674,19 +6273,25 @@ pub mod admin_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -5715,10 +6320,10 @@ pub mod queues_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Changes what is in a queue, and what the queue does, without another declaration. All calls need
     /// feature level 3 and can be repeated.
     #[derive(Debug, Clone)]
@@ -5748,13 +6353,14 @@ pub mod queues_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             QueuesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -5794,14 +6400,18 @@ pub mod queues_client {
             &mut self,
             request: impl tonic::IntoRequest<super::PurgeRequest>,
         ) -> std::result::Result<tonic::Response<super::PurgeResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/millrace.v1.Queues/Purge");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Queues", "Purge"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Queues", "Purge"));
             self.inner.unary(req, path, codec).await
         }
         /// Stops publishing, delivery or both, until the next call. What the declaration pauses stays
@@ -5810,14 +6420,18 @@ pub mod queues_client {
             &mut self,
             request: impl tonic::IntoRequest<super::PauseRequest>,
         ) -> std::result::Result<tonic::Response<super::PauseResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/millrace.v1.Queues/Pause");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Queues", "Pause"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Queues", "Pause"));
             self.inner.unary(req, path, codec).await
         }
         /// Removes messages that were never delivered, such as delayed ones, and parked ones.
@@ -5825,14 +6439,20 @@ pub mod queues_client {
             &mut self,
             request: impl tonic::IntoRequest<super::CancelRequest>,
         ) -> std::result::Result<tonic::Response<super::CancelResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Queues/Cancel");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Queues/Cancel",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Queues", "Cancel"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Queues", "Cancel"));
             self.inner.unary(req, path, codec).await
         }
         /// Delivers parked messages again, as if they had never failed.
@@ -5840,14 +6460,18 @@ pub mod queues_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RetryRequest>,
         ) -> std::result::Result<tonic::Response<super::RetryResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/millrace.v1.Queues/Retry");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Queues", "Retry"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Queues", "Retry"));
             self.inner.unary(req, path, codec).await
         }
         /// Sends messages to another queue, such as dead letters back to where they died. Those that are on
@@ -5857,14 +6481,18 @@ pub mod queues_client {
             &mut self,
             request: impl tonic::IntoRequest<super::SendRequest>,
         ) -> std::result::Result<tonic::Response<super::SendResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/millrace.v1.Queues/Send");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Queues", "Send"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Queues", "Send"));
             self.inner.unary(req, path, codec).await
         }
         /// Starts a task at the broker that gets the call, and a repeated call starts another one. The
@@ -5874,11 +6502,18 @@ pub mod queues_client {
             &mut self,
             request: impl tonic::IntoRequest<super::StartRedriveRequest>,
         ) -> std::result::Result<tonic::Response<super::Redrive>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Queues/StartRedrive");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Queues/StartRedrive",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Queues", "StartRedrive"));
@@ -5888,13 +6523,22 @@ pub mod queues_client {
         pub async fn list_redrives(
             &mut self,
             request: impl tonic::IntoRequest<super::ListRedrivesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListRedrivesResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListRedrivesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Queues/ListRedrives");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Queues/ListRedrives",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Queues", "ListRedrives"));
@@ -5904,13 +6548,22 @@ pub mod queues_client {
         pub async fn cancel_redrive(
             &mut self,
             request: impl tonic::IntoRequest<super::CancelRedriveRequest>,
-        ) -> std::result::Result<tonic::Response<super::CancelRedriveResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::CancelRedriveResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Queues/CancelRedrive");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Queues/CancelRedrive",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Queues", "CancelRedrive"));
@@ -5925,7 +6578,7 @@ pub mod queues_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with QueuesServer.
@@ -5970,12 +6623,18 @@ pub mod queues_server {
         async fn list_redrives(
             &self,
             request: tonic::Request<super::ListRedrivesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListRedrivesResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListRedrivesResponse>,
+            tonic::Status,
+        >;
         /// Tells a task to stop. Messages that are on their way still arrive.
         async fn cancel_redrive(
             &self,
             request: tonic::Request<super::CancelRedriveRequest>,
-        ) -> std::result::Result<tonic::Response<super::CancelRedriveResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::CancelRedriveResponse>,
+            tonic::Status,
+        >;
     }
     /// Changes what is in a queue, and what the queue does, without another declaration. All calls need
     /// feature level 3 and can be repeated.
@@ -6000,7 +6659,10 @@ pub mod queues_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -6055,15 +6717,21 @@ pub mod queues_server {
                 "/millrace.v1.Queues/Purge" => {
                     #[allow(non_camel_case_types)]
                     struct PurgeSvc<T: Queues>(pub Arc<T>);
-                    impl<T: Queues> tonic::server::UnaryService<super::PurgeRequest> for PurgeSvc<T> {
+                    impl<T: Queues> tonic::server::UnaryService<super::PurgeRequest>
+                    for PurgeSvc<T> {
                         type Response = super::PurgeResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::PurgeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Queues>::purge(&inner, request).await };
+                            let fut = async move {
+                                <T as Queues>::purge(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6092,15 +6760,21 @@ pub mod queues_server {
                 "/millrace.v1.Queues/Pause" => {
                     #[allow(non_camel_case_types)]
                     struct PauseSvc<T: Queues>(pub Arc<T>);
-                    impl<T: Queues> tonic::server::UnaryService<super::PauseRequest> for PauseSvc<T> {
+                    impl<T: Queues> tonic::server::UnaryService<super::PauseRequest>
+                    for PauseSvc<T> {
                         type Response = super::PauseResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::PauseRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Queues>::pause(&inner, request).await };
+                            let fut = async move {
+                                <T as Queues>::pause(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6129,15 +6803,21 @@ pub mod queues_server {
                 "/millrace.v1.Queues/Cancel" => {
                     #[allow(non_camel_case_types)]
                     struct CancelSvc<T: Queues>(pub Arc<T>);
-                    impl<T: Queues> tonic::server::UnaryService<super::CancelRequest> for CancelSvc<T> {
+                    impl<T: Queues> tonic::server::UnaryService<super::CancelRequest>
+                    for CancelSvc<T> {
                         type Response = super::CancelResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CancelRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Queues>::cancel(&inner, request).await };
+                            let fut = async move {
+                                <T as Queues>::cancel(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6166,15 +6846,21 @@ pub mod queues_server {
                 "/millrace.v1.Queues/Retry" => {
                     #[allow(non_camel_case_types)]
                     struct RetrySvc<T: Queues>(pub Arc<T>);
-                    impl<T: Queues> tonic::server::UnaryService<super::RetryRequest> for RetrySvc<T> {
+                    impl<T: Queues> tonic::server::UnaryService<super::RetryRequest>
+                    for RetrySvc<T> {
                         type Response = super::RetryResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RetryRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Queues>::retry(&inner, request).await };
+                            let fut = async move {
+                                <T as Queues>::retry(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6203,15 +6889,21 @@ pub mod queues_server {
                 "/millrace.v1.Queues/Send" => {
                     #[allow(non_camel_case_types)]
                     struct SendSvc<T: Queues>(pub Arc<T>);
-                    impl<T: Queues> tonic::server::UnaryService<super::SendRequest> for SendSvc<T> {
+                    impl<T: Queues> tonic::server::UnaryService<super::SendRequest>
+                    for SendSvc<T> {
                         type Response = super::SendResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SendRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Queues>::send(&inner, request).await };
+                            let fut = async move {
+                                <T as Queues>::send(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6240,16 +6932,23 @@ pub mod queues_server {
                 "/millrace.v1.Queues/StartRedrive" => {
                     #[allow(non_camel_case_types)]
                     struct StartRedriveSvc<T: Queues>(pub Arc<T>);
-                    impl<T: Queues> tonic::server::UnaryService<super::StartRedriveRequest> for StartRedriveSvc<T> {
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::StartRedriveRequest>
+                    for StartRedriveSvc<T> {
                         type Response = super::Redrive;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::StartRedriveRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Queues>::start_redrive(&inner, request).await };
+                            let fut = async move {
+                                <T as Queues>::start_redrive(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6278,16 +6977,23 @@ pub mod queues_server {
                 "/millrace.v1.Queues/ListRedrives" => {
                     #[allow(non_camel_case_types)]
                     struct ListRedrivesSvc<T: Queues>(pub Arc<T>);
-                    impl<T: Queues> tonic::server::UnaryService<super::ListRedrivesRequest> for ListRedrivesSvc<T> {
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::ListRedrivesRequest>
+                    for ListRedrivesSvc<T> {
                         type Response = super::ListRedrivesResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListRedrivesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Queues>::list_redrives(&inner, request).await };
+                            let fut = async move {
+                                <T as Queues>::list_redrives(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6316,16 +7022,23 @@ pub mod queues_server {
                 "/millrace.v1.Queues/CancelRedrive" => {
                     #[allow(non_camel_case_types)]
                     struct CancelRedriveSvc<T: Queues>(pub Arc<T>);
-                    impl<T: Queues> tonic::server::UnaryService<super::CancelRedriveRequest> for CancelRedriveSvc<T> {
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::CancelRedriveRequest>
+                    for CancelRedriveSvc<T> {
                         type Response = super::CancelRedriveResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CancelRedriveRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Queues>::cancel_redrive(&inner, request).await };
+                            let fut = async move {
+                                <T as Queues>::cancel_redrive(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6351,19 +7064,25 @@ pub mod queues_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -6564,10 +7283,10 @@ pub mod publisher_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Publishes messages to queues and topics. Each acknowledgement says how durable the messages are.
     #[derive(Debug, Clone)]
     pub struct PublisherClient<T> {
@@ -6596,13 +7315,14 @@ pub mod publisher_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             PublisherClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -6641,12 +7361,22 @@ pub mod publisher_client {
         pub async fn publish(
             &mut self,
             request: impl tonic::IntoRequest<super::PublishRequest>,
-        ) -> std::result::Result<tonic::Response<super::PublishResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::PublishResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Publisher/Publish");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Publisher/Publish",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Publisher", "Publish"));
@@ -6662,11 +7392,18 @@ pub mod publisher_client {
             tonic::Response<tonic::codec::Streaming<super::PublishReply>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Publisher/PublishStream");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Publisher/PublishStream",
+            );
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Publisher", "PublishStream"));
@@ -6681,7 +7418,7 @@ pub mod publisher_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with PublisherServer.
@@ -6695,7 +7432,8 @@ pub mod publisher_server {
         /// Server streaming response type for the PublishStream method.
         type PublishStreamStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::PublishReply, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Publishes without waiting for each answer. The client sends frames within the credit that the
         /// server grants. The server replies to each frame when all its messages are acknowledged or
@@ -6703,7 +7441,10 @@ pub mod publisher_server {
         async fn publish_stream(
             &self,
             request: tonic::Request<tonic::Streaming<super::PublishFrame>>,
-        ) -> std::result::Result<tonic::Response<Self::PublishStreamStream>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<Self::PublishStreamStream>,
+            tonic::Status,
+        >;
     }
     /// Publishes messages to queues and topics. Each acknowledgement says how durable the messages are.
     #[derive(Debug)]
@@ -6727,7 +7468,10 @@ pub mod publisher_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -6782,16 +7526,21 @@ pub mod publisher_server {
                 "/millrace.v1.Publisher/Publish" => {
                     #[allow(non_camel_case_types)]
                     struct PublishSvc<T: Publisher>(pub Arc<T>);
-                    impl<T: Publisher> tonic::server::UnaryService<super::PublishRequest> for PublishSvc<T> {
+                    impl<T: Publisher> tonic::server::UnaryService<super::PublishRequest>
+                    for PublishSvc<T> {
                         type Response = super::PublishResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::PublishRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Publisher>::publish(&inner, request).await };
+                            let fut = async move {
+                                <T as Publisher>::publish(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -6820,14 +7569,21 @@ pub mod publisher_server {
                 "/millrace.v1.Publisher/PublishStream" => {
                     #[allow(non_camel_case_types)]
                     struct PublishStreamSvc<T: Publisher>(pub Arc<T>);
-                    impl<T: Publisher> tonic::server::StreamingService<super::PublishFrame> for PublishStreamSvc<T> {
+                    impl<
+                        T: Publisher,
+                    > tonic::server::StreamingService<super::PublishFrame>
+                    for PublishStreamSvc<T> {
                         type Response = super::PublishReply;
                         type ResponseStream = T::PublishStreamStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<tonic::Streaming<super::PublishFrame>>,
+                            request: tonic::Request<
+                                tonic::Streaming<super::PublishFrame>,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -6858,19 +7614,25 @@ pub mod publisher_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -6942,10 +7704,10 @@ pub mod answers_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Answers to requests. A client opens an address for its answers, and publishes its requests with
     /// this address as `reply_to` and a `correlation_id` of its own. The consumer of a request publishes
     /// the answer to that address, with the same `correlation_id`. Nothing has to be declared for it.
@@ -6980,13 +7742,14 @@ pub mod answers_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             AnswersClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -7030,14 +7793,18 @@ pub mod answers_client {
             tonic::Response<tonic::codec::Streaming<super::AnswersReply>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/millrace.v1.Answers/Open");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Answers", "Open"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Answers", "Open"));
             self.inner.server_streaming(req, path, codec).await
         }
     }
@@ -7049,7 +7816,7 @@ pub mod answers_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with AnswersServer.
@@ -7058,7 +7825,8 @@ pub mod answers_server {
         /// Server streaming response type for the Open method.
         type OpenStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::AnswersReply, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Opens or resumes an address, and returns the answers that arrive there. The address ends some
         /// time after the stream.
@@ -7095,7 +7863,10 @@ pub mod answers_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -7150,20 +7921,24 @@ pub mod answers_server {
                 "/millrace.v1.Answers/Open" => {
                     #[allow(non_camel_case_types)]
                     struct OpenSvc<T: Answers>(pub Arc<T>);
-                    impl<T: Answers>
-                        tonic::server::ServerStreamingService<super::OpenAnswersRequest>
-                        for OpenSvc<T>
-                    {
+                    impl<
+                        T: Answers,
+                    > tonic::server::ServerStreamingService<super::OpenAnswersRequest>
+                    for OpenSvc<T> {
                         type Response = super::AnswersReply;
                         type ResponseStream = T::OpenStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::OpenAnswersRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Answers>::open(&inner, request).await };
+                            let fut = async move {
+                                <T as Answers>::open(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -7189,19 +7964,25 @@ pub mod answers_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -7456,10 +8237,10 @@ pub mod backups_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Backups of the whole cluster. Served on the control port of every broker. Needs feature level 4.
     #[derive(Debug, Clone)]
     pub struct BackupsClient<T> {
@@ -7488,13 +8269,14 @@ pub mod backups_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             BackupsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -7536,27 +8318,42 @@ pub mod backups_client {
             &mut self,
             request: impl tonic::IntoRequest<super::StartBackupRequest>,
         ) -> std::result::Result<tonic::Response<super::BackupRun>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Backups/Start");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Backups/Start",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Backups", "Start"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Backups", "Start"));
             self.inner.unary(req, path, codec).await
         }
         /// Writes, reads and deletes one small object. Refused with INVALID_ARGUMENT and the cause.
         pub async fn check_bucket(
             &mut self,
             request: impl tonic::IntoRequest<super::CheckBucketRequest>,
-        ) -> std::result::Result<tonic::Response<super::CheckBucketResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::CheckBucketResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Backups/CheckBucket");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Backups/CheckBucket",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Backups", "CheckBucket"));
@@ -7567,11 +8364,18 @@ pub mod backups_client {
             &mut self,
             request: impl tonic::IntoRequest<super::BackupStatusRequest>,
         ) -> std::result::Result<tonic::Response<super::BackupStatus>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Backups/Status");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Backups/Status",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Backups", "Status"));
@@ -7581,13 +8385,22 @@ pub mod backups_client {
         pub async fn cancel(
             &mut self,
             request: impl tonic::IntoRequest<super::CancelBackupRequest>,
-        ) -> std::result::Result<tonic::Response<super::CancelBackupResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::CancelBackupResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Backups/Cancel");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Backups/Cancel",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Backups", "Cancel"));
@@ -7597,13 +8410,22 @@ pub mod backups_client {
         pub async fn resume(
             &mut self,
             request: impl tonic::IntoRequest<super::ResumeClusterRequest>,
-        ) -> std::result::Result<tonic::Response<super::ResumeClusterResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ResumeClusterResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Backups/Resume");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Backups/Resume",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Backups", "Resume"));
@@ -7618,7 +8440,7 @@ pub mod backups_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BackupsServer.
@@ -7635,7 +8457,10 @@ pub mod backups_server {
         async fn check_bucket(
             &self,
             request: tonic::Request<super::CheckBucketRequest>,
-        ) -> std::result::Result<tonic::Response<super::CheckBucketResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::CheckBucketResponse>,
+            tonic::Status,
+        >;
         /// Any broker answers for the whole cluster.
         async fn status(
             &self,
@@ -7645,12 +8470,18 @@ pub mod backups_server {
         async fn cancel(
             &self,
             request: tonic::Request<super::CancelBackupRequest>,
-        ) -> std::result::Result<tonic::Response<super::CancelBackupResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::CancelBackupResponse>,
+            tonic::Status,
+        >;
         /// Ends the hold of a restored cluster: deliveries, expiry and retention go on.
         async fn resume(
             &self,
             request: tonic::Request<super::ResumeClusterRequest>,
-        ) -> std::result::Result<tonic::Response<super::ResumeClusterResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ResumeClusterResponse>,
+            tonic::Status,
+        >;
     }
     /// Backups of the whole cluster. Served on the control port of every broker. Needs feature level 4.
     #[derive(Debug)]
@@ -7674,7 +8505,10 @@ pub mod backups_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -7729,15 +8563,23 @@ pub mod backups_server {
                 "/millrace.v1.Backups/Start" => {
                     #[allow(non_camel_case_types)]
                     struct StartSvc<T: Backups>(pub Arc<T>);
-                    impl<T: Backups> tonic::server::UnaryService<super::StartBackupRequest> for StartSvc<T> {
+                    impl<
+                        T: Backups,
+                    > tonic::server::UnaryService<super::StartBackupRequest>
+                    for StartSvc<T> {
                         type Response = super::BackupRun;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::StartBackupRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Backups>::start(&inner, request).await };
+                            let fut = async move {
+                                <T as Backups>::start(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -7766,16 +8608,23 @@ pub mod backups_server {
                 "/millrace.v1.Backups/CheckBucket" => {
                     #[allow(non_camel_case_types)]
                     struct CheckBucketSvc<T: Backups>(pub Arc<T>);
-                    impl<T: Backups> tonic::server::UnaryService<super::CheckBucketRequest> for CheckBucketSvc<T> {
+                    impl<
+                        T: Backups,
+                    > tonic::server::UnaryService<super::CheckBucketRequest>
+                    for CheckBucketSvc<T> {
                         type Response = super::CheckBucketResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CheckBucketRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Backups>::check_bucket(&inner, request).await };
+                            let fut = async move {
+                                <T as Backups>::check_bucket(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -7804,15 +8653,23 @@ pub mod backups_server {
                 "/millrace.v1.Backups/Status" => {
                     #[allow(non_camel_case_types)]
                     struct StatusSvc<T: Backups>(pub Arc<T>);
-                    impl<T: Backups> tonic::server::UnaryService<super::BackupStatusRequest> for StatusSvc<T> {
+                    impl<
+                        T: Backups,
+                    > tonic::server::UnaryService<super::BackupStatusRequest>
+                    for StatusSvc<T> {
                         type Response = super::BackupStatus;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::BackupStatusRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Backups>::status(&inner, request).await };
+                            let fut = async move {
+                                <T as Backups>::status(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -7841,15 +8698,23 @@ pub mod backups_server {
                 "/millrace.v1.Backups/Cancel" => {
                     #[allow(non_camel_case_types)]
                     struct CancelSvc<T: Backups>(pub Arc<T>);
-                    impl<T: Backups> tonic::server::UnaryService<super::CancelBackupRequest> for CancelSvc<T> {
+                    impl<
+                        T: Backups,
+                    > tonic::server::UnaryService<super::CancelBackupRequest>
+                    for CancelSvc<T> {
                         type Response = super::CancelBackupResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CancelBackupRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Backups>::cancel(&inner, request).await };
+                            let fut = async move {
+                                <T as Backups>::cancel(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -7878,15 +8743,23 @@ pub mod backups_server {
                 "/millrace.v1.Backups/Resume" => {
                     #[allow(non_camel_case_types)]
                     struct ResumeSvc<T: Backups>(pub Arc<T>);
-                    impl<T: Backups> tonic::server::UnaryService<super::ResumeClusterRequest> for ResumeSvc<T> {
+                    impl<
+                        T: Backups,
+                    > tonic::server::UnaryService<super::ResumeClusterRequest>
+                    for ResumeSvc<T> {
                         type Response = super::ResumeClusterResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ResumeClusterRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Backups>::resume(&inner, request).await };
+                            let fut = async move {
+                                <T as Backups>::resume(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -7912,19 +8785,25 @@ pub mod backups_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -7992,10 +8871,10 @@ pub mod certificates_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Served on the control port, for the operator: the certificate with which a broker proves its
     /// identity to clients and other brokers. The private key never leaves the broker.
     #[derive(Debug, Clone)]
@@ -8025,13 +8904,14 @@ pub mod certificates_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             CertificatesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -8070,12 +8950,22 @@ pub mod certificates_client {
         pub async fn describe(
             &mut self,
             request: impl tonic::IntoRequest<super::DescribeCertificateRequest>,
-        ) -> std::result::Result<tonic::Response<super::CertificateState>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::CertificateState>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Certificates/Describe");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Certificates/Describe",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Certificates", "Describe"));
@@ -8086,12 +8976,22 @@ pub mod certificates_client {
         pub async fn install(
             &mut self,
             request: impl tonic::IntoRequest<super::InstallCertificateRequest>,
-        ) -> std::result::Result<tonic::Response<super::CertificateState>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::CertificateState>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Certificates/Install");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Certificates/Install",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Certificates", "Install"));
@@ -8102,18 +9002,27 @@ pub mod certificates_client {
         pub async fn require_encryption(
             &mut self,
             request: impl tonic::IntoRequest<super::RequireEncryptionRequest>,
-        ) -> std::result::Result<tonic::Response<super::CertificateState>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::CertificateState>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/millrace.v1.Certificates/RequireEncryption");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Certificates/RequireEncryption",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new(
-                "millrace.v1.Certificates",
-                "RequireEncryption",
-            ));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("millrace.v1.Certificates", "RequireEncryption"),
+                );
             self.inner.unary(req, path, codec).await
         }
     }
@@ -8125,7 +9034,7 @@ pub mod certificates_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with CertificatesServer.
@@ -8135,19 +9044,28 @@ pub mod certificates_server {
         async fn describe(
             &self,
             request: tonic::Request<super::DescribeCertificateRequest>,
-        ) -> std::result::Result<tonic::Response<super::CertificateState>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::CertificateState>,
+            tonic::Status,
+        >;
         /// Gives the broker a certificate and the authorities that it trusts. Both are kept on its disk and
         /// count at once, for new connections.
         async fn install(
             &self,
             request: tonic::Request<super::InstallCertificateRequest>,
-        ) -> std::result::Result<tonic::Response<super::CertificateState>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::CertificateState>,
+            tonic::Status,
+        >;
         /// Sets whether the broker refuses messages and calls of other brokers that are not encrypted. Kept
         /// on its disk. Open connections stay open.
         async fn require_encryption(
             &self,
             request: tonic::Request<super::RequireEncryptionRequest>,
-        ) -> std::result::Result<tonic::Response<super::CertificateState>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::CertificateState>,
+            tonic::Status,
+        >;
     }
     /// Served on the control port, for the operator: the certificate with which a broker proves its
     /// identity to clients and other brokers. The private key never leaves the broker.
@@ -8172,7 +9090,10 @@ pub mod certificates_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -8227,19 +9148,23 @@ pub mod certificates_server {
                 "/millrace.v1.Certificates/Describe" => {
                     #[allow(non_camel_case_types)]
                     struct DescribeSvc<T: Certificates>(pub Arc<T>);
-                    impl<T: Certificates>
-                        tonic::server::UnaryService<super::DescribeCertificateRequest>
-                        for DescribeSvc<T>
-                    {
+                    impl<
+                        T: Certificates,
+                    > tonic::server::UnaryService<super::DescribeCertificateRequest>
+                    for DescribeSvc<T> {
                         type Response = super::CertificateState;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DescribeCertificateRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Certificates>::describe(&inner, request).await };
+                            let fut = async move {
+                                <T as Certificates>::describe(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -8268,19 +9193,23 @@ pub mod certificates_server {
                 "/millrace.v1.Certificates/Install" => {
                     #[allow(non_camel_case_types)]
                     struct InstallSvc<T: Certificates>(pub Arc<T>);
-                    impl<T: Certificates>
-                        tonic::server::UnaryService<super::InstallCertificateRequest>
-                        for InstallSvc<T>
-                    {
+                    impl<
+                        T: Certificates,
+                    > tonic::server::UnaryService<super::InstallCertificateRequest>
+                    for InstallSvc<T> {
                         type Response = super::CertificateState;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::InstallCertificateRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Certificates>::install(&inner, request).await };
+                            let fut = async move {
+                                <T as Certificates>::install(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -8309,19 +9238,23 @@ pub mod certificates_server {
                 "/millrace.v1.Certificates/RequireEncryption" => {
                     #[allow(non_camel_case_types)]
                     struct RequireEncryptionSvc<T: Certificates>(pub Arc<T>);
-                    impl<T: Certificates>
-                        tonic::server::UnaryService<super::RequireEncryptionRequest>
-                        for RequireEncryptionSvc<T>
-                    {
+                    impl<
+                        T: Certificates,
+                    > tonic::server::UnaryService<super::RequireEncryptionRequest>
+                    for RequireEncryptionSvc<T> {
                         type Response = super::CertificateState;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RequireEncryptionRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
-                                <T as Certificates>::require_encryption(&inner, request).await
+                                <T as Certificates>::require_encryption(&inner, request)
+                                    .await
                             };
                             Box::pin(fut)
                         }
@@ -8348,19 +9281,25 @@ pub mod certificates_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -8712,10 +9651,10 @@ pub mod cluster_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// For the operator; on the control port, with the control token.
     #[derive(Debug, Clone)]
     pub struct ClusterClient<T> {
@@ -8744,13 +9683,14 @@ pub mod cluster_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ClusterClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -8789,12 +9729,22 @@ pub mod cluster_client {
         pub async fn metadata(
             &mut self,
             request: impl tonic::IntoRequest<super::MetadataRequest>,
-        ) -> std::result::Result<tonic::Response<super::MetadataResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::MetadataResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Cluster/Metadata");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Cluster/Metadata",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Cluster", "Metadata"));
@@ -8805,13 +9755,22 @@ pub mod cluster_client {
         pub async fn apply_topology(
             &mut self,
             request: impl tonic::IntoRequest<super::ApplyTopologyRequest>,
-        ) -> std::result::Result<tonic::Response<super::ApplyTopologyResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ApplyTopologyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Cluster/ApplyTopology");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Cluster/ApplyTopology",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Cluster", "ApplyTopology"));
@@ -8822,14 +9781,20 @@ pub mod cluster_client {
             &mut self,
             request: impl tonic::IntoRequest<super::NodesRequest>,
         ) -> std::result::Result<tonic::Response<super::NodesResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Cluster/Nodes");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Cluster/Nodes",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Cluster", "Nodes"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Cluster", "Nodes"));
             self.inner.unary(req, path, codec).await
         }
         /// All shards, and how far their replicas are.
@@ -8837,11 +9802,18 @@ pub mod cluster_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ShardsRequest>,
         ) -> std::result::Result<tonic::Response<super::ShardsResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Cluster/Shards");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Cluster/Shards",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Cluster", "Shards"));
@@ -8851,12 +9823,22 @@ pub mod cluster_client {
         pub async fn can_stop(
             &mut self,
             request: impl tonic::IntoRequest<super::NodeRequest>,
-        ) -> std::result::Result<tonic::Response<super::BlockersResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::BlockersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Cluster/CanStop");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Cluster/CanStop",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Cluster", "CanStop"));
@@ -8866,12 +9848,22 @@ pub mod cluster_client {
         pub async fn caught_up(
             &mut self,
             request: impl tonic::IntoRequest<super::NodeRequest>,
-        ) -> std::result::Result<tonic::Response<super::BlockersResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::BlockersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Cluster/CaughtUp");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Cluster/CaughtUp",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Cluster", "CaughtUp"));
@@ -8882,12 +9874,22 @@ pub mod cluster_client {
         pub async fn drain_node(
             &mut self,
             request: impl tonic::IntoRequest<super::NodeRequest>,
-        ) -> std::result::Result<tonic::Response<super::OrderedResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::OrderedResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Cluster/DrainNode");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Cluster/DrainNode",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Cluster", "DrainNode"));
@@ -8897,12 +9899,22 @@ pub mod cluster_client {
         pub async fn undrain_node(
             &mut self,
             request: impl tonic::IntoRequest<super::NodeRequest>,
-        ) -> std::result::Result<tonic::Response<super::OrderedResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::OrderedResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Cluster/UndrainNode");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Cluster/UndrainNode",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Cluster", "UndrainNode"));
@@ -8912,12 +9924,22 @@ pub mod cluster_client {
         pub async fn cordon_node(
             &mut self,
             request: impl tonic::IntoRequest<super::NodeRequest>,
-        ) -> std::result::Result<tonic::Response<super::OrderedResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::OrderedResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Cluster/CordonNode");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Cluster/CordonNode",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Cluster", "CordonNode"));
@@ -8927,12 +9949,22 @@ pub mod cluster_client {
         pub async fn uncordon_node(
             &mut self,
             request: impl tonic::IntoRequest<super::NodeRequest>,
-        ) -> std::result::Result<tonic::Response<super::OrderedResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::OrderedResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Cluster/UncordonNode");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Cluster/UncordonNode",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Cluster", "UncordonNode"));
@@ -8942,12 +9974,22 @@ pub mod cluster_client {
         pub async fn forget_node(
             &mut self,
             request: impl tonic::IntoRequest<super::NodeRequest>,
-        ) -> std::result::Result<tonic::Response<super::OrderedResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::OrderedResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Cluster/ForgetNode");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Cluster/ForgetNode",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Cluster", "ForgetNode"));
@@ -8957,12 +9999,22 @@ pub mod cluster_client {
         pub async fn transfer_leader(
             &mut self,
             request: impl tonic::IntoRequest<super::TransferLeaderRequest>,
-        ) -> std::result::Result<tonic::Response<super::OrderedResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::OrderedResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Cluster/TransferLeader");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Cluster/TransferLeader",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Cluster", "TransferLeader"));
@@ -8972,12 +10024,22 @@ pub mod cluster_client {
         pub async fn move_replica(
             &mut self,
             request: impl tonic::IntoRequest<super::MoveReplicaRequest>,
-        ) -> std::result::Result<tonic::Response<super::OrderedResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::OrderedResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Cluster/MoveReplica");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Cluster/MoveReplica",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Cluster", "MoveReplica"));
@@ -8987,12 +10049,22 @@ pub mod cluster_client {
         pub async fn set_replication(
             &mut self,
             request: impl tonic::IntoRequest<super::SetReplicationRequest>,
-        ) -> std::result::Result<tonic::Response<super::OrderedResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::OrderedResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Cluster/SetReplication");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Cluster/SetReplication",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Cluster", "SetReplication"));
@@ -9003,12 +10075,22 @@ pub mod cluster_client {
         pub async fn set_shards(
             &mut self,
             request: impl tonic::IntoRequest<super::SetShardsRequest>,
-        ) -> std::result::Result<tonic::Response<super::OrderedResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::OrderedResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Cluster/SetShards");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Cluster/SetShards",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Cluster", "SetShards"));
@@ -9023,7 +10105,7 @@ pub mod cluster_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ClusterServer.
@@ -9033,13 +10115,19 @@ pub mod cluster_server {
         async fn metadata(
             &self,
             request: tonic::Request<super::MetadataRequest>,
-        ) -> std::result::Result<tonic::Response<super::MetadataResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::MetadataResponse>,
+            tonic::Status,
+        >;
         /// Changes the topology by a delta against a revision the caller has seen. What is not named
         /// stays as it is; removal is explicit. All of the delta is applied, or nothing.
         async fn apply_topology(
             &self,
             request: tonic::Request<super::ApplyTopologyRequest>,
-        ) -> std::result::Result<tonic::Response<super::ApplyTopologyResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ApplyTopologyResponse>,
+            tonic::Status,
+        >;
         /// All nodes. Any node answers this and what follows: it asks the others.
         async fn nodes(
             &self,
@@ -9054,12 +10142,18 @@ pub mod cluster_server {
         async fn can_stop(
             &self,
             request: tonic::Request<super::NodeRequest>,
-        ) -> std::result::Result<tonic::Response<super::BlockersResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::BlockersResponse>,
+            tonic::Status,
+        >;
         /// What a node still lacks of what it should have.
         async fn caught_up(
             &self,
             request: tonic::Request<super::NodeRequest>,
-        ) -> std::result::Result<tonic::Response<super::BlockersResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::BlockersResponse>,
+            tonic::Status,
+        >;
         /// Has a node hand over what it leads, and keeps it from leading. The same again does nothing;
         /// CanStop tells when it is done.
         async fn drain_node(
@@ -9130,7 +10224,10 @@ pub mod cluster_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -9185,16 +10282,21 @@ pub mod cluster_server {
                 "/millrace.v1.Cluster/Metadata" => {
                     #[allow(non_camel_case_types)]
                     struct MetadataSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::MetadataRequest> for MetadataSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::MetadataRequest>
+                    for MetadataSvc<T> {
                         type Response = super::MetadataResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::MetadataRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Cluster>::metadata(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::metadata(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9223,9 +10325,15 @@ pub mod cluster_server {
                 "/millrace.v1.Cluster/ApplyTopology" => {
                     #[allow(non_camel_case_types)]
                     struct ApplyTopologySvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::ApplyTopologyRequest> for ApplyTopologySvc<T> {
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::ApplyTopologyRequest>
+                    for ApplyTopologySvc<T> {
                         type Response = super::ApplyTopologyResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ApplyTopologyRequest>,
@@ -9262,15 +10370,21 @@ pub mod cluster_server {
                 "/millrace.v1.Cluster/Nodes" => {
                     #[allow(non_camel_case_types)]
                     struct NodesSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::NodesRequest> for NodesSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::NodesRequest>
+                    for NodesSvc<T> {
                         type Response = super::NodesResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::NodesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::nodes(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::nodes(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9299,15 +10413,21 @@ pub mod cluster_server {
                 "/millrace.v1.Cluster/Shards" => {
                     #[allow(non_camel_case_types)]
                     struct ShardsSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::ShardsRequest> for ShardsSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::ShardsRequest>
+                    for ShardsSvc<T> {
                         type Response = super::ShardsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ShardsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::shards(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::shards(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9336,16 +10456,21 @@ pub mod cluster_server {
                 "/millrace.v1.Cluster/CanStop" => {
                     #[allow(non_camel_case_types)]
                     struct CanStopSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::NodeRequest> for CanStopSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::NodeRequest>
+                    for CanStopSvc<T> {
                         type Response = super::BlockersResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::NodeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Cluster>::can_stop(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::can_stop(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9374,16 +10499,21 @@ pub mod cluster_server {
                 "/millrace.v1.Cluster/CaughtUp" => {
                     #[allow(non_camel_case_types)]
                     struct CaughtUpSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::NodeRequest> for CaughtUpSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::NodeRequest>
+                    for CaughtUpSvc<T> {
                         type Response = super::BlockersResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::NodeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Cluster>::caught_up(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::caught_up(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9412,16 +10542,21 @@ pub mod cluster_server {
                 "/millrace.v1.Cluster/DrainNode" => {
                     #[allow(non_camel_case_types)]
                     struct DrainNodeSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::NodeRequest> for DrainNodeSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::NodeRequest>
+                    for DrainNodeSvc<T> {
                         type Response = super::OrderedResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::NodeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Cluster>::drain_node(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::drain_node(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9450,16 +10585,21 @@ pub mod cluster_server {
                 "/millrace.v1.Cluster/UndrainNode" => {
                     #[allow(non_camel_case_types)]
                     struct UndrainNodeSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::NodeRequest> for UndrainNodeSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::NodeRequest>
+                    for UndrainNodeSvc<T> {
                         type Response = super::OrderedResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::NodeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Cluster>::undrain_node(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::undrain_node(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9488,16 +10628,21 @@ pub mod cluster_server {
                 "/millrace.v1.Cluster/CordonNode" => {
                     #[allow(non_camel_case_types)]
                     struct CordonNodeSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::NodeRequest> for CordonNodeSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::NodeRequest>
+                    for CordonNodeSvc<T> {
                         type Response = super::OrderedResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::NodeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Cluster>::cordon_node(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::cordon_node(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9526,16 +10671,21 @@ pub mod cluster_server {
                 "/millrace.v1.Cluster/UncordonNode" => {
                     #[allow(non_camel_case_types)]
                     struct UncordonNodeSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::NodeRequest> for UncordonNodeSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::NodeRequest>
+                    for UncordonNodeSvc<T> {
                         type Response = super::OrderedResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::NodeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Cluster>::uncordon_node(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::uncordon_node(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9564,16 +10714,21 @@ pub mod cluster_server {
                 "/millrace.v1.Cluster/ForgetNode" => {
                     #[allow(non_camel_case_types)]
                     struct ForgetNodeSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::NodeRequest> for ForgetNodeSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::NodeRequest>
+                    for ForgetNodeSvc<T> {
                         type Response = super::OrderedResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::NodeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Cluster>::forget_node(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::forget_node(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9602,11 +10757,15 @@ pub mod cluster_server {
                 "/millrace.v1.Cluster/TransferLeader" => {
                     #[allow(non_camel_case_types)]
                     struct TransferLeaderSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::TransferLeaderRequest>
-                        for TransferLeaderSvc<T>
-                    {
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::TransferLeaderRequest>
+                    for TransferLeaderSvc<T> {
                         type Response = super::OrderedResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::TransferLeaderRequest>,
@@ -9643,16 +10802,23 @@ pub mod cluster_server {
                 "/millrace.v1.Cluster/MoveReplica" => {
                     #[allow(non_camel_case_types)]
                     struct MoveReplicaSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::MoveReplicaRequest> for MoveReplicaSvc<T> {
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::MoveReplicaRequest>
+                    for MoveReplicaSvc<T> {
                         type Response = super::OrderedResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::MoveReplicaRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Cluster>::move_replica(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::move_replica(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9681,11 +10847,15 @@ pub mod cluster_server {
                 "/millrace.v1.Cluster/SetReplication" => {
                     #[allow(non_camel_case_types)]
                     struct SetReplicationSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::SetReplicationRequest>
-                        for SetReplicationSvc<T>
-                    {
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::SetReplicationRequest>
+                    for SetReplicationSvc<T> {
                         type Response = super::OrderedResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SetReplicationRequest>,
@@ -9722,16 +10892,21 @@ pub mod cluster_server {
                 "/millrace.v1.Cluster/SetShards" => {
                     #[allow(non_camel_case_types)]
                     struct SetShardsSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::SetShardsRequest> for SetShardsSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::SetShardsRequest>
+                    for SetShardsSvc<T> {
                         type Response = super::OrderedResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SetShardsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Cluster>::set_shards(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::set_shards(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -9757,19 +10932,25 @@ pub mod cluster_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -10039,7 +11220,17 @@ pub struct Settlement {
 }
 /// Nested message and enum types in `Settlement`.
 pub mod settlement {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Outcome {
         Unspecified = 0,
@@ -10262,7 +11453,17 @@ pub struct PeekedMessage {
 }
 /// Nested message and enum types in `PeekedMessage`.
 pub mod peeked_message {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum State {
         Unspecified = 0,
@@ -10357,10 +11558,10 @@ pub mod consumer_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Takes messages from queues. Each delivered message is leased to one consumer, until the consumer
     /// settles it or the lease ends.
     ///
@@ -10395,13 +11596,14 @@ pub mod consumer_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ConsumerClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -10445,11 +11647,18 @@ pub mod consumer_client {
             tonic::Response<tonic::codec::Streaming<super::ConsumeReply>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Consumer/Consume");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Consumer/Consume",
+            );
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Consumer", "Consume"));
@@ -10460,12 +11669,22 @@ pub mod consumer_client {
         pub async fn receive(
             &mut self,
             request: impl tonic::IntoRequest<super::ReceiveRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReceiveResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ReceiveResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Consumer/Receive");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Consumer/Receive",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Consumer", "Receive"));
@@ -10476,11 +11695,18 @@ pub mod consumer_client {
             &mut self,
             request: impl tonic::IntoRequest<super::SettleRequest>,
         ) -> std::result::Result<tonic::Response<super::SettleResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Consumer/Settle");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Consumer/Settle",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Consumer", "Settle"));
@@ -10491,14 +11717,20 @@ pub mod consumer_client {
             &mut self,
             request: impl tonic::IntoRequest<super::PeekRequest>,
         ) -> std::result::Result<tonic::Response<super::PeekResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Consumer/Peek");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Consumer/Peek",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Consumer", "Peek"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Consumer", "Peek"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -10510,7 +11742,7 @@ pub mod consumer_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ConsumerServer.
@@ -10519,7 +11751,8 @@ pub mod consumer_server {
         /// Server streaming response type for the Consume method.
         type ConsumeStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ConsumeReply, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Opens or resumes the session of a consumer. The client sends credit and settlements, and
         /// receives deliveries and the results of settlements.
@@ -10572,7 +11805,10 @@ pub mod consumer_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -10627,18 +11863,26 @@ pub mod consumer_server {
                 "/millrace.v1.Consumer/Consume" => {
                     #[allow(non_camel_case_types)]
                     struct ConsumeSvc<T: Consumer>(pub Arc<T>);
-                    impl<T: Consumer> tonic::server::StreamingService<super::ConsumeFrame> for ConsumeSvc<T> {
+                    impl<
+                        T: Consumer,
+                    > tonic::server::StreamingService<super::ConsumeFrame>
+                    for ConsumeSvc<T> {
                         type Response = super::ConsumeReply;
                         type ResponseStream = T::ConsumeStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<tonic::Streaming<super::ConsumeFrame>>,
+                            request: tonic::Request<
+                                tonic::Streaming<super::ConsumeFrame>,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Consumer>::consume(&inner, request).await };
+                            let fut = async move {
+                                <T as Consumer>::consume(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -10667,16 +11911,21 @@ pub mod consumer_server {
                 "/millrace.v1.Consumer/Receive" => {
                     #[allow(non_camel_case_types)]
                     struct ReceiveSvc<T: Consumer>(pub Arc<T>);
-                    impl<T: Consumer> tonic::server::UnaryService<super::ReceiveRequest> for ReceiveSvc<T> {
+                    impl<T: Consumer> tonic::server::UnaryService<super::ReceiveRequest>
+                    for ReceiveSvc<T> {
                         type Response = super::ReceiveResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ReceiveRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Consumer>::receive(&inner, request).await };
+                            let fut = async move {
+                                <T as Consumer>::receive(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -10705,15 +11954,21 @@ pub mod consumer_server {
                 "/millrace.v1.Consumer/Settle" => {
                     #[allow(non_camel_case_types)]
                     struct SettleSvc<T: Consumer>(pub Arc<T>);
-                    impl<T: Consumer> tonic::server::UnaryService<super::SettleRequest> for SettleSvc<T> {
+                    impl<T: Consumer> tonic::server::UnaryService<super::SettleRequest>
+                    for SettleSvc<T> {
                         type Response = super::SettleResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SettleRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Consumer>::settle(&inner, request).await };
+                            let fut = async move {
+                                <T as Consumer>::settle(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -10742,15 +11997,21 @@ pub mod consumer_server {
                 "/millrace.v1.Consumer/Peek" => {
                     #[allow(non_camel_case_types)]
                     struct PeekSvc<T: Consumer>(pub Arc<T>);
-                    impl<T: Consumer> tonic::server::UnaryService<super::PeekRequest> for PeekSvc<T> {
+                    impl<T: Consumer> tonic::server::UnaryService<super::PeekRequest>
+                    for PeekSvc<T> {
                         type Response = super::PeekResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::PeekRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Consumer>::peek(&inner, request).await };
+                            let fut = async move {
+                                <T as Consumer>::peek(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -10776,19 +12037,25 @@ pub mod consumer_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -10817,10 +12084,10 @@ pub mod committer_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Settles deliveries, publishes messages and moves a group's cursors: all or nothing. Needs feature
     /// level 5.
     #[derive(Debug, Clone)]
@@ -10850,13 +12117,14 @@ pub mod committer_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             CommitterClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -10901,11 +12169,18 @@ pub mod committer_client {
             &mut self,
             request: impl tonic::IntoRequest<super::CommitRequest>,
         ) -> std::result::Result<tonic::Response<super::CommitResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Committer/Commit");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Committer/Commit",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Committer", "Commit"));
@@ -10920,7 +12195,7 @@ pub mod committer_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with CommitterServer.
@@ -10960,7 +12235,10 @@ pub mod committer_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -11015,16 +12293,21 @@ pub mod committer_server {
                 "/millrace.v1.Committer/Commit" => {
                     #[allow(non_camel_case_types)]
                     struct CommitSvc<T: Committer>(pub Arc<T>);
-                    impl<T: Committer> tonic::server::UnaryService<super::CommitRequest> for CommitSvc<T> {
+                    impl<T: Committer> tonic::server::UnaryService<super::CommitRequest>
+                    for CommitSvc<T> {
                         type Response = super::CommitResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CommitRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Committer>::commit(&inner, request).await };
+                            let fut = async move {
+                                <T as Committer>::commit(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -11050,19 +12333,25 @@ pub mod committer_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -11372,10 +12661,10 @@ pub mod stream_reader_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Reads topics. Reading does not remove messages.
     #[derive(Debug, Clone)]
     pub struct StreamReaderClient<T> {
@@ -11404,13 +12693,14 @@ pub mod stream_reader_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             StreamReaderClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -11450,11 +12740,18 @@ pub mod stream_reader_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ReadRequest>,
         ) -> std::result::Result<tonic::Response<super::ReadResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.StreamReader/Read");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.StreamReader/Read",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.StreamReader", "Read"));
@@ -11469,11 +12766,18 @@ pub mod stream_reader_client {
             tonic::Response<tonic::codec::Streaming<super::SubscribeReply>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.StreamReader/Subscribe");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.StreamReader/Subscribe",
+            );
             let mut req = request.into_streaming_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.StreamReader", "Subscribe"));
@@ -11488,7 +12792,7 @@ pub mod stream_reader_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with StreamReaderServer.
@@ -11502,7 +12806,8 @@ pub mod stream_reader_server {
         /// Server streaming response type for the Subscribe method.
         type SubscribeStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::SubscribeReply, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Sends stored messages and then new ones as they arrive, within the client's credit. With
         /// `SubscribeOpen.group`, the members of a consumer group share the partitions.
@@ -11533,7 +12838,10 @@ pub mod stream_reader_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -11588,16 +12896,21 @@ pub mod stream_reader_server {
                 "/millrace.v1.StreamReader/Read" => {
                     #[allow(non_camel_case_types)]
                     struct ReadSvc<T: StreamReader>(pub Arc<T>);
-                    impl<T: StreamReader> tonic::server::UnaryService<super::ReadRequest> for ReadSvc<T> {
+                    impl<T: StreamReader> tonic::server::UnaryService<super::ReadRequest>
+                    for ReadSvc<T> {
                         type Response = super::ReadResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ReadRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as StreamReader>::read(&inner, request).await };
+                            let fut = async move {
+                                <T as StreamReader>::read(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -11626,14 +12939,21 @@ pub mod stream_reader_server {
                 "/millrace.v1.StreamReader/Subscribe" => {
                     #[allow(non_camel_case_types)]
                     struct SubscribeSvc<T: StreamReader>(pub Arc<T>);
-                    impl<T: StreamReader> tonic::server::StreamingService<super::SubscribeFrame> for SubscribeSvc<T> {
+                    impl<
+                        T: StreamReader,
+                    > tonic::server::StreamingService<super::SubscribeFrame>
+                    for SubscribeSvc<T> {
                         type Response = super::SubscribeReply;
                         type ResponseStream = T::SubscribeStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<tonic::Streaming<super::SubscribeFrame>>,
+                            request: tonic::Request<
+                                tonic::Streaming<super::SubscribeFrame>,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -11664,19 +12984,25 @@ pub mod stream_reader_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -11764,7 +13090,17 @@ pub struct GroupSummary {
 }
 /// Nested message and enum types in `GroupSummary`.
 pub mod group_summary {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum State {
         Unspecified = 0,
@@ -11992,7 +13328,17 @@ pub struct TransactionSummary {
 }
 /// Nested message and enum types in `TransactionSummary`.
 pub mod transaction_summary {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum State {
         Unspecified = 0,
@@ -12056,10 +13402,10 @@ pub mod groups_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Shows and changes consumer groups: readers that share the partitions of topics, and the cursors
     /// that say how far they have come. Needs feature level 4. Cursors in topics that the caller may not
     /// read are left out.
@@ -12090,13 +13436,14 @@ pub mod groups_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             GroupsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -12135,28 +13482,43 @@ pub mod groups_client {
         pub async fn list(
             &mut self,
             request: impl tonic::IntoRequest<super::ListGroupsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListGroupsResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListGroupsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/millrace.v1.Groups/List");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Groups", "List"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Groups", "List"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn describe(
             &mut self,
             request: impl tonic::IntoRequest<super::DescribeGroupRequest>,
-        ) -> std::result::Result<tonic::Response<super::DescribeGroupResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeGroupResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Groups/Describe");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Groups/Describe",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Groups", "Describe"));
@@ -12167,32 +13529,46 @@ pub mod groups_client {
         pub async fn reset(
             &mut self,
             request: impl tonic::IntoRequest<super::ResetGroupRequest>,
-        ) -> std::result::Result<tonic::Response<super::ResetGroupResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ResetGroupResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/millrace.v1.Groups/Reset");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Groups", "Reset"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Groups", "Reset"));
             self.inner.unary(req, path, codec).await
         }
         /// Deletes a group without members, with its cursors. `IN_USE` if it has members.
         pub async fn delete(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteGroupRequest>,
-        ) -> std::result::Result<tonic::Response<super::DeleteGroupResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteGroupResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Groups/Delete");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Groups/Delete",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Groups", "Delete"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Groups", "Delete"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -12204,7 +13580,7 @@ pub mod groups_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with GroupsServer.
@@ -12214,22 +13590,34 @@ pub mod groups_server {
         async fn list(
             &self,
             request: tonic::Request<super::ListGroupsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListGroupsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListGroupsResponse>,
+            tonic::Status,
+        >;
         async fn describe(
             &self,
             request: tonic::Request<super::DescribeGroupRequest>,
-        ) -> std::result::Result<tonic::Response<super::DescribeGroupResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeGroupResponse>,
+            tonic::Status,
+        >;
         /// Sets cursors of a group without members, and creates the group if necessary. `IN_USE` if it has
         /// members.
         async fn reset(
             &self,
             request: tonic::Request<super::ResetGroupRequest>,
-        ) -> std::result::Result<tonic::Response<super::ResetGroupResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ResetGroupResponse>,
+            tonic::Status,
+        >;
         /// Deletes a group without members, with its cursors. `IN_USE` if it has members.
         async fn delete(
             &self,
             request: tonic::Request<super::DeleteGroupRequest>,
-        ) -> std::result::Result<tonic::Response<super::DeleteGroupResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteGroupResponse>,
+            tonic::Status,
+        >;
     }
     /// Shows and changes consumer groups: readers that share the partitions of topics, and the cursors
     /// that say how far they have come. Needs feature level 4. Cursors in topics that the caller may not
@@ -12255,7 +13643,10 @@ pub mod groups_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -12310,15 +13701,21 @@ pub mod groups_server {
                 "/millrace.v1.Groups/List" => {
                     #[allow(non_camel_case_types)]
                     struct ListSvc<T: Groups>(pub Arc<T>);
-                    impl<T: Groups> tonic::server::UnaryService<super::ListGroupsRequest> for ListSvc<T> {
+                    impl<T: Groups> tonic::server::UnaryService<super::ListGroupsRequest>
+                    for ListSvc<T> {
                         type Response = super::ListGroupsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListGroupsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Groups>::list(&inner, request).await };
+                            let fut = async move {
+                                <T as Groups>::list(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -12347,15 +13744,23 @@ pub mod groups_server {
                 "/millrace.v1.Groups/Describe" => {
                     #[allow(non_camel_case_types)]
                     struct DescribeSvc<T: Groups>(pub Arc<T>);
-                    impl<T: Groups> tonic::server::UnaryService<super::DescribeGroupRequest> for DescribeSvc<T> {
+                    impl<
+                        T: Groups,
+                    > tonic::server::UnaryService<super::DescribeGroupRequest>
+                    for DescribeSvc<T> {
                         type Response = super::DescribeGroupResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DescribeGroupRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Groups>::describe(&inner, request).await };
+                            let fut = async move {
+                                <T as Groups>::describe(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -12384,15 +13789,21 @@ pub mod groups_server {
                 "/millrace.v1.Groups/Reset" => {
                     #[allow(non_camel_case_types)]
                     struct ResetSvc<T: Groups>(pub Arc<T>);
-                    impl<T: Groups> tonic::server::UnaryService<super::ResetGroupRequest> for ResetSvc<T> {
+                    impl<T: Groups> tonic::server::UnaryService<super::ResetGroupRequest>
+                    for ResetSvc<T> {
                         type Response = super::ResetGroupResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ResetGroupRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Groups>::reset(&inner, request).await };
+                            let fut = async move {
+                                <T as Groups>::reset(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -12421,15 +13832,23 @@ pub mod groups_server {
                 "/millrace.v1.Groups/Delete" => {
                     #[allow(non_camel_case_types)]
                     struct DeleteSvc<T: Groups>(pub Arc<T>);
-                    impl<T: Groups> tonic::server::UnaryService<super::DeleteGroupRequest> for DeleteSvc<T> {
+                    impl<
+                        T: Groups,
+                    > tonic::server::UnaryService<super::DeleteGroupRequest>
+                    for DeleteSvc<T> {
                         type Response = super::DeleteGroupResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DeleteGroupRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Groups>::delete(&inner, request).await };
+                            let fut = async move {
+                                <T as Groups>::delete(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -12455,19 +13874,25 @@ pub mod groups_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -12496,10 +13921,10 @@ pub mod transactions_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Shows and aborts open transactions. Needs feature level 5. The rights to a transactional id are
     /// those to the consumer group of the same name.
     #[derive(Debug, Clone)]
@@ -12529,13 +13954,14 @@ pub mod transactions_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             TransactionsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -12574,13 +14000,22 @@ pub mod transactions_client {
         pub async fn list(
             &mut self,
             request: impl tonic::IntoRequest<super::ListTransactionsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListTransactionsResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListTransactionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Transactions/List");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Transactions/List",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Transactions", "List"));
@@ -12590,13 +14025,22 @@ pub mod transactions_client {
         pub async fn abort(
             &mut self,
             request: impl tonic::IntoRequest<super::AbortTransactionRequest>,
-        ) -> std::result::Result<tonic::Response<super::AbortTransactionResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::AbortTransactionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Transactions/Abort");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Transactions/Abort",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Transactions", "Abort"));
@@ -12611,7 +14055,7 @@ pub mod transactions_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with TransactionsServer.
@@ -12621,12 +14065,18 @@ pub mod transactions_server {
         async fn list(
             &self,
             request: tonic::Request<super::ListTransactionsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListTransactionsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListTransactionsResponse>,
+            tonic::Status,
+        >;
         /// Aborts the open transaction of an id, and fences its producer. Needs the right `manage`.
         async fn abort(
             &self,
             request: tonic::Request<super::AbortTransactionRequest>,
-        ) -> std::result::Result<tonic::Response<super::AbortTransactionResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::AbortTransactionResponse>,
+            tonic::Status,
+        >;
     }
     /// Shows and aborts open transactions. Needs feature level 5. The rights to a transactional id are
     /// those to the consumer group of the same name.
@@ -12651,7 +14101,10 @@ pub mod transactions_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -12706,18 +14159,23 @@ pub mod transactions_server {
                 "/millrace.v1.Transactions/List" => {
                     #[allow(non_camel_case_types)]
                     struct ListSvc<T: Transactions>(pub Arc<T>);
-                    impl<T: Transactions>
-                        tonic::server::UnaryService<super::ListTransactionsRequest> for ListSvc<T>
-                    {
+                    impl<
+                        T: Transactions,
+                    > tonic::server::UnaryService<super::ListTransactionsRequest>
+                    for ListSvc<T> {
                         type Response = super::ListTransactionsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListTransactionsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Transactions>::list(&inner, request).await };
+                            let fut = async move {
+                                <T as Transactions>::list(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -12746,19 +14204,23 @@ pub mod transactions_server {
                 "/millrace.v1.Transactions/Abort" => {
                     #[allow(non_camel_case_types)]
                     struct AbortSvc<T: Transactions>(pub Arc<T>);
-                    impl<T: Transactions>
-                        tonic::server::UnaryService<super::AbortTransactionRequest>
-                        for AbortSvc<T>
-                    {
+                    impl<
+                        T: Transactions,
+                    > tonic::server::UnaryService<super::AbortTransactionRequest>
+                    for AbortSvc<T> {
                         type Response = super::AbortTransactionResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::AbortTransactionRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Transactions>::abort(&inner, request).await };
+                            let fut = async move {
+                                <T as Transactions>::abort(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -12784,19 +14246,25 @@ pub mod transactions_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -12938,10 +14406,10 @@ pub mod live_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// The messages of an exchange of type `TOPIC` as they are published, and the last value of each
     /// subject. MQTT's subscriptions and retained messages are the same things. Any broker takes these
     /// calls. Needs feature level 4.
@@ -12967,18 +14435,22 @@ pub mod live_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> LiveClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> LiveClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             LiveClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -13022,27 +14494,40 @@ pub mod live_client {
             tonic::Response<tonic::codec::Streaming<super::WatchReply>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static("/millrace.v1.Live/Watch");
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("millrace.v1.Live", "Watch"));
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Live", "Watch"));
             self.inner.server_streaming(req, path, codec).await
         }
         /// Returns the last values of the subjects that match a pattern. Needs the right `consume`.
         pub async fn list_last_values(
             &mut self,
             request: impl tonic::IntoRequest<super::ListLastValuesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListLastValuesResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListLastValuesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Live/ListLastValues");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Live/ListLastValues",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Live", "ListLastValues"));
@@ -13054,13 +14539,22 @@ pub mod live_client {
         pub async fn publish_last_value(
             &mut self,
             request: impl tonic::IntoRequest<super::PublishLastValueRequest>,
-        ) -> std::result::Result<tonic::Response<super::PublishLastValueResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::PublishLastValueResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Live/PublishLastValue");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Live/PublishLastValue",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Live", "PublishLastValue"));
@@ -13075,7 +14569,7 @@ pub mod live_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LiveServer.
@@ -13084,7 +14578,8 @@ pub mod live_server {
         /// Server streaming response type for the Watch method.
         type WatchStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::WatchReply, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Returns each message that is published to the exchange while the stream is open, at most once and
         /// in the order of its publisher. Nothing is stored for the caller. Needs the right `consume`.
@@ -13096,14 +14591,20 @@ pub mod live_server {
         async fn list_last_values(
             &self,
             request: tonic::Request<super::ListLastValuesRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListLastValuesResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListLastValuesResponse>,
+            tonic::Status,
+        >;
         /// Stores a message as the last value of its subject, and then publishes it to the exchange. A
         /// message with an empty payload deletes the last value, and is published too. Needs the right
         /// `publish`.
         async fn publish_last_value(
             &self,
             request: tonic::Request<super::PublishLastValueRequest>,
-        ) -> std::result::Result<tonic::Response<super::PublishLastValueResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::PublishLastValueResponse>,
+            tonic::Status,
+        >;
     }
     /// The messages of an exchange of type `TOPIC` as they are published, and the last value of each
     /// subject. MQTT's subscriptions and retained messages are the same things. Any broker takes these
@@ -13132,7 +14633,10 @@ pub mod live_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -13187,17 +14691,24 @@ pub mod live_server {
                 "/millrace.v1.Live/Watch" => {
                     #[allow(non_camel_case_types)]
                     struct WatchSvc<T: Live>(pub Arc<T>);
-                    impl<T: Live> tonic::server::ServerStreamingService<super::WatchRequest> for WatchSvc<T> {
+                    impl<
+                        T: Live,
+                    > tonic::server::ServerStreamingService<super::WatchRequest>
+                    for WatchSvc<T> {
                         type Response = super::WatchReply;
                         type ResponseStream = T::WatchStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::WatchRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Live>::watch(&inner, request).await };
+                            let fut = async move {
+                                <T as Live>::watch(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -13226,16 +14737,23 @@ pub mod live_server {
                 "/millrace.v1.Live/ListLastValues" => {
                     #[allow(non_camel_case_types)]
                     struct ListLastValuesSvc<T: Live>(pub Arc<T>);
-                    impl<T: Live> tonic::server::UnaryService<super::ListLastValuesRequest> for ListLastValuesSvc<T> {
+                    impl<
+                        T: Live,
+                    > tonic::server::UnaryService<super::ListLastValuesRequest>
+                    for ListLastValuesSvc<T> {
                         type Response = super::ListLastValuesResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListLastValuesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Live>::list_last_values(&inner, request).await };
+                            let fut = async move {
+                                <T as Live>::list_last_values(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -13264,11 +14782,15 @@ pub mod live_server {
                 "/millrace.v1.Live/PublishLastValue" => {
                     #[allow(non_camel_case_types)]
                     struct PublishLastValueSvc<T: Live>(pub Arc<T>);
-                    impl<T: Live> tonic::server::UnaryService<super::PublishLastValueRequest>
-                        for PublishLastValueSvc<T>
-                    {
+                    impl<
+                        T: Live,
+                    > tonic::server::UnaryService<super::PublishLastValueRequest>
+                    for PublishLastValueSvc<T> {
                         type Response = super::PublishLastValueResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::PublishLastValueRequest>,
@@ -13302,19 +14824,25 @@ pub mod live_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -13400,6 +14928,12 @@ pub struct OverviewResponse {
     /// Brokers whose access file has an error, so that a revocation may not have taken effect.
     #[prost(uint32, tag = "19")]
     pub invalid_access_files: u32,
+    /// Dead letters that were deleted with their queue within the last hour, before they could leave
+    /// for their target, and the addresses of the first of these queues.
+    #[prost(uint64, tag = "20")]
+    pub deleted_dead_letters: u64,
+    #[prost(string, repeated, tag = "21")]
+    pub deleted_queues: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Empty unless the caller may browse all namespaces.
     #[prost(message, repeated, tag = "30")]
     pub links: ::prost::alloc::vec::Vec<LinkStatus>,
@@ -13508,10 +15042,10 @@ pub mod monitor_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Says whether the cluster is well, and why not. Changes nothing. Each answer has only what the
     /// caller may browse, in its sums too. Needs feature level 4.
     #[derive(Debug, Clone)]
@@ -13541,13 +15075,14 @@ pub mod monitor_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             MonitorClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -13587,12 +15122,22 @@ pub mod monitor_client {
         pub async fn overview(
             &mut self,
             request: impl tonic::IntoRequest<super::OverviewRequest>,
-        ) -> std::result::Result<tonic::Response<super::OverviewResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::OverviewResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Monitor/Overview");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Monitor/Overview",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Monitor", "Overview"));
@@ -13602,12 +15147,22 @@ pub mod monitor_client {
         pub async fn brokers(
             &mut self,
             request: impl tonic::IntoRequest<super::BrokersRequest>,
-        ) -> std::result::Result<tonic::Response<super::BrokersResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::BrokersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Monitor/Brokers");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Monitor/Brokers",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Monitor", "Brokers"));
@@ -13622,7 +15177,7 @@ pub mod monitor_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with MonitorServer.
@@ -13633,7 +15188,10 @@ pub mod monitor_server {
         async fn overview(
             &self,
             request: tonic::Request<super::OverviewRequest>,
-        ) -> std::result::Result<tonic::Response<super::OverviewResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::OverviewResponse>,
+            tonic::Status,
+        >;
         /// The brokers and their shards. Works without a majority. Needs `browse` in all namespaces.
         async fn brokers(
             &self,
@@ -13663,7 +15221,10 @@ pub mod monitor_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -13718,16 +15279,21 @@ pub mod monitor_server {
                 "/millrace.v1.Monitor/Overview" => {
                     #[allow(non_camel_case_types)]
                     struct OverviewSvc<T: Monitor>(pub Arc<T>);
-                    impl<T: Monitor> tonic::server::UnaryService<super::OverviewRequest> for OverviewSvc<T> {
+                    impl<T: Monitor> tonic::server::UnaryService<super::OverviewRequest>
+                    for OverviewSvc<T> {
                         type Response = super::OverviewResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::OverviewRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Monitor>::overview(&inner, request).await };
+                            let fut = async move {
+                                <T as Monitor>::overview(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -13756,15 +15322,21 @@ pub mod monitor_server {
                 "/millrace.v1.Monitor/Brokers" => {
                     #[allow(non_camel_case_types)]
                     struct BrokersSvc<T: Monitor>(pub Arc<T>);
-                    impl<T: Monitor> tonic::server::UnaryService<super::BrokersRequest> for BrokersSvc<T> {
+                    impl<T: Monitor> tonic::server::UnaryService<super::BrokersRequest>
+                    for BrokersSvc<T> {
                         type Response = super::BrokersResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::BrokersRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Monitor>::brokers(&inner, request).await };
+                            let fut = async move {
+                                <T as Monitor>::brokers(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -13790,19 +15362,25 @@ pub mod monitor_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -13897,10 +15475,10 @@ pub mod routing_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Where everybody is, so that clients can go to the nodes that lead what they use. All of it is
     /// advice: any node takes any call and forwards it. On the client port.
     #[derive(Debug, Clone)]
@@ -13930,13 +15508,14 @@ pub mod routing_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             RoutingClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -13976,11 +15555,18 @@ pub mod routing_client {
             &mut self,
             request: impl tonic::IntoRequest<super::RoutingRequest>,
         ) -> std::result::Result<tonic::Response<super::RoutingState>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Routing/Metadata");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Routing/Metadata",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Routing", "Metadata"));
@@ -13994,11 +15580,18 @@ pub mod routing_client {
             tonic::Response<tonic::codec::Streaming<super::RoutingState>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Routing/WatchMetadata");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Routing/WatchMetadata",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Routing", "WatchMetadata"));
@@ -14010,11 +15603,18 @@ pub mod routing_client {
             &mut self,
             request: impl tonic::IntoRequest<super::LocateRequest>,
         ) -> std::result::Result<tonic::Response<super::LocateResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Routing/Locate");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Routing/Locate",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Routing", "Locate"));
@@ -14029,7 +15629,7 @@ pub mod routing_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RoutingServer.
@@ -14043,13 +15643,17 @@ pub mod routing_server {
         /// Server streaming response type for the WatchMetadata method.
         type WatchMetadataStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::RoutingState, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// The same, at once and again whenever it changes; several changes may come as one.
         async fn watch_metadata(
             &self,
             request: tonic::Request<super::RoutingRequest>,
-        ) -> std::result::Result<tonic::Response<Self::WatchMetadataStream>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<Self::WatchMetadataStream>,
+            tonic::Status,
+        >;
         /// Which shards queues and topics live in. That changes only when a topic gets more partitions, or
         /// when something is removed and declared again.
         async fn locate(
@@ -14080,7 +15684,10 @@ pub mod routing_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -14135,16 +15742,21 @@ pub mod routing_server {
                 "/millrace.v1.Routing/Metadata" => {
                     #[allow(non_camel_case_types)]
                     struct MetadataSvc<T: Routing>(pub Arc<T>);
-                    impl<T: Routing> tonic::server::UnaryService<super::RoutingRequest> for MetadataSvc<T> {
+                    impl<T: Routing> tonic::server::UnaryService<super::RoutingRequest>
+                    for MetadataSvc<T> {
                         type Response = super::RoutingState;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RoutingRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Routing>::metadata(&inner, request).await };
+                            let fut = async move {
+                                <T as Routing>::metadata(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -14173,13 +15785,16 @@ pub mod routing_server {
                 "/millrace.v1.Routing/WatchMetadata" => {
                     #[allow(non_camel_case_types)]
                     struct WatchMetadataSvc<T: Routing>(pub Arc<T>);
-                    impl<T: Routing> tonic::server::ServerStreamingService<super::RoutingRequest>
-                        for WatchMetadataSvc<T>
-                    {
+                    impl<
+                        T: Routing,
+                    > tonic::server::ServerStreamingService<super::RoutingRequest>
+                    for WatchMetadataSvc<T> {
                         type Response = super::RoutingState;
                         type ResponseStream = T::WatchMetadataStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::RoutingRequest>,
@@ -14216,15 +15831,21 @@ pub mod routing_server {
                 "/millrace.v1.Routing/Locate" => {
                     #[allow(non_camel_case_types)]
                     struct LocateSvc<T: Routing>(pub Arc<T>);
-                    impl<T: Routing> tonic::server::UnaryService<super::LocateRequest> for LocateSvc<T> {
+                    impl<T: Routing> tonic::server::UnaryService<super::LocateRequest>
+                    for LocateSvc<T> {
                         type Response = super::LocateResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::LocateRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Routing>::locate(&inner, request).await };
+                            let fut = async move {
+                                <T as Routing>::locate(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -14250,19 +15871,25 @@ pub mod routing_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -14413,10 +16040,10 @@ pub mod messages_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Finds messages. No call takes or delays one. Each reads a bounded amount, and says how far it came.
     #[derive(Debug, Clone)]
     pub struct MessagesClient<T> {
@@ -14445,13 +16072,14 @@ pub mod messages_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             MessagesClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -14491,11 +16119,18 @@ pub mod messages_client {
             &mut self,
             request: impl tonic::IntoRequest<super::SearchRequest>,
         ) -> std::result::Result<tonic::Response<super::SearchResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Messages/Search");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Messages/Search",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Messages", "Search"));
@@ -14506,11 +16141,18 @@ pub mod messages_client {
             &mut self,
             request: impl tonic::IntoRequest<super::CausesRequest>,
         ) -> std::result::Result<tonic::Response<super::CausesResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.Messages/Causes");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Messages/Causes",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.Messages", "Causes"));
@@ -14525,7 +16167,7 @@ pub mod messages_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with MessagesServer.
@@ -14564,7 +16206,10 @@ pub mod messages_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -14619,15 +16264,21 @@ pub mod messages_server {
                 "/millrace.v1.Messages/Search" => {
                     #[allow(non_camel_case_types)]
                     struct SearchSvc<T: Messages>(pub Arc<T>);
-                    impl<T: Messages> tonic::server::UnaryService<super::SearchRequest> for SearchSvc<T> {
+                    impl<T: Messages> tonic::server::UnaryService<super::SearchRequest>
+                    for SearchSvc<T> {
                         type Response = super::SearchResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SearchRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Messages>::search(&inner, request).await };
+                            let fut = async move {
+                                <T as Messages>::search(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -14656,15 +16307,21 @@ pub mod messages_server {
                 "/millrace.v1.Messages/Causes" => {
                     #[allow(non_camel_case_types)]
                     struct CausesSvc<T: Messages>(pub Arc<T>);
-                    impl<T: Messages> tonic::server::UnaryService<super::CausesRequest> for CausesSvc<T> {
+                    impl<T: Messages> tonic::server::UnaryService<super::CausesRequest>
+                    for CausesSvc<T> {
                         type Response = super::CausesResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CausesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Messages>::causes(&inner, request).await };
+                            let fut = async move {
+                                <T as Messages>::causes(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -14690,19 +16347,25 @@ pub mod messages_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -14757,7 +16420,17 @@ pub struct ListClientSessionsRequest {
 }
 /// Nested message and enum types in `ListClientSessionsRequest`.
 pub mod list_client_sessions_request {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum State {
         Unspecified = 0,
@@ -14973,10 +16646,10 @@ pub mod client_sessions_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// The sessions of MQTT's clients. A session belongs to an exchange and a client id. A lasting one
     /// keeps its subscriptions and an inbox while the client is away. Any broker takes these calls. Needs
     /// feature level 4.
@@ -15007,13 +16680,14 @@ pub mod client_sessions_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ClientSessionsClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -15052,13 +16726,22 @@ pub mod client_sessions_client {
         pub async fn list(
             &mut self,
             request: impl tonic::IntoRequest<super::ListClientSessionsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListClientSessionsResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListClientSessionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.ClientSessions/List");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.ClientSessions/List",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.ClientSessions", "List"));
@@ -15068,13 +16751,22 @@ pub mod client_sessions_client {
         pub async fn describe(
             &mut self,
             request: impl tonic::IntoRequest<super::DescribeClientSessionRequest>,
-        ) -> std::result::Result<tonic::Response<super::DescribeClientSessionResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeClientSessionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.ClientSessions/Describe");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.ClientSessions/Describe",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.ClientSessions", "Describe"));
@@ -15085,13 +16777,22 @@ pub mod client_sessions_client {
         pub async fn delete(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteClientSessionRequest>,
-        ) -> std::result::Result<tonic::Response<super::DeleteClientSessionResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteClientSessionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/millrace.v1.ClientSessions/Delete");
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.ClientSessions/Delete",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("millrace.v1.ClientSessions", "Delete"));
@@ -15106,7 +16807,7 @@ pub mod client_sessions_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ClientSessionsServer.
@@ -15116,18 +16817,27 @@ pub mod client_sessions_server {
         async fn list(
             &self,
             request: tonic::Request<super::ListClientSessionsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListClientSessionsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListClientSessionsResponse>,
+            tonic::Status,
+        >;
         /// Needs the right `browse` on the exchange. Fails with `NO_SUCH_SESSION` if there is none.
         async fn describe(
             &self,
             request: tonic::Request<super::DescribeClientSessionRequest>,
-        ) -> std::result::Result<tonic::Response<super::DescribeClientSessionResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeClientSessionResponse>,
+            tonic::Status,
+        >;
         /// Ends a session with its subscriptions and inbox, and closes its connection. Needs the right
         /// `manage` on the exchange. Fails with `NO_SUCH_SESSION` if there is none.
         async fn delete(
             &self,
             request: tonic::Request<super::DeleteClientSessionRequest>,
-        ) -> std::result::Result<tonic::Response<super::DeleteClientSessionResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteClientSessionResponse>,
+            tonic::Status,
+        >;
     }
     /// The sessions of MQTT's clients. A session belongs to an exchange and a client id. A lasting one
     /// keeps its subscriptions and an inbox while the client is away. Any broker takes these calls. Needs
@@ -15153,7 +16863,10 @@ pub mod client_sessions_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -15208,19 +16921,23 @@ pub mod client_sessions_server {
                 "/millrace.v1.ClientSessions/List" => {
                     #[allow(non_camel_case_types)]
                     struct ListSvc<T: ClientSessions>(pub Arc<T>);
-                    impl<T: ClientSessions>
-                        tonic::server::UnaryService<super::ListClientSessionsRequest>
-                        for ListSvc<T>
-                    {
+                    impl<
+                        T: ClientSessions,
+                    > tonic::server::UnaryService<super::ListClientSessionsRequest>
+                    for ListSvc<T> {
                         type Response = super::ListClientSessionsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListClientSessionsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as ClientSessions>::list(&inner, request).await };
+                            let fut = async move {
+                                <T as ClientSessions>::list(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -15249,12 +16966,15 @@ pub mod client_sessions_server {
                 "/millrace.v1.ClientSessions/Describe" => {
                     #[allow(non_camel_case_types)]
                     struct DescribeSvc<T: ClientSessions>(pub Arc<T>);
-                    impl<T: ClientSessions>
-                        tonic::server::UnaryService<super::DescribeClientSessionRequest>
-                        for DescribeSvc<T>
-                    {
+                    impl<
+                        T: ClientSessions,
+                    > tonic::server::UnaryService<super::DescribeClientSessionRequest>
+                    for DescribeSvc<T> {
                         type Response = super::DescribeClientSessionResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DescribeClientSessionRequest>,
@@ -15291,19 +17011,23 @@ pub mod client_sessions_server {
                 "/millrace.v1.ClientSessions/Delete" => {
                     #[allow(non_camel_case_types)]
                     struct DeleteSvc<T: ClientSessions>(pub Arc<T>);
-                    impl<T: ClientSessions>
-                        tonic::server::UnaryService<super::DeleteClientSessionRequest>
-                        for DeleteSvc<T>
-                    {
+                    impl<
+                        T: ClientSessions,
+                    > tonic::server::UnaryService<super::DeleteClientSessionRequest>
+                    for DeleteSvc<T> {
                         type Response = super::DeleteClientSessionResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DeleteClientSessionRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as ClientSessions>::delete(&inner, request).await };
+                            let fut = async move {
+                                <T as ClientSessions>::delete(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -15329,19 +17053,25 @@ pub mod client_sessions_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
