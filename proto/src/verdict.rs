@@ -94,16 +94,20 @@ impl Kind {
 }
 
 impl OverviewResponse {
-    /// The evidence for dead letters that were deleted with their queue, if there are any.
+    /// The evidence for messages that were lost with their queue, if there are any.
     #[must_use]
     pub fn deletion_evidence(&self) -> Option<String> {
-        let (letters, queues) = (self.deleted_dead_letters, self.deleted_queues.join(", "));
-        (letters > 0).then(|| {
-            format!(
-                "Dead letters that had not reached their target when their queue was deleted: \
-                 {letters}. The brokers' logs say what held them up. Queues: {queues}."
-            )
-        })
+        let parts = Vec::from_iter(self.deletion_losses.iter().map(|loss| {
+            let words = match loss.cause.as_str() {
+                "dead_letter_deleted" => "had not reached their dead-letter target",
+                "queue_expired" => "waited in a queue that was unused for too long",
+                _ => "for another cause",
+            };
+            format!("{} {words}", loss.messages)
+        }));
+        let (parts, queues) = (parts.join(", "), self.deleted_queues.join(", "));
+        (!parts.is_empty())
+            .then(|| format!("Messages were deleted with their queue: {parts}. Queues: {queues}."))
     }
 }
 

@@ -59,7 +59,7 @@ mod worker;
 mod tests;
 
 pub use activity::attendance::{Audience, ConsumerClient, ConsumerExit};
-pub use activity::counts::{Counted, EventCounts};
+pub use activity::counts::{Counted, EventCounts, LEFTOVERS_MAX};
 pub use activity::tallies::{DropTotals, LogTally, ShardTallies};
 pub use backups::cut::Cut;
 pub use backups::cut_shard::CutShard;

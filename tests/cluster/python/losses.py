@@ -34,6 +34,7 @@ EXPECTED = {
     "amq.topic": ": 50 did not fit",
     "daily": "had not read",
     "hung": "had never committed",
+    "cluster": ": 11 waited in a queue that was unused for too long. Queues: queue/default/lapsed.",
 }
 channel = pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", int(AMQP))).channel()
 
@@ -73,6 +74,13 @@ def lose_in_queues() -> None:
         channel.basic_publish("later", "wrong", b"x", pika.BasicProperties(headers={"x-delay": 99}))
 
 
+def lose_with_queues() -> None:
+    for name, messages in [("lapsed", 11), ("late-replies", 10), ("nightly-lapsed", 11)]:
+        channel.queue_declare(name, durable=True, arguments={"x-expires": 5000})
+        for _ in range(messages):
+            channel.basic_publish("", name, b"x")
+
+
 def lose_in_an_inbox() -> None:
     device, backend = (Client(CallbackAPIVersion.VERSION2, it, clean_session=False) for it in "db")
     device.on_subscribe = lambda *_: device.disconnect()
@@ -95,6 +103,7 @@ def has_all_findings() -> bool:
 command("declare topic/events --set retention.messages=20")
 apply_policies()
 lose_in_queues()
+lose_with_queues()
 lose_in_an_inbox()
 for group in ["daily", "nightly", "console-consumer-7"]:
     command(f"groups reset {group} --topic topic/events --to earliest")

@@ -241,7 +241,7 @@ mod tests {
         };
         assert_eq!(headline(invalid_access), "1 thing needs a look");
         let deleted_letters = OverviewResponse {
-            deleted_dead_letters: 2,
+            deletion_losses: vec![millrace_proto::v1::Loss::default()],
             ..well.clone()
         };
         assert_eq!(headline(deleted_letters), "1 thing needs a look");

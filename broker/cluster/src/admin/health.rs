@@ -41,7 +41,7 @@ use tokio::sync::watch;
 use crate::admin::AdminLayer;
 use crate::base::system::{lock, wall_now};
 use crate::base::tasks::Kind;
-use deleted::DeletedLetters;
+use deleted::DeletionLosses;
 pub use namespace::{WatchedNamespace, WatchedShard};
 pub use object::{ActivityDetail, WatchedName, WatchedObject};
 pub(crate) use observation::INFLOWS_MAX;
@@ -57,7 +57,7 @@ pub struct Watched {
     pub shards: BTreeMap<ShardId, WatchedShard>,
     /// What this node has routed, whichever shards it leads. Has only topics and totals.
     pub exchanges: WatchedShard,
-    deleted: DeletedLetters,
+    deleted: DeletionLosses,
 }
 
 /// The queues that declare whether they have metrics of their own.
@@ -98,8 +98,8 @@ impl Watched {
         all.map(|(name, namespace)| (name.as_str(), &**namespace))
     }
 
-    /// The dead letters that this node has lately deleted with their queue, by queue.
-    pub fn deleted_letters(&self) -> impl Iterator<Item = (&Address, u64)> {
+    /// The messages that this node has lately deleted with their queue, by queue and cause.
+    pub fn deletion_losses(&self) -> impl Iterator<Item = (&(Address, &'static str), u64)> {
         self.deleted.by_queue()
     }
 

@@ -162,8 +162,8 @@ impl AdminLayer {
         }
         let mut namespaces: BTreeSet<String> = self.census()?.namespaces();
         namespaces.extend(vitals.group_namespaces());
-        let deleted = vitals.deleted_letters().into_keys();
-        namespaces.extend(deleted.map(|queue| queue.namespace().to_owned()));
+        let deleted = vitals.deletion_losses();
+        namespaces.extend(deleted.map(|(queue, _)| queue.namespace().to_owned()));
         // The answer must not tell whether the selected namespace has objects.
         namespaces.extend(Some(selected.to_owned()).filter(|it| !it.is_empty()));
         let (sight, undecided) = self.sight(caller, namespaces, &RESOURCES).await;

@@ -4,6 +4,9 @@ use std::ops::{AddAssign, Index, IndexMut};
 
 use millrace_engine::outcome::DeathCause;
 
+/// More messages in a queue without a consumer are not just late replies.
+pub const LEFTOVERS_MAX: u64 = 10;
+
 /// Something that happens to a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Counted {

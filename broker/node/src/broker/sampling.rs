@@ -149,10 +149,10 @@ impl Broker {
         std::mem::take(&mut *self.node.figures.due_unroutable.lock())
     }
 
-    /// The dead letters that were deleted with their queue since the last call, by queue.
+    /// The messages that were deleted with their queue since the last call, by queue and cause.
     #[must_use]
-    pub fn take_deleted_letters(&self) -> BTreeMap<Address, u64> {
-        std::mem::take(&mut *self.node.figures.deleted_letters.lock())
+    pub fn take_deletion_losses(&self) -> BTreeMap<(Address, &'static str), u64> {
+        std::mem::take(&mut *self.node.figures.deletion_losses.lock())
     }
 
     /// The queues of a shard that have messages, sessions or losses, or are paused. Looks at all.

@@ -47,8 +47,8 @@ pub(crate) struct Figures {
     pub(crate) missed: Missed,
     pub(crate) newly_missed: NewlyMissed,
     pub(crate) due_unroutable: NewlyMissed<millrace_types::Address>,
-    /// The part of `deleted_dead_letters` since the last sample, by queue.
-    pub(crate) deleted_letters: NewlyMissed<millrace_types::Address>,
+    /// Messages that were deleted with their queue since the last sample, by queue and cause.
+    pub(crate) deletion_losses: NewlyMissed<(millrace_types::Address, &'static str)>,
     pub(crate) attendance: Attendance,
     /// Durations of the workers' turns. During a turn, nothing else happens in the worker's shards.
     pub(crate) worker_turns: Times,

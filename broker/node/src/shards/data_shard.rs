@@ -256,6 +256,7 @@ impl DataShard {
         }
         if let Command::Remove { log, revision } = entry.command {
             self.count_deleted_letters(log, revision);
+            self.count_expired_queue(log, revision);
         }
         let caller = caller.unwrap_or_else(|| Caller::Reply(Reply::none()));
         self.count_work(&entry.command, body.len());

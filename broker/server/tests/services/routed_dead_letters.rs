@@ -222,7 +222,8 @@ async fn letters_that_cannot_leave_do_not_keep_a_queue_from_a_caller_with_a_shor
     using(&node, BROWSERS);
     let found = async |token: &str, namespace: &str| {
         let all = overview(&node, token, namespace).await.unwrap();
-        (all.deleted_dead_letters, all.deleted_queues)
+        let lost: u64 = all.deletion_losses.iter().map(|it| it.messages).sum();
+        (lost, all.deleted_queues)
     };
     eventually("the letter is a finding", || async {
         found("of-ann", "").await == (1, vec![A.to_owned()])

@@ -1,7 +1,7 @@
 //! What the samples of one object add up to: when things happened last, and for how long they have
 //! gone on. Verdicts need it besides the figures of the present.
 
-use millrace_node::{ConsumerExit, Counted};
+use millrace_node::{ConsumerExit, Counted, LEFTOVERS_MAX};
 use millrace_types::Wall;
 
 use super::flows::Flows;
@@ -13,8 +13,6 @@ use super::timing::HOUR_MS;
 
 /// The arrivals of so long a time share an entry.
 const ARRIVALS_MS: u64 = 300_000;
-/// More messages in a queue without a consumer are not just late replies.
-const LEFTOVERS_MAX: u64 = 10;
 
 /// The recent past of one object, as far as this leader has seen it.
 #[derive(Clone, Debug, Default)]

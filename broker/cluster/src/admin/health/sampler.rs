@@ -75,7 +75,7 @@ impl NodeSampler {
         let broker = cluster.broker();
         self.tidy(broker, now);
         cluster.note_syncs();
-        let deleted = broker.take_deleted_letters();
+        let deleted = broker.take_deletion_losses();
         self.watched.deleted.add(deleted, &self.timing, now);
         if broker.feature_level() < RULES_LEVEL {
             return;

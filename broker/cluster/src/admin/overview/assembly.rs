@@ -69,12 +69,8 @@ impl AdminLayer {
         let count = |nodes: usize| u32::try_from(nodes).unwrap_or(u32::MAX);
         let serving = vitals.0.values().flatten();
         let invalid = serving.filter(|it| it.has_invalid_access_file);
-        let mut deleted = vitals.deleted_letters();
-        deleted.retain(|queue, _| assembly.selected.covers(queue));
-        let first_deleted = deleted.keys().take(assembly.objects_max);
+        assembly.add_deletion_losses(vitals, &mut overview);
         Ok(v1::OverviewResponse {
-            deleted_dead_letters: deleted.values().sum(),
-            deleted_queues: first_deleted.map(ToString::to_string).collect(),
             invalid_access_files: count(invalid.count()),
             namespaces: namespaces.into_iter().take(NAMESPACES_MAX).collect(),
             brokers: count(vitals.0.len()),
@@ -298,6 +294,20 @@ impl<'a> Assembly<'a> {
         }
         row.activity = Some(activity);
         Some(row)
+    }
+
+    fn add_deletion_losses(&self, vitals: &ClusterVitals, overview: &mut v1::OverviewResponse) {
+        let (mut queues, mut causes) = (BTreeSet::new(), BTreeMap::<String, u64>::new());
+        for (queue, loss) in vitals.deletion_losses() {
+            if self.selected.covers(&queue) {
+                *causes.entry(loss.cause.clone()).or_default() += loss.messages;
+                queues.insert(queue.to_string());
+            }
+        }
+        let losses = causes.into_iter();
+        let losses = losses.map(|(cause, messages)| v1::Loss { cause, messages });
+        overview.deletion_losses = losses.collect();
+        overview.deleted_queues = queues.into_iter().take(self.objects_max).collect();
     }
 
     fn add_sums(&self, declared: &ObjectCounts, overview: &mut v1::OverviewResponse) {

@@ -34,9 +34,17 @@ pub(crate) struct NodeVitals {
     group_namespaces: Vec<String>,
     #[prost(bool, tag = "3")]
     pub(super) has_invalid_access_file: bool,
-    /// Dead letters that were deleted with their queue, by its address.
-    #[prost(btree_map = "string, uint64", tag = "4")]
-    deleted_letters: BTreeMap<String, u64>,
+    #[prost(message, repeated, tag = "4")]
+    deletion_losses: Vec<DeletionLoss>,
+}
+
+/// Messages that were deleted with their queue.
+#[derive(Clone, PartialEq, Message)]
+struct DeletionLoss {
+    #[prost(string, tag = "1")]
+    queue: String,
+    #[prost(message, required, tag = "2")]
+    loss: v1::Loss,
 }
 
 /// The vitals of all nodes; `None` for a node that does not answer.
@@ -49,15 +57,10 @@ impl ClusterVitals {
         nodes.flat_map(|it| it.group_namespaces.clone()).collect()
     }
 
-    /// The queues that were deleted with dead letters, and the number of these.
-    pub(super) fn deleted_letters(&self) -> BTreeMap<Address, u64> {
-        let mut all = BTreeMap::<Address, u64>::new();
-        for (queue, letters) in self.0.values().flatten().flat_map(|it| &it.deleted_letters) {
-            if let Ok(queue) = queue.parse() {
-                *all.entry(queue).or_default() += letters;
-            }
-        }
-        all
+    /// The queues whose deletion has lost messages.
+    pub(super) fn deletion_losses(&self) -> impl Iterator<Item = (Address, &v1::Loss)> {
+        let all = self.0.values().flatten().flat_map(|it| &it.deletion_losses);
+        all.filter_map(|it| Some((it.queue.parse().ok()?, &it.loss)))
     }
 }
 
@@ -87,10 +90,17 @@ impl Operation for ReportVitals {
         let namespaces = namespaces.filter(|(_, part)| !part.groups.is_empty());
         let namespaces: BTreeSet<&str> = namespaces.map(|(name, _)| name).collect();
         let namespaces = namespaces.into_iter().take(GROUP_NAMESPACES_MAX);
-        let deleted = watched.deleted_letters();
+        let deleted = watched.deletion_losses();
+        let deleted = deleted.map(|((queue, cause), messages)| DeletionLoss {
+            queue: queue.to_string(),
+            loss: v1::Loss {
+                cause: (*cause).to_owned(),
+                messages,
+            },
+        });
         Ok(NodeVitals {
             figures,
-            deleted_letters: deleted.map(|(it, count)| (it.to_string(), count)).collect(),
+            deletion_losses: deleted.collect(),
             has_invalid_access_file: cluster.access().is_file_invalid(),
             group_namespaces: namespaces.map(str::to_owned).collect(),
         })

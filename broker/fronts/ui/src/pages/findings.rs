@@ -62,7 +62,7 @@ impl Findings {
         let mut listed: Vec<Finding> = of_cluster(all).into_iter().collect();
         listed.extend(brokers.iter().filter_map(of_disk));
         listed.extend(of_access(all));
-        listed.extend(of_deleted_letters(all));
+        listed.extend(of_deleted_queues(all));
         listed.extend(all.links.iter().filter_map(of_link));
         listed.extend(all.topics.iter().filter_map(of_object));
         listed.extend(objects);
@@ -196,11 +196,11 @@ fn of_dead_letters(queue: &v1::Summary, cause: Option<String>) -> Option<Finding
     })
 }
 
-fn of_deleted_letters(all: &v1::OverviewResponse) -> Option<Finding> {
-    let letters = counted(all.deleted_dead_letters, "dead letter");
+fn of_deleted_queues(all: &v1::OverviewResponse) -> Option<Finding> {
+    let lost = all.deletion_losses.iter().map(|it| it.messages).sum();
     Some(Finding {
         tone: Tone::Bad,
-        title: format!("Deleting queues has dropped {letters}"),
+        title: format!("Deleted queues have lost {}", counted(lost, "message")),
         text: all.deletion_evidence()?,
         href: Href::to("queues"),
         link: "See the remaining queues",
@@ -332,7 +332,7 @@ mod tests {
             said(&all, ""),
             "One thing needs a look in what you may browse"
         );
-        all.deleted_dead_letters = 1;
+        all.deletion_losses.push(v1::Loss::default());
         assert!(said(&all, "").starts_with("Two things"));
     }
 

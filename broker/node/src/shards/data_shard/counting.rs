@@ -1,7 +1,8 @@
 //! Counts what the commands of a leader do to each queue and partition, for samples. Runs once for
 //! each command, not for each message.
 
-use millrace_engine::Way;
+use millrace_engine::{Queue, Way};
+use millrace_proto::v1::verdict::Kind;
 use millrace_engine::command::{Command, Settle, Settlement};
 use millrace_engine::mirror::MirrorChange;
 use millrace_engine::outcome::Outcome;
@@ -10,7 +11,7 @@ use millrace_types::{ErrorCode, LogId, Refusal};
 use tokio::sync::oneshot;
 
 use super::DataShard;
-use crate::activity::counts::Counted;
+use crate::activity::counts::{Counted, LEFTOVERS_MAX};
 use crate::activity::tallies::ShardTallies;
 use crate::catalogue::placement::load::work_of_command;
 use crate::node::figures::LeaseEnd;
@@ -139,7 +140,30 @@ impl DataShard {
         );
         tracing::warn!(%address, letters, %cause, "dead letters are deleted with their queue");
         self.node.figures.deleted_dead_letters.add(letters);
-        (self.node.figures.deleted_letters).add(address.clone(), letters);
+        self.count_deletion_loss(queue, "dead_letter_deleted", letters);
+    }
+
+    /// Counts the messages of a queue that was unused for too long, before a command removes it.
+    /// A queue that ends with its consumer or connection has no other reader.
+    #[cold]
+    pub(super) fn count_expired_queue(&self, log: LogId, revision: u64) {
+        let queue = self.state.shard.queue(log);
+        let Some(queue) = queue.filter(|it| it.revision() <= revision && it.is_abandoned()) else {
+            return;
+        };
+        let (rules, stats) = (&queue.spec().rules, queue.stats());
+        let unread = stats.ready + stats.delayed + stats.in_flight + queue.blocked();
+        let is_attached = rules.auto_delete || rules.owner.is_some();
+        if unread > LEFTOVERS_MAX && !is_attached && self.log.leads() {
+            self.count_deletion_loss(queue, "queue_expired", unread);
+        }
+    }
+
+    fn count_deletion_loss(&self, queue: &Queue, cause: &'static str, messages: u64) {
+        if queue.spec().rules.alerts.disabled & (1 << Kind::Dropping as u32) == 0 {
+            let losses = &self.node.figures.deletion_losses;
+            losses.add((queue.address().clone(), cause), messages);
+        }
     }
 
     pub(super) fn count_settled(

@@ -31,7 +31,7 @@ pub(super) fn add(details: &mut Details, sources: Sources<'_>) {
     details.add(Series::new(&LEADERLESS, &[], leaderless));
 
     add_findings(details, sources);
-    add_deleted_letters(details, sources);
+    add_deletion_losses(details, sources);
 
     let groups = troubled(sources, |namespace| &namespace.groups);
     let taken = details.fill(8, groups.iter().map(|group| verdict(group)));
@@ -72,10 +72,10 @@ fn add_findings(details: &mut Details, sources: Sources<'_>) {
 }
 
 /// The losses of queues that are gone.
-fn add_deleted_letters(details: &mut Details, sources: Sources<'_>) {
-    let all = || sources.sampled.watched.deleted_letters();
-    let series = all().map(|(queue, letters)| {
-        vec![Series::new(&LOST, &named(queue), letters).with("cause", "dead_letter_deleted")]
+fn add_deletion_losses(details: &mut Details, sources: Sources<'_>) {
+    let all = || sources.sampled.watched.deletion_losses();
+    let series = all().map(|((queue, cause), messages)| {
+        vec![Series::new(&LOST, &named(queue), messages).with("cause", cause)]
     });
     let taken = details.fill(16, series);
     details.omit("deleted_queues", all().count(), taken);
