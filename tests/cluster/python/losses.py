@@ -31,6 +31,9 @@ EXPECTED = {
     "stray": ": 4 found no route",
     "failing": ": 4 failed too often",
     "later": ": 4 matched no binding",
+    "unbound": ": 4 matched no binding",
+    "no-alternate": ": 4 matched no binding",
+    "bad-alternate": ": 4 matched no binding",
     "amq.topic": ": 50 did not fit",
     "daily": "had not read",
     "hung": "had never committed",
@@ -74,6 +77,21 @@ def lose_in_queues() -> None:
         channel.basic_publish("later", "wrong", b"x", pika.BasicProperties(headers={"x-delay": 99}))
 
 
+def lose_in_exchanges() -> None:
+    channel.exchange_declare("unbound", "direct")
+    channel.queue_bind("rejected", "unbound", "key")
+    channel.basic_publish("unbound", "key", b"x")
+    until(lambda: "KeepsUp" in command("describe topic/unbound"))
+    channel.queue_unbind("rejected", "unbound", "key")
+    channel.exchange_declare("rest", "direct")
+    channel.queue_bind("rejected", "rest", "other")
+    alternates = {"no-alternate": "missing", "bad-alternate": "rest", "ignored": "amq.fanout"}
+    for name, alternate in alternates.items():
+        channel.exchange_declare(name, "topic", arguments={"alternate-exchange": alternate})
+    for name in ["unbound", *alternates] * 4:
+        channel.basic_publish(name, "key", b"x")
+
+
 def lose_with_queues() -> None:
     for name, messages in [("lapsed", 11), ("late-replies", 10), ("nightly-lapsed", 11)]:
         channel.queue_declare(name, durable=True, arguments={"x-expires": 5000})
@@ -103,6 +121,7 @@ def has_all_findings() -> bool:
 command("declare topic/events --set retention.messages=20")
 apply_policies()
 lose_in_queues()
+lose_in_exchanges()
 lose_with_queues()
 lose_in_an_inbox()
 for group in ["daily", "nightly", "console-consumer-7"]:

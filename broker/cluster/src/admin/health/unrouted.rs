@@ -11,15 +11,19 @@ use super::queues::Lifetime;
 
 /// Upper bound of the bindings of an exchange that are looked at.
 const BINDINGS_MAX: usize = 64;
+/// Upper bound of the alternate exchanges that are followed.
+const ALTERNATES_MAX: usize = 8;
 /// So many samples are more than an accident.
 const SAMPLES_MIN: u64 = 3;
 
 /// What the bindings of an exchange say about a message that matches none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Routing {
-    /// Its subscribers come and go, or it has none.
+    /// Its subscribers come and go.
     #[default]
     Broadcast,
+    /// It has no subscriber, which is a fault only if it has lately had lasting ones.
+    Unbound,
     /// Lasting queues select messages by patterns.
     Patterns,
     /// The key names a lasting queue.
@@ -35,6 +39,8 @@ pub(super) struct RouteHistory {
     /// When unroutable messages were last taken to be normal.
     tolerated: Option<Wall>,
     change: Option<RouteChange>,
+    /// Its routing when it last had lasting subscribers.
+    bound: Option<(Routing, Wall)>,
 }
 
 /// Unroutable messages at an exchange that had none.
@@ -48,23 +54,33 @@ struct RouteChange {
 }
 
 impl Routing {
+    /// The last alternate exchange decides. If one is missing, each message that needs it is lost.
     pub(super) fn of(address: &Address, topology: &Topology) -> Self {
-        // An alternate exchange says what is to become of the rest.
-        let exchange = topology
-            .exchange(address)
-            .filter(|it| it.alternate.is_none());
+        let mut last = address;
+        for _ in 0..ALTERNATES_MAX {
+            match topology.exchange(last).and_then(|it| it.alternate.as_ref()) {
+                None => return Self::of_bindings(last, topology),
+                Some(next) if topology.exchange(next).is_some() => last = next,
+                Some(_) => break,
+            }
+        }
+        Self::Direct
+    }
+
+    fn of_bindings(address: &Address, topology: &Topology) -> Self {
         let bindings = || topology.exchange_bindings().of(address).take(BINDINGS_MAX);
         let lasts = |it: &Address| {
             topology
                 .rules(it)
                 .is_none_or(|it| Lifetime::of(it) <= Lifetime::Expiring)
         };
-        let is_subscribed = bindings().next().is_some()
-            && bindings().all(|it| lasts(&it.destination))
+        let all_last = bindings().all(|it| lasts(&it.destination))
             && topology.listeners(address).next().is_none();
-        match exchange.filter(|_| is_subscribed).map(|it| it.kind) {
+        let exchange = topology.exchange(address).filter(|_| all_last);
+        match exchange.map(|it| it.kind) {
             // In a fanout, only selectors leave messages out.
             None | Some(ExchangeType::Fanout) => Self::Broadcast,
+            Some(_) if bindings().next().is_none() => Self::Unbound,
             Some(ExchangeType::Direct | ExchangeType::ConsistentHash) => Self::Direct,
             Some(ExchangeType::Topic | ExchangeType::Headers) => Self::Patterns,
         }
@@ -76,8 +92,13 @@ impl RouteHistory {
     pub(super) fn add(&mut self, seen: &Observation, time: &SampleTime) -> u64 {
         let (counts, due) = (&seen.counts, seen.counts[Counted::DueUnroutable]);
         let unrouted = counts[Counted::Unroutable].saturating_sub(counts[Counted::Refused]);
-        match seen.routing {
-            Routing::Broadcast => {
+        if seen.routing != Routing::Unbound {
+            self.bound = Some((seen.routing, time.now));
+        }
+        let is_recent = |at| (time.timing).is_within(time.timing.missed, Some(at), time.now);
+        let bound = self.bound.filter(|it| is_recent(it.1));
+        match bound.map_or(Routing::Unbound, |it| it.0) {
+            Routing::Broadcast | Routing::Unbound => {
                 *self = Self::default();
                 0
             }
@@ -127,7 +148,7 @@ impl RouteHistory {
         change.doubtful += messages;
         // While other messages still match, it takes a longer past to call this a change.
         let is_clear = change.clean_before * timing.every >= timing.growth
-            || !timing.is_within(timing.hold, self.matched, now);
+            || !timing.is_within(timing.patience, self.matched, now);
         match is_clear && change.samples >= SAMPLES_MIN {
             true => std::mem::take(&mut change.doubtful),
             false => 0,

@@ -131,6 +131,39 @@ fn a_rejection_is_no_loss_even_if_it_is_counted_a_sample_late() {
     );
 }
 
+/// A sample of an exchange with ten messages.
+fn routed(routing: Routing, unroutable: u64) -> Observation {
+    let mut seen = Observation {
+        role: ObjectRole::Topic,
+        routing,
+        ..waiting(0)
+    };
+    (seen.counts[Counted::Published], seen.counts[Counted::Unroutable]) = (10, unroutable);
+    seen
+}
+
+#[test]
+fn an_exchange_loses_messages_when_its_last_lasting_binding_goes() {
+    for (before, expected) in [
+        (Routing::Direct, Some(100)),
+        (Routing::Patterns, Some(170)),
+        (Routing::Broadcast, None),
+        (Routing::Unbound, None),
+    ] {
+        let found = findings(|second| match second {
+            ..100 => routed(before, 0),
+            _ => routed(Routing::Unbound, 10),
+        });
+        assert_eq!(found.first().map(|it| it.0), expected, "{before:?}");
+    }
+}
+
+#[test]
+fn events_that_nobody_wants_are_calm_between_bursts_of_wanted_ones() {
+    let unwanted = |second: u64| if second % 60 < 15 { 0 } else { 10 };
+    assert_eq!(findings(|it| routed(Routing::Patterns, unwanted(it))), []);
+}
+
 #[test]
 fn an_exchange_loses_messages_when_its_bindings_stop_matching() {
     // Of ten messages in each sample, so many have no route before and from second 600.
@@ -142,16 +175,7 @@ fn an_exchange_loses_messages_when_its_bindings_stop_matching() {
         (Routing::Direct, 0, 1, Some((600, 1))),
         (Routing::Broadcast, 0, 10, None),
     ] {
-        let found = findings(|second| {
-            let mut seen = Observation {
-                role: ObjectRole::Topic,
-                routing,
-                ..waiting(0)
-            };
-            seen.counts[Counted::Published] = 10;
-            seen.counts[Counted::Unroutable] = if second < 600 { before } else { after };
-            seen
-        });
+        let found = findings(|second| routed(routing, if second < 600 { before } else { after }));
         let first = found
             .first()
             .map(|it| (it.0, it.2.rsplit(": ").next().unwrap().to_owned()));
