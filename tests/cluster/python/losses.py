@@ -23,12 +23,14 @@ QUEUES: dict[str, dict[str, object]] = {
     "stray": {"x-message-ttl": 100, "x-dead-letter-exchange": "amq.direct"},
     "retry": {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "rejected"},
     "rejected": {},
+    "held": {"x-message-ttl": 100, "x-dead-letter-exchange": "missing"},
     "failing": {"x-queue-type": "quorum", "x-delivery-limit": 1},
 }
 EXPECTED = {
     "short": ": 3 made way",
     "brief": ": 4 expired unread",
     "stray": ": 4 found no route",
+    "held": "4 dead letters cannot leave: topic/default/missing is not declared.",
     "failing": ": 4 failed too often",
     "later": ": 4 matched no binding",
     "unbound": ": 4 matched no binding",

@@ -252,6 +252,10 @@ fn full(it: &Situation<'_>) -> String {
 fn stalled(it: &Situation<'_>) -> Option<String> {
     match &it.course.blockage.as_ref()?.0 {
         BindingBlockage::Stalled(why) => Some(format!("A binding copies nothing: {why}.")),
+        BindingBlockage::DeadLetters(letters, why) => {
+            let letters = counted(*letters, ["dead letter", "dead letters"]);
+            Some(format!("{letters} cannot leave: {why}."))
+        }
         BindingBlockage::Waits => None,
     }
 }

@@ -114,13 +114,15 @@ pub(super) struct Observation {
     pub(super) further_sources: Vec<String>,
 }
 
-/// Why a binding does not copy.
+/// Why a binding does not copy, or dead letters do not leave.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum BindingBlockage {
     /// Its queue has no room, or is paused.
     Waits,
     /// With a reason that names no topic of another namespace.
     Stalled(String),
+    /// So many dead letters wait, and the reason.
+    DeadLetters(u64, String),
 }
 
 impl Observation {

@@ -109,6 +109,7 @@ impl FoundQueue {
         let (sample, mut seen) = (&self.sample, Observation::default());
         if let Ok(topology) = view.topology() {
             self.add_bindings(&mut seen, view, topology);
+            seen.blockage = (seen.blockage.take()).or_else(|| self.stuck_letters(topology));
             let rules = &sample.spec.rules;
             seen.forwards_expired = rules.buries_expired
                 && (rules.ttl_ms.is_some() || sample.head_expires)
@@ -157,6 +158,15 @@ impl FoundQueue {
             alerts: spec.rules.alerts,
             ..seen
         }
+    }
+
+    /// A target that is full or has no leader is a finding itself.
+    fn stuck_letters(&self, topology: &Topology) -> Option<BindingBlockage> {
+        let letters = Some(self.sample.stats.dying).filter(|it| *it > 0)?;
+        let mut problems = topology.problems(&self.sample.address).into_iter();
+        let problem = problems.find(|it| it.message.contains("dead letters"))?;
+        let why = problem.message.split(';').next().unwrap_or_default();
+        Some(BindingBlockage::DeadLetters(letters, words::plain(why)))
     }
 
     fn add_bindings(&self, seen: &mut Observation, view: &CatalogueView, topology: &Topology) {

@@ -55,7 +55,7 @@ impl Situation<'_> {
             Kind::Dropping => course.losses.last.is_some(),
             Kind::Paused => seen.is_frozen || seen.is_on_hold || seen.paused != Paused::Nothing,
             Kind::Full => is_open && (self.is_at_limit() || self.shortage().is_some()),
-            Kind::BindingStalled => matches!(blockage, Some(BindingBlockage::Stalled(_))),
+            Kind::BindingStalled => blockage.is_some_and(|it| *it != BindingBlockage::Waits),
             Kind::NobodyConsumes => delivers && (self.lacks_consumers() || self.is_unmatched()),
             Kind::WaitsForTransaction => seen.behind_transactions > 0 && self.has_consumers(),
             Kind::ConsumersStuck => delivers && self.is_stuck(),

@@ -159,7 +159,7 @@ fn of_verdict(activity: Option<&v1::Activity>, name: &str, href: Href) -> Option
         Kind::Missed => format!("{name} has missed messages"),
         Kind::Dropping => format!("{name} has dropped messages"),
         Kind::Full => format!("{name} is full"),
-        Kind::BindingStalled => format!("A binding of {name} is stalled"),
+        Kind::BindingStalled => format!("A route of {name} is stalled"),
         Kind::NobodyConsumes => format!("Nobody consumes {name}"),
         Kind::ConsumersStuck => format!("The consumers of {name} are stuck"),
         Kind::WaitsForTransaction => format!("{name} waits for a transaction"),
