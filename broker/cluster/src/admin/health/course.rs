@@ -155,7 +155,7 @@ impl Course {
             return;
         }
         self.unattended = self.unattended.saturating_add(flows.received);
-        if self.polled.or(self.settled).is_some() {
+        if seen.was_consumed || self.polled.or(self.settled).is_some() {
             self.visiting.add_silence(time);
         }
     }

@@ -78,6 +78,8 @@ pub(super) struct Observation {
     pub(super) oldest: Option<Wall>,
     /// Connected consumers, or members of a group.
     pub(super) consumers: u32,
+    /// True if a consumer has ever accepted one of its messages, under any leader.
+    pub(super) was_consumed: bool,
     /// True if each consumer has a selector, and room for a message.
     pub(super) waits_for_matches: bool,
     pub(super) audience: Audience,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use millrace_engine::Exit;
 use millrace_engine::catalogue::Topology;
 use millrace_engine::mirror::Demotion;
 use millrace_engine::spec::{BoundTopic, Overflow, QueueRules};
@@ -140,6 +141,7 @@ impl FoundQueue {
             first_stored: stats.oldest,
             oldest: stats.waiting_since,
             consumers: stats.consumers,
+            was_consumed: stats.removed.by(Exit::Accepted) > 0,
             waits_for_matches: sample.waits_for_matches,
             audience: self.audience,
             paused: sample.paused,

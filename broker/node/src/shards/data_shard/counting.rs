@@ -1,12 +1,12 @@
 //! Counts what the commands of a leader do to each queue and partition, for samples. Runs once for
 //! each command, not for each message.
 
-use millrace_engine::{Queue, Way};
-use millrace_proto::v1::verdict::Kind;
 use millrace_engine::command::{Command, Settle, Settlement};
 use millrace_engine::mirror::MirrorChange;
 use millrace_engine::outcome::Outcome;
 use millrace_engine::spec::DeadLetters;
+use millrace_engine::{Queue, Way};
+use millrace_proto::v1::verdict::Kind;
 use millrace_types::{ErrorCode, LogId, Refusal};
 use tokio::sync::oneshot;
 

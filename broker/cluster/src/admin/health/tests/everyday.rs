@@ -43,6 +43,15 @@ fn clients_with_a_rhythm_are_calm_and_missed_within_three_rounds() {
 }
 
 #[test]
+fn a_new_leader_waits_for_the_poller_of_a_queue_that_was_consumed() {
+    let found = findings(|_| Observation {
+        was_consumed: true,
+        ..waiting(9)
+    });
+    assert!((100..=120).contains(&found[0].0), "{:?}", found[0]);
+}
+
+#[test]
 fn outages_are_not_learnt_as_a_rhythm() {
     let found = findings(|second| match second % 1_800 {
         ..1_200 => healthy(),
@@ -138,7 +147,10 @@ fn routed(routing: Routing, unroutable: u64) -> Observation {
         routing,
         ..waiting(0)
     };
-    (seen.counts[Counted::Published], seen.counts[Counted::Unroutable]) = (10, unroutable);
+    (
+        seen.counts[Counted::Published],
+        seen.counts[Counted::Unroutable],
+    ) = (10, unroutable);
     seen
 }
 
