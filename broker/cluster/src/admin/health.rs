@@ -6,6 +6,7 @@
 
 mod course;
 mod deleted;
+mod elsewhere;
 mod evidence;
 mod flows;
 mod groups;
@@ -42,6 +43,8 @@ use crate::admin::AdminLayer;
 use crate::base::system::{lock, wall_now};
 use crate::base::tasks::Kind;
 use deleted::DeletionLosses;
+pub(crate) use elsewhere::ReportMatches;
+use elsewhere::{Matches, NodeMatches};
 pub use namespace::{WatchedNamespace, WatchedShard};
 pub use object::{ActivityDetail, WatchedName, WatchedObject};
 pub(crate) use observation::INFLOWS_MAX;
@@ -58,6 +61,7 @@ pub struct Watched {
     /// What this node has routed, whichever shards it leads. Has only topics and totals.
     pub exchanges: WatchedShard,
     deleted: DeletionLosses,
+    matches: NodeMatches,
 }
 
 /// The queues that declare whether they have metrics of their own.
@@ -69,6 +73,8 @@ pub(crate) struct SharedSamples {
     last: watch::Sender<Arc<Watched>>,
     /// With the topology revision that they are of.
     choices: Mutex<(u64, MetricsChoices)>,
+    /// What the other nodes have routed, until the next sample takes it.
+    elsewhere: Mutex<BTreeMap<Address, Matches>>,
 }
 
 impl Watched {
@@ -123,6 +129,8 @@ impl AdminLayer {
         let timing = hold.map_or_else(Timing::default, Timing::new);
         let sampling = sampler::run(self.clone(), timing);
         self.tasks().spawn(Kind::Vital, "samples", sampling);
+        let asking = elsewhere::run(self.clone(), Duration::from_millis(timing.every));
+        (self.tasks()).spawn(Kind::Vital, "samples of other nodes", asking);
     }
 
     /// The queues whose `spec.observability.metrics` is not `Auto`. They are searched once for each

@@ -208,6 +208,37 @@ async fn an_exchange_counts_its_routes_and_alerts_change_the_verdict_of_its_queu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_publisher_that_comes_back_at_another_node_with_another_subject_loses_messages() {
+    let nodes = elsewhere::declared(elsewhere::founders(hurried).await).await;
+    for node in &nodes {
+        node.has_every_feature().await;
+    }
+    elsewhere::lead(&nodes, 0).await;
+    let objects = vec![exchange("x", v1::exchange::Type::Topic), bound("a", "a")];
+    nodes[0].declare(objects).await;
+    let x = named(X);
+    // Each message gets a sample of its own.
+    let publish = async |node: &Node, subject: &str, count: u64| {
+        node.publish(X, vec![about(subject)]).await;
+        shown(node, &x, |it| it.counters.unwrap().received == count).await
+    };
+    for count in 1..=30 {
+        publish(&nodes[0], "a", count).await;
+    }
+    for count in 1.. {
+        let seen = publish(&nodes[1], "b", count).await;
+        if is(
+            &seen,
+            Kind::Dropping,
+            &format!("{count} matched no binding"),
+        ) {
+            break;
+        }
+        assert!(count < 100, "{seen:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_group_without_members_shows_its_lag_until_it_has_read_all() {
     let node = declaring(vec![topic("events", 1)]).await;
     node.publish(TOPIC, vec![message("m"); 10]).await;

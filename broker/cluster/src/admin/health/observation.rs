@@ -5,6 +5,7 @@ use millrace_node::{Audience, EventCounts};
 use millrace_proto::v1;
 use millrace_types::{LogId, Wall};
 
+use super::elsewhere::Matches;
 use super::queues::Lifetime;
 use super::timing::Timing;
 use super::unrouted::Routing;
@@ -70,6 +71,8 @@ pub(super) struct Observation {
     pub(super) drops_dead: bool,
     pub(super) lifetime: Lifetime,
     pub(super) routing: Routing,
+    /// What an exchange has routed on the other nodes.
+    pub(super) elsewhere: Matches,
     /// True if its consumers are in another cluster, which is linked to this one.
     pub(super) is_standby: bool,
     /// When the oldest message of a queue was stored, even if it is delayed.
@@ -172,5 +175,6 @@ impl Observation {
             || self.paused != Paused::Nothing
             || self.is_frozen
             || self.blockage.is_some()
+            || !self.elsewhere.is_empty()
     }
 }

@@ -11,6 +11,7 @@ use millrace_node::{Broker, Counted};
 use millrace_types::{RULES_LEVEL, ShardId, Wall};
 use tokio::time::{MissedTickBehavior, interval};
 
+use super::elsewhere::{EXCHANGES_MAX, Matches};
 use super::leading::{LedShard, SampleRound};
 use super::object::WatchedName;
 use super::observation::Observation;
@@ -164,7 +165,10 @@ impl NodeSampler {
         }
         let trackers = &mut self.exchanges;
         let time = trackers.time(self.timing, now);
-        for exchange in trackers.due(now).1 {
+        let elsewhere = std::mem::take(&mut *lock(&self.cluster.samples().elsewhere));
+        let shared = &mut self.watched.matches.exchanges;
+        shared.clear();
+        for exchange in (trackers.due(now).1.into_iter()).chain(elsewhere.keys().cloned()) {
             routed.entry(exchange).or_default();
         }
         let mut removed = BTreeSet::new();
@@ -173,6 +177,12 @@ impl NodeSampler {
             let mut seen = Observation::of_topic(counts);
             if let Ok(topology) = round.view.topology() {
                 seen.routing = Routing::of(&exchange, topology);
+            }
+            seen.elsewhere = elsewhere.get(&exchange).copied().unwrap_or_default();
+            let own = Matches::of(&counts);
+            let is_bound = matches!(seen.routing, Routing::Patterns | Routing::Direct);
+            if is_bound && !own.is_empty() && shared.len() < EXCHANGES_MAX {
+                shared.insert(exchange.to_string(), own);
             }
             let name = WatchedName::Address(exchange);
             match is_removed {

@@ -73,7 +73,8 @@ impl ObjectTracker {
         let (now, timing) = (time.now, time.timing);
         let consumers = seen.consumers.saturating_add(seen.audience.pollers);
         let has_changed = time.step_ms > 0 && consumers != self.object.consumers;
-        let has_events = !seen.counts.is_empty() || seen.dropped != [0; 3];
+        let has_events =
+            !seen.counts.is_empty() || seen.dropped != [0; 3] || !seen.elsewhere.is_empty();
         if has_events || seen.audience.exit.is_some() || has_changed {
             (self.used, self.changed) = (Some(now), now);
         }

@@ -6,6 +6,7 @@ use millrace_engine::exchange::ExchangeType;
 use millrace_node::Counted;
 use millrace_types::{Address, Wall};
 
+use super::elsewhere::Matches;
 use super::observation::{Observation, SampleTime};
 use super::queues::Lifetime;
 
@@ -30,7 +31,7 @@ pub(super) enum Routing {
     Direct,
 }
 
-/// How the bindings of one exchange have matched on this node.
+/// How the bindings of one exchange have matched on all nodes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RouteHistory {
     /// Samples with messages since the last one with an unroutable message.
@@ -49,7 +50,7 @@ struct RouteChange {
     since: Wall,
     clean_before: u64,
     samples: u64,
-    /// Messages that do not count as lost yet.
+    /// Messages of this node that do not count as lost yet.
     doubtful: u64,
 }
 
@@ -90,8 +91,8 @@ impl Routing {
 impl RouteHistory {
     /// Takes in a sample, and returns the number of messages that it shows to be lost.
     pub(super) fn add(&mut self, seen: &Observation, time: &SampleTime) -> u64 {
-        let (counts, due) = (&seen.counts, seen.counts[Counted::DueUnroutable]);
-        let unrouted = counts[Counted::Unroutable].saturating_sub(counts[Counted::Refused]);
+        let Matches { matched, unrouted } = Matches::of(&seen.counts);
+        let due = seen.counts[Counted::DueUnroutable];
         if seen.routing != Routing::Unbound {
             self.bound = Some((seen.routing, time.now));
         }
@@ -104,10 +105,13 @@ impl RouteHistory {
             }
             Routing::Direct => unrouted + due,
             Routing::Patterns => {
-                if counts[Counted::Published] > counts[Counted::Unroutable] {
+                if matched > 0 || seen.elsewhere.matched > 0 {
                     self.add_match(time);
                 }
-                due + self.add_unrouted(unrouted, time)
+                match unrouted > 0 || seen.elsewhere.unrouted > 0 {
+                    true => due + self.add_unrouted(unrouted, time),
+                    false => due,
+                }
             }
         }
     }
@@ -129,9 +133,6 @@ impl RouteHistory {
     }
 
     fn add_unrouted(&mut self, messages: u64, time: &SampleTime) -> u64 {
-        if messages == 0 {
-            return 0;
-        }
         let (now, timing, clean) = (time.now, time.timing, std::mem::take(&mut self.clean));
         let is_usual = clean < SAMPLES_MIN || timing.is_within(timing.missed, self.tolerated, now);
         if is_usual && self.change.is_none() {
