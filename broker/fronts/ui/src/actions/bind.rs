@@ -128,7 +128,7 @@ fn page(
                 }
                 (input(form, "ns", "In the namespace", Some(own.namespace())))
                 label {
-                    "Routing key or pattern: * is one word, # any number"
+                    "Routing key. Except at a direct exchange, * is one word and # any number"
                     input name="pattern" value=(form.get("pattern").unwrap_or("#"))
                         autocapitalize="off" spellcheck="false";
                 }

@@ -83,13 +83,14 @@ const fn remedy(kind: Kind) -> &'static str {
         Kind::Dropping => {
             "Only their publisher can send them again. Mend the consumers or bindings, raise the \
              limit, or add a dead-letter queue. If a queue drops on purpose, switch this health \
-             status off in its spec.alerts or by a QueuePolicy."
+             status off in its spec.alerts or by a QueuePolicy. If an exchange does, give it a \
+             fanout as its alternate exchange."
         }
         Kind::Paused => "Resume the queue. If its declaration pauses it, remove spec.paused.",
         Kind::Full => "Add consumers, or raise the limit or quota that is named above.",
         Kind::BindingStalled => {
             "The tab Bindings has the reason for each topic. Messages wait in the topic for as \
-             long as its retention keeps them."
+             long as its retention keeps them. Dead letters wait until their target is declared."
         }
         Kind::NobodyConsumes => {
             "Start the consumers, and read their logs: they may crash, or be refused. If messages \

@@ -38,7 +38,10 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
     let content = html! {
         header { div {
             h1 { "Connections" }
-            @if !namespace.is_empty() { small { "Of the ServiceAccounts in " (Plain(namespace)) } }
+            @if !namespace.is_empty() {
+                small { "Of the ServiceAccounts in " (Plain(namespace)) }
+                p { "Other users belong to no namespace: " a href="connections" { "see all" } "." }
+            }
         } }
         @if !silent.is_empty() {
             section.why.warn {
@@ -79,7 +82,7 @@ fn listing(
     let rows = html! {
         @for connection in connections {
             tr {
-                td { (or_dash(&connection.client_name)) }
+                td.wrap { (or_dash(&connection.client_name)) }
                 td.l {
                     (Plain(protocol_name(&connection.protocol)))
                     @if connection.encrypted { " " small { "TLS" } }

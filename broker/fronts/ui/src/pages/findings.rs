@@ -117,7 +117,7 @@ impl Findings {
     }
 
     pub(super) fn boxes(&self, namespace: &str) -> Markup {
-        let shown = &self.listed[..self.listed.len().min(SHOWN_MAX)];
+        let (shown, further) = self.listed.split_at(self.listed.len().min(SHOWN_MAX));
         let others = self.total() - shown.len() as u64;
         let list = |page: &'static str| Href::to(page).with("ns", namespace);
         html! {
@@ -134,7 +134,11 @@ impl Findings {
             }
             @if others > 0 {
                 p id="others" class="others" {
-                    "And " (count(others)) " more: see the "
+                    "And " (count(others)) " more: "
+                    @for finding in further {
+                        a href=(finding.href) { (Short(&finding.title, 90)) } ". "
+                    }
+                    "See the "
                     a href=(list("queues").with("verdict", "attention")) { "queues" } ", "
                     a href=(list("groups").with("verdict", "attention")) { "groups" } " and "
                     a href=(list("dead-letters")) { "dead letters" } "."
@@ -334,6 +338,25 @@ mod tests {
         );
         all.deletion_losses.push(v1::Loss::default());
         assert!(said(&all, "").starts_with("Two things"));
+    }
+
+    #[test]
+    fn a_finding_without_a_box_has_a_link() {
+        let dropping = |number: usize| {
+            let mut activity = v1::Activity::default();
+            (activity.verdict.get_or_insert_default()).set_kind(Kind::Dropping);
+            v1::Summary {
+                address: format!("topic/shop/x{number}"),
+                activity: Some(activity),
+                ..v1::Summary::default()
+            }
+        };
+        let all = v1::OverviewResponse {
+            topics: (0..=SHOWN_MAX).map(dropping).collect(),
+            ..v1::OverviewResponse::default()
+        };
+        let page = Findings::of(&all, &[], None).boxes("").into_string();
+        assert!(page.contains("name=x3"), "{page}");
     }
 
     #[test]
