@@ -94,6 +94,23 @@ impl Kind {
 }
 
 impl OverviewResponse {
+    /// The evidence for full disks, if there are any.
+    #[must_use]
+    pub fn disk_evidence(&self) -> Option<String> {
+        let (full, all) = (self.full_disks, self.brokers);
+        (full > 0).then(|| {
+            format!("The disk is full on {full} of {all} brokers, so publishes may be refused.")
+        })
+    }
+
+    /// The evidence for quotas that are used up, if there are any.
+    #[must_use]
+    pub fn quota_evidence(&self) -> Option<String> {
+        let full = self.full_namespaces.join(", ");
+        (!full.is_empty())
+            .then(|| format!("Publishes are refused where the quota of bytes is used up: {full}."))
+    }
+
     /// The evidence for messages that were lost with their queue, if there are any.
     #[must_use]
     pub fn deletion_evidence(&self) -> Option<String> {

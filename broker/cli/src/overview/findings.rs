@@ -147,6 +147,13 @@ fn of_cluster(overview: &OverviewResponse) -> Vec<Finding> {
     if let Some(text) = overview.deletion_evidence() {
         add("MessagesLost", "docs/runbooks.md#messageslost".into(), text);
     }
+    if let Some(text) = overview.disk_evidence() {
+        add("DiskFillsUp", "docs/runbooks.md#diskfillsup".into(), text);
+    }
+    if let Some(text) = overview.quota_evidence() {
+        let runbook = "docs/runbooks.md#quotanearlyused".into();
+        add("QuotaNearlyUsed", runbook, text);
+    }
     if overview.held {
         let runbook = "docs/runbooks.md#clusterheld".into();
         add("ClusterHeld", runbook, shown::HELD.into());

@@ -53,6 +53,9 @@ pub use sums::add_activity;
 pub(crate) use sums::{activity_rank, add_totals};
 use timing::Timing;
 
+/// A quota of bytes refuses a publish before it is used up to the last byte.
+const QUOTA_FULL_PERCENT: u64 = 99;
+
 /// The last sample of this node.
 #[derive(Clone, Debug, Default)]
 pub struct Watched {
@@ -131,6 +134,17 @@ impl AdminLayer {
         self.tasks().spawn(Kind::Vital, "samples", sampling);
         let asking = elsewhere::run(self.clone(), Duration::from_millis(timing.every));
         (self.tasks()).spawn(Kind::Vital, "samples of other nodes", asking);
+    }
+
+    /// A sentence for each namespace whose quota of bytes is used up.
+    pub(crate) fn full_quotas(&self) -> BTreeMap<String, String> {
+        let full = self.quota_use().into_iter().filter_map(|it| {
+            let quota = it.limits.bytes?;
+            let (used, all) = (words::bytes(it.bytes), words::bytes(quota));
+            let text = format!("Its namespace keeps {used}, and the quota allows {all}.");
+            (it.bytes >= quota / 100 * QUOTA_FULL_PERCENT).then_some((it.namespace, text))
+        });
+        full.collect()
     }
 
     /// The queues whose `spec.observability.metrics` is not `Auto`. They are searched once for each

@@ -19,6 +19,7 @@ use tonic::transport::Channel;
 use crate::access::{accepting, bind, declare, using};
 use crate::elsewhere::{QUEUE, TOPIC, leader, three};
 use crate::exchanges::binding;
+use crate::overview::overview;
 use crate::sqs::{ORDERS, ask, json_head, listening};
 use crate::support::*;
 
@@ -117,6 +118,25 @@ async fn a_namespace_keeps_no_more_than_its_quota_whichever_node_takes_its_messa
     for _ in 0..10 {
         publish(&nodes[0], TOPIC, &letter).await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quota_that_topics_use_up_is_a_finding_of_its_namespace() {
+    let nodes = [Node::declaring(vec![topic("events", 1)]).await];
+    nodes[0].has_every_feature().await;
+    nodes[0]
+        .publish(TOPIC, vec![message(&"x".repeat(10_000))])
+        .await;
+    let bytes = Some(1_000);
+    limit(&nodes, QuotaLimits { bytes, ..NONE }).await;
+    let full = async |scope: &str| {
+        overview(&nodes[0], "", scope)
+            .await
+            .unwrap()
+            .full_namespaces
+    };
+    eventually("it is a finding", || async { full("").await == ["test"] }).await;
+    assert!(full("other").await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,7 +18,7 @@ use super::observation::Observation;
 use super::shard::ShardTrackers;
 use super::timing::Timing;
 use super::unrouted::Routing;
-use super::{Watched, WatchedShard, earlier, wall_now, words};
+use super::{Watched, WatchedShard, earlier, wall_now};
 use crate::admin::AdminLayer;
 use crate::base::system::lock;
 
@@ -26,8 +26,6 @@ use crate::base::system::lock;
 const TICK_MAX: Duration = Duration::from_millis(500);
 /// After a larger step of the clock, all times that were noted are void.
 const CLOCK_STEP_MS_MAX: u64 = 10_000;
-/// A quota of bytes refuses a publish before it is used up to the last byte.
-const QUOTA_FULL_PERCENT: u64 = 99;
 
 struct NodeSampler {
     cluster: AdminLayer,
@@ -100,7 +98,7 @@ impl NodeSampler {
             view: broker.catalogue().borrow().clone(),
             timing: self.timing,
             parts: led.len() + 1,
-            quotas: self.full_quotas(),
+            quotas: cluster.full_quotas(),
         };
         if is_due {
             self.watched.exchanges = self.sample_exchanges(&round, now);
@@ -145,17 +143,6 @@ impl NodeSampler {
             self.shards.values_mut().for_each(|it| it.begin_anew(now));
             self.exchanges = ShardTrackers::of_exchanges(now);
         }
-    }
-
-    /// A sentence for each namespace whose quota of bytes is used up.
-    fn full_quotas(&self) -> BTreeMap<String, String> {
-        let full = self.cluster.quota_use().into_iter().filter_map(|it| {
-            let quota = it.limits.bytes?;
-            let (used, all) = (words::bytes(it.bytes), words::bytes(quota));
-            let text = format!("Its namespace keeps {used}, and the quota allows {all}.");
-            (it.bytes >= quota / 100 * QUOTA_FULL_PERCENT).then_some((it.namespace, text))
-        });
-        full.collect()
     }
 
     fn sample_exchanges(&mut self, round: &SampleRound<'_>, now: Wall) -> WatchedShard {

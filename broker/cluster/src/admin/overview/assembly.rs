@@ -66,11 +66,18 @@ impl AdminLayer {
         let groups = assembly.groups().await;
         let mut overview = assembly.objects(&declared, groups).await;
         assembly.add_sums(&declared, &mut overview);
+        let mut full_namespaces = Vec::from_iter(self.full_quotas().into_keys());
+        let is_selected = |it: &String| request.namespace.is_empty() || *it == request.namespace;
+        full_namespaces.retain(|it| namespaces.contains(it) && is_selected(it));
+        let disks = vitals.0.values().flatten().map(|it| it.figures);
+        let full_disks = disks.filter(|it| it.disk_free_bytes < it.disk_reserve_bytes);
         let count = |nodes: usize| u32::try_from(nodes).unwrap_or(u32::MAX);
         let serving = vitals.0.values().flatten();
         let invalid = serving.filter(|it| it.has_invalid_access_file);
         assembly.add_deletion_losses(vitals, &mut overview);
         Ok(v1::OverviewResponse {
+            full_disks: count(full_disks.count()),
+            full_namespaces,
             invalid_access_files: count(invalid.count()),
             namespaces: namespaces.into_iter().take(NAMESPACES_MAX).collect(),
             brokers: count(vitals.0.len()),

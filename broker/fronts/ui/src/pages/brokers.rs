@@ -106,9 +106,10 @@ fn disk(figures: Option<&Figures>) -> Markup {
         .saturating_sub(figures.disk_free_bytes);
     let percent = u128::from(used) * 100 / u128::from(figures.disk_size_bytes);
     let is_short = figures.disk_free_bytes / RESERVES_MIN < figures.disk_reserve_bytes;
+    let is_full = figures.disk_free_bytes < figures.disk_reserve_bytes;
     html! {
         progress.warn[is_short] aria-label="Disk in use" max="100" value=(percent) {}
-        " " (percent) "%" @if is_short { " " small { "nearly full" } }
+        " " (percent) "%" @if is_short { " " small { @if !is_full { "nearly " } "full" } }
     }
 }
 

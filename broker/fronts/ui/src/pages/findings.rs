@@ -61,6 +61,7 @@ impl Findings {
         let unlisted = troubled.saturating_sub(objects.len() as u64);
         let mut listed: Vec<Finding> = of_cluster(all).into_iter().collect();
         listed.extend(brokers.iter().filter_map(of_disk));
+        listed.extend(of_shortages(all, brokers));
         listed.extend(of_access(all));
         listed.extend(of_deleted_queues(all));
         listed.extend(all.links.iter().filter_map(of_link));
@@ -211,6 +212,25 @@ fn of_deleted_queues(all: &v1::OverviewResponse) -> Option<Finding> {
     })
 }
 
+/// Whoever may see the brokers gets a finding for each full disk instead.
+fn of_shortages(all: &v1::OverviewResponse, brokers: &[v1::BrokerState]) -> Vec<Finding> {
+    let disks = all.disk_evidence().filter(|_| brokers.is_empty());
+    let both = [
+        ("A disk is full", disks),
+        ("A quota is used up", all.quota_evidence()),
+    ];
+    let finding = |(title, text): (&str, Option<String>)| {
+        Some(Finding {
+            tone: Tone::Bad,
+            title: title.to_owned(),
+            text: text?,
+            href: Href::to("queues").with("sort", "backlog"),
+            link: "See the largest backlogs",
+        })
+    };
+    both.into_iter().filter_map(finding).collect()
+}
+
 fn of_link(link: &v1::LinkStatus) -> Option<Finding> {
     Some(Finding {
         tone: Tone::Bad,
@@ -338,6 +358,8 @@ mod tests {
         );
         all.deletion_losses.push(v1::Loss::default());
         assert!(said(&all, "").starts_with("Two things"));
+        (all.full_disks, all.full_namespaces) = (1, vec!["shop".to_owned()]);
+        assert!(said(&all, "").starts_with("Four things"));
     }
 
     #[test]
