@@ -94,6 +94,17 @@ impl Kind {
 }
 
 impl OverviewResponse {
+    /// The evidence for restored objects that wait for their resources, if there are any.
+    #[must_use]
+    pub fn restore_evidence(&self) -> Option<String> {
+        let waiting = self.awaiting_resources;
+        (waiting > 0).then(|| {
+            format!(
+                "Restored queues and topics refuse clients until YAML declares them: {waiting}."
+            )
+        })
+    }
+
     /// The evidence for full disks, if there are any.
     #[must_use]
     pub fn disk_evidence(&self) -> Option<String> {

@@ -14928,12 +14928,21 @@ pub struct OverviewResponse {
     /// Brokers whose access file has an error, so that a revocation may not have taken effect.
     #[prost(uint32, tag = "19")]
     pub invalid_access_files: u32,
-    /// Dead letters that were deleted with their queue within the last hour, before they could leave
-    /// for their target, and the addresses of the first of these queues.
-    #[prost(uint64, tag = "20")]
-    pub deleted_dead_letters: u64,
+    /// Messages that were lost with their queue within the last hour, and the addresses of the first
+    /// of these queues. The causes are `dead_letter_deleted` and `queue_expired`.
+    #[prost(message, repeated, tag = "20")]
+    pub deletion_losses: ::prost::alloc::vec::Vec<Loss>,
     #[prost(string, repeated, tag = "21")]
     pub deleted_queues: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Brokers that refuse publishes because their disk is at its reserve.
+    #[prost(uint32, tag = "22")]
+    pub full_disks: u32,
+    /// Namespaces that have used up their quota of bytes.
+    #[prost(string, repeated, tag = "23")]
+    pub full_namespaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Restored queues and topics that are frozen until a resource or topology file declares them.
+    #[prost(uint64, tag = "24")]
+    pub awaiting_resources: u64,
     /// Empty unless the caller may browse all namespaces.
     #[prost(message, repeated, tag = "30")]
     pub links: ::prost::alloc::vec::Vec<LinkStatus>,

@@ -154,6 +154,9 @@ fn of_cluster(overview: &OverviewResponse) -> Vec<Finding> {
         let runbook = "docs/runbooks.md#quotanearlyused".into();
         add("QuotaNearlyUsed", runbook, text);
     }
+    if let Some(text) = overview.restore_evidence() {
+        add("AwaitsResource", "docs/operate/restore.md".into(), text);
+    }
     if overview.held {
         let runbook = "docs/runbooks.md#clusterheld".into();
         add("ClusterHeld", runbook, shown::HELD.into());

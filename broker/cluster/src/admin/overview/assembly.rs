@@ -322,6 +322,7 @@ impl<'a> Assembly<'a> {
         overview.verdicts = verdict_counts(report, declared, &self.silent);
         overview.queue_count = declared.queues.values().sum();
         overview.topic_count = declared.topics;
+        overview.awaiting_resources = declared.waiting.iter().sum();
         overview.silent_shards = self.silent.iter().map(|shard| shard.get()).collect();
         for (protocol, connections) in report.connections.clone() {
             let count = v1::ProtocolCount {

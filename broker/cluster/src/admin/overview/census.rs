@@ -21,6 +21,8 @@ pub(super) struct Census {
 pub(super) struct ObjectCounts {
     pub(super) queues: BTreeMap<ShardId, u64>,
     pub(super) topics: u64,
+    /// The queues, and the topics, that were restored and wait for their resources.
+    pub(super) waiting: [u64; 2],
 }
 
 impl ObjectCounts {
@@ -29,9 +31,11 @@ impl ObjectCounts {
             *self.queues.entry(*shard).or_default() += count;
         }
         self.topics += more.topics;
+        self.waiting = [0, 1].map(|at| self.waiting[at] + more.waiting[at]);
     }
 
     fn count(&mut self, object: &Object<'_>) {
+        self.waiting[usize::from(object.queue().is_none())] += u64::from(object.is_waiting);
         match object.queue() {
             Some((shard, _)) => *self.queues.entry(shard).or_default() += 1,
             None => self.topics += 1,
@@ -69,8 +73,11 @@ impl Census {
             let mut counts = ObjectCounts::default();
             for resource in [Resource::Queues, Resource::Topics] {
                 match (sight.names(resource, namespace).is_all, resource) {
-                    (true, Resource::Queues) => counts.queues.clone_from(&all.queues),
-                    (true, _) => counts.topics = all.topics,
+                    (true, Resource::Queues) => {
+                        counts.queues.clone_from(&all.queues);
+                        counts.waiting[0] = all.waiting[0];
+                    }
+                    (true, _) => (counts.topics, counts.waiting[1]) = (all.topics, all.waiting[1]),
                     (false, _) => {
                         let part = sight.narrowed(namespace);
                         part.select(topology, (resource, None), usize::MAX, |_, object| {

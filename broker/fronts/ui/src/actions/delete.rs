@@ -68,6 +68,12 @@ async fn page(visit: &Visit<'_>, object: &Declared, fault: Option<Fault>) -> Res
             "is built in, and cannot be deleted",
         ));
     }
+    if object.summary.orphaned && object.owner().is_some() {
+        let text = "Its YAML is gone, and its messages are kept. To delete them, declare it again \
+                    with deletionPolicy: Delete, and then remove that YAML.";
+        let content = html! { section.why.warn { p { (text) } } };
+        return Ok(target.page(visit, title, fault.as_ref(), content));
+    }
     if let Some(owner) = object.owner() {
         return Ok(target.page(visit, title, fault.as_ref(), removal(object, owner)?));
     }

@@ -62,6 +62,7 @@ impl Findings {
         let mut listed: Vec<Finding> = of_cluster(all).into_iter().collect();
         listed.extend(brokers.iter().filter_map(of_disk));
         listed.extend(of_shortages(all, brokers));
+        listed.extend(of_restore(all));
         listed.extend(of_access(all));
         listed.extend(of_deleted_queues(all));
         listed.extend(all.links.iter().filter_map(of_link));
@@ -231,6 +232,16 @@ fn of_shortages(all: &v1::OverviewResponse, brokers: &[v1::BrokerState]) -> Vec<
     both.into_iter().filter_map(finding).collect()
 }
 
+fn of_restore(all: &v1::OverviewResponse) -> Option<Finding> {
+    Some(Finding {
+        tone: Tone::Warning,
+        title: "The restore is not finished".to_owned(),
+        text: all.restore_evidence()?,
+        href: Href::to("queues").with("verdict", "Paused"),
+        link: "See the queues",
+    })
+}
+
 fn of_link(link: &v1::LinkStatus) -> Option<Finding> {
     Some(Finding {
         tone: Tone::Bad,
@@ -359,7 +370,8 @@ mod tests {
         all.deletion_losses.push(v1::Loss::default());
         assert!(said(&all, "").starts_with("Two things"));
         (all.full_disks, all.full_namespaces) = (1, vec!["shop".to_owned()]);
-        assert!(said(&all, "").starts_with("Four things"));
+        all.awaiting_resources = 1;
+        assert!(said(&all, "").starts_with("Five things"));
     }
 
     #[test]

@@ -35,6 +35,7 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
     let silent: Vec<String> = listed.silent_shards.iter().map(u32::to_string).collect();
     let none = match (has_filter, listed.next_page_token.is_empty()) {
         (_, false) => "None so far. The next page goes on.",
+        _ if !silent.is_empty() => "None is known.",
         (true, true) => "None fits the filter.",
         (false, true) => "No client of MQTT has a session.",
     };
@@ -46,7 +47,7 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
                 p { "These shards do not answer: " (silent.join(", ")) "." }
             }
         }
-        @if let Some(totals) = listed.totals { (figures(totals)) }
+        @if let Some(totals) = listed.totals.filter(|_| silent.is_empty()) { (figures(totals)) }
         section id="list" tabindex="0" {
             form.filter action="sessions" {
                 (carried(visit, &["ns"]))
