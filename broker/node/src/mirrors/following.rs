@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use millrace_engine::catalogue::{LinkCommand, Origin, SourceObject, Topology};
-use millrace_engine::mirror::{MirrorAppend, MirrorChange, MirrorFacts, MirrorFault, Promotion};
+use millrace_engine::mirror::{
+    Demotion, MirrorAppend, MirrorChange, MirrorFacts, MirrorFault, Promotion,
+};
 use millrace_types::{Address, ErrorCode, Refusal, Wall};
 use tokio_util::sync::DropGuard;
 
@@ -140,6 +142,21 @@ impl RemoteSource {
         let mut missing = members(topology, &self.link);
         let shown = BTreeSet::from_iter(offer.objects.iter().map(|it| &it.object.declared.address));
         missing.retain(|it| self.link.matches(it) && !shown.contains(it));
+        let own = self.node.cluster_id();
+        let is_forced_back = offer.objects.iter().any(|offered| {
+            let former = offered.object.role.source.as_ref();
+            former.is_some_and(|it| it.cluster == own && it.promoted == Some(Promotion::Forced))
+        });
+        for (address, _) in topology.iter().take_while(|_| is_forced_back) {
+            if self.link.matches(address)
+                && !shown.contains(address)
+                && topology.source_object(address).is_some_and(|it| {
+                    !it.logs.is_empty() && !it.role.has_reached(Demotion::Draining)
+                })
+            {
+                found.only_here.insert(address.clone());
+            }
+        }
         for some in missing.chunks(NAMES_MAX) {
             found.has_hidden |= !self
                 .call::<bool>(SourceCall::MayBrowse(some.to_vec()))

@@ -235,6 +235,14 @@ fn objects(topology: &Topology, link: &ClusterLink, book: &LinkBook) -> Vec<v1::
         };
         all.insert(address.clone(), object(&address, state, problem));
     }
+    for address in &book.cautions.only_here {
+        let problem = "only this cluster has it, and it still serves; move its messages to the \
+                       source and delete it, or take it out of the patterns";
+        all.insert(
+            address.clone(),
+            object(address, State::SourceMissing, problem),
+        );
+    }
     for (address, problem) in left_behind(topology, link, book) {
         all.insert(address.clone(), object(&address, State::Stopped, &problem));
     }

@@ -1,4 +1,4 @@
-//! Queues that are deleted between a promotion and the way back.
+//! Queues that are deleted or declared between a promotion and the way back.
 
 use super::*;
 
@@ -40,6 +40,21 @@ fn a_planned_way_back_waits_until_a_queue_that_the_source_has_deleted_is_deleted
 
         east.delete_brief().await;
         east.takes_over().await;
+    });
+}
+
+#[test]
+fn the_way_back_from_a_forced_promotion_names_a_queue_that_only_the_old_side_has() {
+    sites(22, |east, west| async move {
+        west.follows().await;
+        east.set(Fault::Cut);
+        east.declare_brief().await;
+        west.promote(Mode::Forced).await.unwrap();
+
+        east.follows().await;
+
+        let status = east.synced().await;
+        assert!(shown(&status, BRIEF).problem.contains("only this cluster"));
     });
 }
 
