@@ -172,6 +172,20 @@ fn the_built_in_exchanges_exist_without_a_declaration() {
 }
 
 #[test]
+fn a_built_in_exchange_is_a_target_of_dead_letters_and_a_missing_one_is_none() {
+    let dying = |name, to| {
+        queue_with(name, |queue| {
+            let (to, subject) = (address(to), None);
+            queue.dead_letter.route = Some(DeadRoute { to, subject });
+        })
+    };
+    let desk = Desk::declaring(vec![dying(A, "topic/t/amq.topic"), dying(B, X)]);
+    let topology = desk.catalogue.topology();
+    let found = [A, B].map(|it| topology.has_outside_dead_letter_target(&address(it)));
+    assert_eq!(found, [true, false]);
+}
+
+#[test]
 fn a_binding_goes_with_its_queue_and_with_its_exchange() {
     let mut desk = Desk::new(1);
     let all = [exchange(X), queue(A), queue(B)].map(by_client);

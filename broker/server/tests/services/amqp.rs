@@ -11,6 +11,8 @@ use std::net::SocketAddr;
 
 use millrace_cluster::ClientQuotas;
 use millrace_front::TlsMode;
+use millrace_proto::membership::v1::RestoreRequest;
+use millrace_proto::membership::v1::membership_client::MembershipClient;
 use millrace_proto::v1;
 use millrace_server::config::{Config, ListenerConfig};
 use tokio::io::AsyncReadExt as _;
@@ -321,4 +323,25 @@ async fn refusals_of_the_front_and_of_the_cluster_count_once() {
 
     let counted = ["INVALID_ARGUMENT 1", "NOT_ALLOWED 1", "NO_SUCH_QUEUE 1"];
     assert_eq!(refusals(&node, "amqp").await, counted);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_message_of_a_stream_is_found_after_a_restore() {
+    let (node, address) = node().await;
+    node.declare(vec![crate::routed_dead_letters::stream()])
+        .await;
+    node.publish("topic/test/log", vec![message("first"), message("last")])
+        .await;
+    let control = channel(node.running().addresses().control.to_string()).await;
+    let mut membership = MembershipClient::new(control);
+    membership.restore(RestoreRequest::default()).await.unwrap();
+
+    let mut wire = guest(address).await;
+    wire.call((60, 10), &[&[0, 0, 0, 0, 0, 1, 0]]).await;
+    let start = long(b"\x0fx-stream-offsetS\0\0\0\x04last");
+    wire.call((60, 20), &[&[0, 0], &short("log"), &[0, 0], &start])
+        .await;
+    wire.expect(DELIVER).await;
+    wire.frame().await;
+    assert_eq!(wire.frame().await, Some((3, b"last".to_vec())));
 }

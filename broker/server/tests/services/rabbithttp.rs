@@ -3,12 +3,13 @@
 
 use millrace_crds::listeners::ListenerKind;
 use millrace_front::TlsMode;
-use millrace_server::config::ListenerConfig;
+use millrace_server::config::{Config, ListenerConfig};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::access::using;
+use crate::elsewhere::{declared, founders};
 use crate::support::*;
 
 const USERS: &str = "
@@ -22,14 +23,15 @@ const ANN: &str = "Basic YW5uOm9mLWFubg==";
 const EVE: &str = "Basic ZXZlOm9mLWV2ZQ==";
 const WRONG: &str = "Basic YW5uOm9mLWV2ZQ==";
 
+fn with_http(config: &mut Config) {
+    let mut listener = ListenerConfig::local(ListenerKind::named("rabbithttp").unwrap());
+    listener.settings.tls = TlsMode::Optional;
+    config.listeners.push(listener);
+}
+
 /// A node with three messages in `orders`.
 async fn node() -> Node {
-    let node = Node::with(|config| {
-        let mut listener = ListenerConfig::local(ListenerKind::named("rabbithttp").unwrap());
-        listener.settings.tls = TlsMode::Optional;
-        config.listeners.push(listener);
-    })
-    .await;
+    let node = Node::with(with_http).await;
     node.has_every_feature().await;
     node.declare(vec![queue("orders"), queue("other")]).await;
     let messages = ["a", "b", "c"].map(message).to_vec();
@@ -111,4 +113,22 @@ async fn a_wrong_request_gets_its_reason() {
         assert_eq!(status, expected, "{request}: {body}");
         assert!(body["reason"].as_str().unwrap().contains(words), "{body}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_aliveness_test_fails_while_the_disk_of_another_node_is_full() {
+    let mut nodes = declared(founders(with_http).await).await;
+    nodes[1].config.disk_reserve = Some(1 << 60);
+    nodes[1].restart().await;
+    eventually("the alarm is reported", || async {
+        let (status, body) = ask(&nodes[0], "GET /api/aliveness-test/test", "").await;
+        status == 503 && body["alarms"][0]["resource"] == "disk"
+    })
+    .await;
+    assert_eq!(
+        ask(&nodes[0], "GET /api/health/checks/local-alarms", "")
+            .await
+            .0,
+        200
+    );
 }
