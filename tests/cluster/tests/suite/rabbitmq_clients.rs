@@ -7,7 +7,8 @@ use std::process::Command;
 
 use anyhow::Result;
 use millrace_cluster_tests::{cache, npm};
-use millrace_test_kit::program;
+use millrace_test_kit::broker::Node;
+use millrace_test_kit::{ports, program};
 
 const FOLDER: &str = "tests/cluster/rabbitmq";
 
@@ -51,6 +52,16 @@ macro_rules! with_driver {
 with_driver!(amqplib_for_javascript, node_driver);
 with_driver!(amqp091_go, go_driver);
 with_driver!(java_client, java_driver);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_policy_over_ten_thousand_queues_holds_up_no_client() -> Result<()> {
+    let addresses = [ports::free()?, ports::free()?];
+    let mut node = Node::new("")?.with(["--client-objects", "20000"]);
+    node.set(["--amqp-listen", &addresses[0].to_string()]);
+    node.set(["--rabbithttp-listen", &addresses[1].to_string()]);
+    let _broker = node.start().await?;
+    program::succeed(crate::amqp::pika("policies_many.py", &addresses).await?).await
+}
 
 async fn node_driver() -> Result<Command> {
     let install = async |folder: &Path| {
