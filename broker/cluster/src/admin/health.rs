@@ -36,15 +36,15 @@ use std::time::Duration;
 
 use millrace_engine::spec::MetricsChoice;
 use millrace_proto::v1;
-use millrace_types::{Address, ShardId, Wall};
+use millrace_types::{Address, LogId, ShardId, Wall};
 use tokio::sync::watch;
 
 use crate::admin::AdminLayer;
 use crate::base::system::{lock, wall_now};
 use crate::base::tasks::Kind;
 use deleted::DeletionLosses;
-pub(crate) use elsewhere::ReportMatches;
-use elsewhere::{Matches, NodeMatches};
+pub(crate) use elsewhere::ShareSample;
+use elsewhere::{Matches, ReportedLosses, SharedPart};
 pub use namespace::{WatchedNamespace, WatchedShard};
 pub use object::{ActivityDetail, WatchedName, WatchedObject};
 pub(crate) use observation::INFLOWS_MAX;
@@ -64,7 +64,7 @@ pub struct Watched {
     /// What this node has routed, whichever shards it leads. Has only topics and totals.
     pub exchanges: WatchedShard,
     deleted: DeletionLosses,
-    matches: NodeMatches,
+    shared: SharedPart,
 }
 
 /// The queues that declare whether they have metrics of their own.
@@ -78,6 +78,8 @@ pub(crate) struct SharedSamples {
     choices: Mutex<(u64, MetricsChoices)>,
     /// What the other nodes have routed, until the next sample takes it.
     elsewhere: Mutex<BTreeMap<Address, Matches>>,
+    /// The losses that leaders have reported, for the first sample after a change of leader.
+    losses: Mutex<BTreeMap<LogId, ReportedLosses>>,
 }
 
 impl Watched {
@@ -132,7 +134,7 @@ impl AdminLayer {
         let timing = hold.map_or_else(Timing::default, Timing::new);
         let sampling = sampler::run(self.clone(), timing);
         self.tasks().spawn(Kind::Vital, "samples", sampling);
-        let asking = elsewhere::run(self.clone(), Duration::from_millis(timing.every));
+        let asking = elsewhere::run(self.clone(), timing);
         (self.tasks()).spawn(Kind::Vital, "samples of other nodes", asking);
     }
 

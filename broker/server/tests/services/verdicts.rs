@@ -239,6 +239,36 @@ async fn a_publisher_that_comes_back_at_another_node_with_another_subject_loses_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_loss_outlasts_the_leader_that_has_seen_it() {
+    let nodes = elsewhere::declared(elsewhere::founders(hurried).await).await;
+    for node in &nodes {
+        node.has_every_feature().await;
+    }
+    elsewhere::lead(&nodes, 0).await;
+    let mut short = queue_with("orders", |spec| {
+        spec.dead_letter.get_or_insert_default().drop = true;
+        spec.delivery.as_mut().unwrap().max_deliveries = 1;
+    });
+    short.generation += 1;
+    nodes[0].declare(vec![short]).await;
+    nodes[0].publish(QUEUE, vec![message("m"); 3]).await;
+    settle(&nodes[0], Outcome::Retry, &nodes[0].receive(QUEUE, 3).await).await;
+    let has_lost = |it: &v1::Activity| is(it, Kind::Dropping, "3 failed too often");
+    shown(&nodes[0], &named(QUEUE), has_lost).await;
+    // Each of these waits for a sample, and the nodes ask each other as often.
+    for count in 1..=10 {
+        nodes[0].publish(QUEUE, vec![message("m")]).await;
+        let is_counted = |it: &v1::Activity| it.counters.unwrap().received == 3 + count;
+        shown(&nodes[0], &named(QUEUE), is_counted).await;
+    }
+
+    elsewhere::lead(&nodes, 1).await;
+
+    let has_kept = |it: &v1::Activity| it.losses.first().is_some_and(|it| it.messages == 3);
+    shown(&nodes[1], &named(QUEUE), has_kept).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_group_without_members_shows_its_lag_until_it_has_read_all() {
     let node = declaring(vec![topic("events", 1)]).await;
     node.publish(TOPIC, vec![message("m"); 10]).await;

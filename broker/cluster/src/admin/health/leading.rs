@@ -45,7 +45,7 @@ pub(super) struct SampleRound<'a> {
 /// What this node knows of a shard since it leads it.
 pub(super) struct LedShard {
     id: ShardId,
-    trackers: ShardTrackers,
+    pub(super) trackers: ShardTrackers,
     /// The events that no sample has counted yet.
     tallies: BTreeMap<LogId, LogTally>,
     marks: BTreeMap<GroupName, GroupMarks>,
@@ -260,6 +260,9 @@ impl LedShard {
             };
             let mut seen = found.observation(&round.view);
             seen.dropped = if is_known { dropped } else { [0; 3] };
+            if self.trackers.is_new() {
+                seen.earlier_losses = lock(&round.cluster.samples().losses).get(&log).cloned();
+            }
             (self.trackers).observe(WatchedName::Address(address), seen, time);
             pause(at).await;
         }

@@ -7,6 +7,7 @@ use millrace_node::Counted;
 use millrace_proto::v1;
 use millrace_types::Wall;
 
+use super::elsewhere::ReportedLosses;
 use super::observation::{ObjectRole, Observation, SampleTime};
 use super::unrouted::RouteHistory;
 use super::words::{counted, number};
@@ -46,6 +47,10 @@ impl RecentLosses {
             *self = Self::default();
             return;
         }
+        if let Some(earlier) = &seen.earlier_losses {
+            self.last = Some(Wall::from_millis(earlier.last_ms));
+            self.messages = std::array::from_fn(|at| *earlier.messages.get(at).unwrap_or(&0));
+        }
         if !timing.is_within(timing.missed, self.last, now) {
             (self.messages, self.last) = Default::default();
         }
@@ -63,6 +68,13 @@ impl RecentLosses {
         for (sum, lost) in self.messages.iter_mut().zip(lost).filter(|it| it.1 > 0) {
             (*sum, self.last) = (sum.saturating_add(lost), Some(now));
         }
+    }
+
+    pub(super) fn reported(&self) -> Option<ReportedLosses> {
+        self.last.map(|last| ReportedLosses {
+            messages: self.messages.to_vec(),
+            last_ms: last.as_millis(),
+        })
     }
 
     pub(super) fn wire(&self) -> Vec<v1::Loss> {

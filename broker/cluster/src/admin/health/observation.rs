@@ -5,7 +5,7 @@ use millrace_node::{Audience, EventCounts};
 use millrace_proto::v1;
 use millrace_types::{LogId, Wall};
 
-use super::elsewhere::Matches;
+use super::elsewhere::{Matches, ReportedLosses};
 use super::queues::Lifetime;
 use super::timing::Timing;
 use super::unrouted::Routing;
@@ -67,6 +67,8 @@ pub(super) struct Observation {
     pub(super) forwards_expired: bool,
     /// Since the previous sample, in the order of `DropTotals::of_queue`.
     pub(super) dropped: [u64; 3],
+    /// The losses under the previous leader. Only in the first sample of a leader.
+    pub(super) earlier_losses: Option<ReportedLosses>,
     /// True if the queue has nowhere to send dead letters.
     pub(super) drops_dead: bool,
     pub(super) lifetime: Lifetime,
@@ -170,6 +172,7 @@ impl Observation {
             || self.role == ObjectRole::Group
             || self.dead_letters > 0
             || self.dropped != [0; 3]
+            || self.earlier_losses.is_some()
             || self.consumers > 0
             || self.audience.pollers > 0
             || self.paused != Paused::Nothing

@@ -11,7 +11,7 @@ use millrace_node::{Broker, Counted};
 use millrace_types::{RULES_LEVEL, ShardId, Wall};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::elsewhere::{EXCHANGES_MAX, Matches};
+use super::elsewhere::{Matches, REPORTED_MAX};
 use super::leading::{LedShard, SampleRound};
 use super::object::WatchedName;
 use super::observation::Observation;
@@ -119,6 +119,9 @@ impl NodeSampler {
                 }
             }
         }
+        let losses = self.shards.values().flat_map(|it| it.trackers.losses());
+        let losses = losses.map(|(log, it)| (log.get(), it)).take(REPORTED_MAX);
+        self.watched.shared.losses = losses.collect();
         let watched = Arc::new(self.watched.clone());
         cluster.samples().last.send_replace(watched);
     }
@@ -153,7 +156,7 @@ impl NodeSampler {
         let trackers = &mut self.exchanges;
         let time = trackers.time(self.timing, now);
         let elsewhere = std::mem::take(&mut *lock(&self.cluster.samples().elsewhere));
-        let shared = &mut self.watched.matches.exchanges;
+        let shared = &mut self.watched.shared.exchanges;
         shared.clear();
         for exchange in (trackers.due(now).1.into_iter()).chain(elsewhere.keys().cloned()) {
             routed.entry(exchange).or_default();
@@ -168,7 +171,7 @@ impl NodeSampler {
             seen.elsewhere = elsewhere.get(&exchange).copied().unwrap_or_default();
             let own = Matches::of(&counts);
             let is_bound = matches!(seen.routing, Routing::Patterns | Routing::Direct);
-            if is_bound && !own.is_empty() && shared.len() < EXCHANGES_MAX {
+            if is_bound && !own.is_empty() && shared.len() < REPORTED_MAX {
                 shared.insert(exchange.to_string(), own);
             }
             let name = WatchedName::Address(exchange);

@@ -8,6 +8,7 @@ use millrace_proto::v1::verdict::{Kind, Severity};
 use millrace_types::{Address, LogId, Wall};
 
 use super::course::Course;
+use super::elsewhere::ReportedLosses;
 use super::flows::{Flows, rate};
 use super::hold::HeldCauses;
 use super::object::{WatchedName, WatchedObject};
@@ -59,6 +60,10 @@ impl ObjectTracker {
             course: Course::default(),
             causes: HeldCauses::default(),
         }
+    }
+
+    pub(super) fn losses(&self) -> Option<(LogId, ReportedLosses)> {
+        Some((self.log?, self.course.losses.reported()?))
     }
 
     /// What the last sample adds to the totals.
