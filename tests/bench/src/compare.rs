@@ -248,6 +248,7 @@ fn chosen(args: &Args, scenarios: &[Scenario]) -> Vec<(Setting, Vec<Scenario>)> 
                 nodes: *nodes,
                 durability: scenario.durability,
                 shards: scenario.shards,
+                has_small_messages: scenario.payload_bytes < 8 << 10,
             };
             match settings.iter_mut().find(|(known, _)| *known == setting) {
                 Some((_, scenarios)) => scenarios.push(scenario.clone()),

@@ -111,6 +111,7 @@ impl Brokers {
             nodes,
             durability,
             shards,
+            has_small_messages,
         } = setting;
         let mut brokers = Self {
             system,
@@ -136,6 +137,7 @@ impl Brokers {
             Durability::Synced => "synced",
             Durability::Unsynced => "unsynced",
         });
+        up.arg(if has_small_messages { "small" } else { "large" });
         let status = tokio::task::spawn_blocking(move || up.status()).await??;
         ensure!(
             status.success(),

@@ -59,6 +59,8 @@ pub struct Setting {
     pub durability: Durability,
     /// Number of data shards, for Millrace; `None` for the default of the binary.
     pub shards: Option<u32>,
+    /// True below 8 KiB, where `RabbitMQ`'s manual advises larger segments.
+    pub has_small_messages: bool,
 }
 
 /// The position of a scenario in a series. The scenarios of a series differ in one number.

@@ -126,14 +126,24 @@ impl Target for Kafka {
         Ok(())
     }
 
-    async fn sender(&self, _index: usize) -> Result<KafkaProducer> {
-        let producer = self
-            .config()
+    async fn sender(&self, index: usize) -> Result<KafkaProducer> {
+        let mut config = self.config();
+        if self.scenario.window == 1 || self.scenario.rate.is_some() {
+            // librdkafka's advice for low latency. With few requests in flight, as in the Java
+            // client, batches still form when the broker falls behind.
+            config.set("linger.ms", "0").set("max.in.flight", "5");
+        } else {
+            // A batch that holds its share of the window cannot grow, so it does not linger.
+            let places = self.scenario.places_of_producer(index).len();
+            let batch = (self.scenario.window / places).max(1);
+            config.set("linger.ms", "5");
+            config.set("batch.num.messages", batch.to_string());
+        }
+        let producer = config
             .set("acks", "all")
             // With idempotence, librdkafka allows only five requests in flight, and its threads
             // poll without a pause, which slows a small machine down.
             .set("enable.idempotence", "false")
-            .set("linger.ms", "5")
             .create_with_context(Confirms)?;
         let topic = self.name.clone();
         Ok(KafkaProducer { producer, topic })

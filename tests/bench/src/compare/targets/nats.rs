@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use async_nats::jetstream::consumer::{AckPolicy, Consumer, pull};
 use async_nats::jetstream::context::{ContextBuilder, PublishAckFuture, PublishError};
 use async_nats::jetstream::publish::PublishAck;
-use async_nats::jetstream::stream::{Config, RetentionPolicy, StorageType};
+use async_nats::jetstream::stream::{Config, PersistenceMode, RetentionPolicy, StorageType};
 use async_nats::jetstream::{self, Message};
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -15,7 +15,7 @@ use futures::stream::SelectAll;
 
 use super::{COMMIT_EVERY, Sender, Target, Unconfirmed, confirmations, run_name};
 use crate::compare::meter::{Sink, Ticket};
-use crate::compare::scenario::{Kind, Scenario};
+use crate::compare::scenario::{Durability, Kind, Scenario};
 
 /// Port for clients of the first node. Each further node has the next port.
 const PORT: usize = 14201;
@@ -72,6 +72,8 @@ impl Target for Nats {
     async fn declare(&self) -> Result<()> {
         let context = self.connect(0).await?;
         let prefetch = self.scenario.consumers * usize::from(self.scenario.prefetch);
+        // NATS's fastest mode for streams on disk. It exists only without replicas.
+        let is_async = self.scenario.durability == Durability::Unsynced && self.nodes == 1;
         for place in 0..self.scenario.places {
             let name = self.stream(place);
             let (retention, ack_policy, max_ack_pending) = match self.scenario.kind {
@@ -88,6 +90,7 @@ impl Target for Nats {
                 storage: StorageType::File,
                 num_replicas: self.nodes,
                 retention,
+                persist_mode: is_async.then_some(PersistenceMode::Async),
                 ..Config::default()
             };
             context.create_stream(config).await?;
