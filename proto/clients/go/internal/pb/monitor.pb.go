@@ -113,6 +113,16 @@ type OverviewResponse struct {
 	Held bool `protobuf:"varint,18,opt,name=held,proto3" json:"held,omitempty"`
 	// Brokers whose access file has an error, so that a revocation may not have taken effect.
 	InvalidAccessFiles uint32 `protobuf:"varint,19,opt,name=invalid_access_files,json=invalidAccessFiles,proto3" json:"invalid_access_files,omitempty"`
+	// Messages that were lost with their queue within the last hour, and the addresses of the first
+	// of these queues. The causes are `dead_letter_deleted` and `queue_expired`.
+	DeletionLosses []*Loss  `protobuf:"bytes,20,rep,name=deletion_losses,json=deletionLosses,proto3" json:"deletion_losses,omitempty"`
+	DeletedQueues  []string `protobuf:"bytes,21,rep,name=deleted_queues,json=deletedQueues,proto3" json:"deleted_queues,omitempty"`
+	// Brokers that refuse publishes because their disk is at its reserve.
+	FullDisks uint32 `protobuf:"varint,22,opt,name=full_disks,json=fullDisks,proto3" json:"full_disks,omitempty"`
+	// Namespaces that have used up their quota of bytes.
+	FullNamespaces []string `protobuf:"bytes,23,rep,name=full_namespaces,json=fullNamespaces,proto3" json:"full_namespaces,omitempty"`
+	// Restored queues and topics that are frozen until a resource or topology file declares them.
+	AwaitingResources uint64 `protobuf:"varint,24,opt,name=awaiting_resources,json=awaitingResources,proto3" json:"awaiting_resources,omitempty"`
 	// Empty unless the caller may browse all namespaces.
 	Links         []*LinkStatus `protobuf:"bytes,30,rep,name=links,proto3" json:"links,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -278,6 +288,41 @@ func (x *OverviewResponse) GetHeld() bool {
 func (x *OverviewResponse) GetInvalidAccessFiles() uint32 {
 	if x != nil {
 		return x.InvalidAccessFiles
+	}
+	return 0
+}
+
+func (x *OverviewResponse) GetDeletionLosses() []*Loss {
+	if x != nil {
+		return x.DeletionLosses
+	}
+	return nil
+}
+
+func (x *OverviewResponse) GetDeletedQueues() []string {
+	if x != nil {
+		return x.DeletedQueues
+	}
+	return nil
+}
+
+func (x *OverviewResponse) GetFullDisks() uint32 {
+	if x != nil {
+		return x.FullDisks
+	}
+	return 0
+}
+
+func (x *OverviewResponse) GetFullNamespaces() []string {
+	if x != nil {
+		return x.FullNamespaces
+	}
+	return nil
+}
+
+func (x *OverviewResponse) GetAwaitingResources() uint64 {
+	if x != nil {
+		return x.AwaitingResources
 	}
 	return 0
 }
@@ -836,7 +881,7 @@ const file_millrace_go_client_v1_monitor_proto_rawDesc = "" +
 	"\x0fOverviewRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1f\n" +
 	"\vobjects_max\x18\x02 \x01(\rR\n" +
-	"objectsMax\"\xbb\a\n" +
+	"objectsMax\"\x9f\t\n" +
 	"\x10OverviewResponse\x126\n" +
 	"\x06queues\x18\x01 \x03(\v2\x1e.millrace_go_client.v1.SummaryR\x06queues\x12;\n" +
 	"\x06groups\x18\x02 \x03(\v2#.millrace_go_client.v1.GroupSummaryR\x06groups\x126\n" +
@@ -863,7 +908,13 @@ const file_millrace_go_client_v1_monitor_proto_rawDesc = "" +
 	"cluster_id\x18\x10 \x01(\tR\tclusterId\x12=\n" +
 	"\abackups\x18\x11 \x01(\v2#.millrace_go_client.v1.BackupStatusR\abackups\x12\x12\n" +
 	"\x04held\x18\x12 \x01(\bR\x04held\x120\n" +
-	"\x14invalid_access_files\x18\x13 \x01(\rR\x12invalidAccessFiles\x127\n" +
+	"\x14invalid_access_files\x18\x13 \x01(\rR\x12invalidAccessFiles\x12D\n" +
+	"\x0fdeletion_losses\x18\x14 \x03(\v2\x1b.millrace_go_client.v1.LossR\x0edeletionLosses\x12%\n" +
+	"\x0edeleted_queues\x18\x15 \x03(\tR\rdeletedQueues\x12\x1d\n" +
+	"\n" +
+	"full_disks\x18\x16 \x01(\rR\tfullDisks\x12'\n" +
+	"\x0ffull_namespaces\x18\x17 \x03(\tR\x0efullNamespaces\x12-\n" +
+	"\x12awaiting_resources\x18\x18 \x01(\x04R\x11awaitingResources\x127\n" +
 	"\x05links\x18\x1e \x03(\v2!.millrace_go_client.v1.LinkStatusR\x05linksB\x0e\n" +
 	"\f_group_count\"\xf8\x01\n" +
 	"\x06Totals\x122\n" +
@@ -937,12 +988,13 @@ var file_millrace_go_client_v1_monitor_proto_goTypes = []any{
 	(*Summary)(nil),               // 10: millrace_go_client.v1.Summary
 	(*GroupSummary)(nil),          // 11: millrace_go_client.v1.GroupSummary
 	(*BackupStatus)(nil),          // 12: millrace_go_client.v1.BackupStatus
-	(*LinkStatus)(nil),            // 13: millrace_go_client.v1.LinkStatus
-	(*Rates)(nil),                 // 14: millrace_go_client.v1.Rates
-	(*History)(nil),               // 15: millrace_go_client.v1.History
-	(Verdict_Kind)(0),             // 16: millrace_go_client.v1.Verdict.Kind
-	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 18: google.protobuf.Timestamp
+	(*Loss)(nil),                  // 13: millrace_go_client.v1.Loss
+	(*LinkStatus)(nil),            // 14: millrace_go_client.v1.LinkStatus
+	(*Rates)(nil),                 // 15: millrace_go_client.v1.Rates
+	(*History)(nil),               // 16: millrace_go_client.v1.History
+	(Verdict_Kind)(0),             // 17: millrace_go_client.v1.Verdict.Kind
+	(*durationpb.Duration)(nil),   // 18: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 19: google.protobuf.Timestamp
 }
 var file_millrace_go_client_v1_monitor_proto_depIdxs = []int32{
 	10, // 0: millrace_go_client.v1.OverviewResponse.queues:type_name -> millrace_go_client.v1.Summary
@@ -953,24 +1005,25 @@ var file_millrace_go_client_v1_monitor_proto_depIdxs = []int32{
 	3,  // 5: millrace_go_client.v1.OverviewResponse.verdicts:type_name -> millrace_go_client.v1.VerdictCount
 	4,  // 6: millrace_go_client.v1.OverviewResponse.connections:type_name -> millrace_go_client.v1.ProtocolCount
 	12, // 7: millrace_go_client.v1.OverviewResponse.backups:type_name -> millrace_go_client.v1.BackupStatus
-	13, // 8: millrace_go_client.v1.OverviewResponse.links:type_name -> millrace_go_client.v1.LinkStatus
-	14, // 9: millrace_go_client.v1.Totals.rates:type_name -> millrace_go_client.v1.Rates
-	15, // 10: millrace_go_client.v1.Totals.history:type_name -> millrace_go_client.v1.History
-	16, // 11: millrace_go_client.v1.VerdictCount.kind:type_name -> millrace_go_client.v1.Verdict.Kind
-	7,  // 12: millrace_go_client.v1.BrokersResponse.brokers:type_name -> millrace_go_client.v1.BrokerState
-	8,  // 13: millrace_go_client.v1.BrokersResponse.shards:type_name -> millrace_go_client.v1.ShardState
-	9,  // 14: millrace_go_client.v1.BrokerState.figures:type_name -> millrace_go_client.v1.BrokerState.Figures
-	17, // 15: millrace_go_client.v1.BrokerState.Figures.sync_p99:type_name -> google.protobuf.Duration
-	18, // 16: millrace_go_client.v1.BrokerState.Figures.started_at:type_name -> google.protobuf.Timestamp
-	0,  // 17: millrace_go_client.v1.Monitor.Overview:input_type -> millrace_go_client.v1.OverviewRequest
-	5,  // 18: millrace_go_client.v1.Monitor.Brokers:input_type -> millrace_go_client.v1.BrokersRequest
-	1,  // 19: millrace_go_client.v1.Monitor.Overview:output_type -> millrace_go_client.v1.OverviewResponse
-	6,  // 20: millrace_go_client.v1.Monitor.Brokers:output_type -> millrace_go_client.v1.BrokersResponse
-	19, // [19:21] is the sub-list for method output_type
-	17, // [17:19] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	13, // 8: millrace_go_client.v1.OverviewResponse.deletion_losses:type_name -> millrace_go_client.v1.Loss
+	14, // 9: millrace_go_client.v1.OverviewResponse.links:type_name -> millrace_go_client.v1.LinkStatus
+	15, // 10: millrace_go_client.v1.Totals.rates:type_name -> millrace_go_client.v1.Rates
+	16, // 11: millrace_go_client.v1.Totals.history:type_name -> millrace_go_client.v1.History
+	17, // 12: millrace_go_client.v1.VerdictCount.kind:type_name -> millrace_go_client.v1.Verdict.Kind
+	7,  // 13: millrace_go_client.v1.BrokersResponse.brokers:type_name -> millrace_go_client.v1.BrokerState
+	8,  // 14: millrace_go_client.v1.BrokersResponse.shards:type_name -> millrace_go_client.v1.ShardState
+	9,  // 15: millrace_go_client.v1.BrokerState.figures:type_name -> millrace_go_client.v1.BrokerState.Figures
+	18, // 16: millrace_go_client.v1.BrokerState.Figures.sync_p99:type_name -> google.protobuf.Duration
+	19, // 17: millrace_go_client.v1.BrokerState.Figures.started_at:type_name -> google.protobuf.Timestamp
+	0,  // 18: millrace_go_client.v1.Monitor.Overview:input_type -> millrace_go_client.v1.OverviewRequest
+	5,  // 19: millrace_go_client.v1.Monitor.Brokers:input_type -> millrace_go_client.v1.BrokersRequest
+	1,  // 20: millrace_go_client.v1.Monitor.Overview:output_type -> millrace_go_client.v1.OverviewResponse
+	6,  // 21: millrace_go_client.v1.Monitor.Brokers:output_type -> millrace_go_client.v1.BrokersResponse
+	20, // [20:22] is the sub-list for method output_type
+	18, // [18:20] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_monitor_proto_init() }

@@ -608,9 +608,13 @@ type QueueSpec struct {
 	Metrics QueueMetrics `protobuf:"varint,20,opt,name=metrics,proto3,enum=millrace_go_client.v1.QueueMetrics" json:"metrics,omitempty"`
 	// Set by the broker alone, from feature level 5 on: the user who has declared the queue. Others
 	// need the right to publish in order to bind it. Empty if the user is not known.
-	Creator       string `protobuf:"bytes,21,opt,name=creator,proto3" json:"creator,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Creator string `protobuf:"bytes,21,opt,name=creator,proto3" json:"creator,omitempty"`
+	// Set by the broker alone, with `creator`: the names of the topics that the creator may publish
+	// to, as far as `dead_letter.by_subject` can lead there; `*` stands for all. Other streams get no
+	// dead letters from a client's queue, unless a policy sends them.
+	DeadLetterStreams []string `protobuf:"bytes,22,rep,name=dead_letter_streams,json=deadLetterStreams,proto3" json:"dead_letter_streams,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *QueueSpec) Reset() {
@@ -774,6 +778,13 @@ func (x *QueueSpec) GetCreator() string {
 		return x.Creator
 	}
 	return ""
+}
+
+func (x *QueueSpec) GetDeadLetterStreams() []string {
+	if x != nil {
+		return x.DeadLetterStreams
+	}
+	return nil
 }
 
 // With `oldest` or `backlog`, a growing backlog alone is no reason for `FALLS_BEHIND`.
@@ -1914,8 +1925,8 @@ type QueueSpec_DeadLetter struct {
 	Topic string `protobuf:"bytes,6,opt,name=topic,proto3" json:"topic,omitempty"`
 	// With `topic` or `by_subject`: the new subject of dead letters; unset: each keeps its own.
 	Subject *string `protobuf:"bytes,7,opt,name=subject,proto3,oneof" json:"subject,omitempty"`
-	// In place of `queue` and `topic`: each dead letter goes to the queue of this namespace whose name
-	// is its subject, as with the default exchange of AMQP. It is dropped as with `topic`.
+	// In place of `queue` and `topic`: each dead letter goes to the queue or stream of this namespace
+	// that its subject names, as with the default exchange of AMQP. It is dropped as with `topic`.
 	BySubject     bool `protobuf:"varint,8,opt,name=by_subject,json=bySubject,proto3" json:"by_subject,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2132,7 +2143,7 @@ var File_millrace_go_client_v1_topology_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\n" +
-	"$millrace_go_client/v1/topology.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\"\x9b\r\n" +
+	"$millrace_go_client/v1/topology.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\"\xcb\r\n" +
 	"\tQueueSpec\x12:\n" +
 	"\bbindings\x18\x01 \x03(\v2\x1e.millrace_go_client.v1.BindingR\bbindings\x12E\n" +
 	"\bdelivery\x18\x02 \x01(\v2).millrace_go_client.v1.QueueSpec.DeliveryR\bdelivery\x12:\n" +
@@ -2158,7 +2169,8 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\x05owner\x18\x12 \x01(\v2!.millrace_go_client.v1.QueueOwnerR\x05owner\x12:\n" +
 	"\x06alerts\x18\x13 \x01(\v2\".millrace_go_client.v1.QueueAlertsR\x06alerts\x12=\n" +
 	"\ametrics\x18\x14 \x01(\x0e2#.millrace_go_client.v1.QueueMetricsR\ametrics\x12\x18\n" +
-	"\acreator\x18\x15 \x01(\tR\acreator\x1a\xd7\x01\n" +
+	"\acreator\x18\x15 \x01(\tR\acreator\x12.\n" +
+	"\x13dead_letter_streams\x18\x16 \x03(\tR\x11deadLetterStreams\x1a\xd7\x01\n" +
 	"\bDelivery\x12<\n" +
 	"\fack_deadline\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\vackDeadline\x12\"\n" +
 	"\rmax_in_flight\x18\x02 \x01(\rR\vmaxInFlight\x12%\n" +
