@@ -213,7 +213,7 @@ fn of_deleted_queues(all: &v1::OverviewResponse) -> Option<Finding> {
     })
 }
 
-/// A visitor who may see the brokers gets a finding for each full disk instead.
+/// Findings for full disks and quotas. Leaves out the disks if `brokers` names them one by one.
 fn of_shortages(all: &v1::OverviewResponse, brokers: &[v1::BrokerState]) -> Vec<Finding> {
     let disks = all.disk_evidence().filter(|_| brokers.is_empty());
     let both = [
