@@ -87,7 +87,13 @@ impl Cohorts {
                 in_hand: AtomicUsize::new(0),
             });
             let mut all = self.all();
-            all.retain(|known| known.strong_count() > 0);
+            // With thousands of consumers, nearly every message begins a cohort. So the list is
+            // searched only when as many were added as were left after the last search.
+            if all.len() == all.capacity() {
+                all.retain(|known| known.strong_count() > 0);
+                let left = all.len();
+                all.reserve(left);
+            }
             all.push(Arc::downgrade(&cohort));
             cohort
         });
@@ -98,5 +104,24 @@ impl Cohorts {
     fn all(&self) -> MutexGuard<'_, Vec<Weak<Cohort>>> {
         // No code panics while it holds this lock.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cohorts_that_have_ended_are_forgotten_and_the_others_are_not() {
+        let cohorts = Cohorts::default();
+        let kept: Vec<Arc<Cohort>> = (0..10).map(|_| cohorts.join(&mut None)).collect();
+
+        for _ in 0..1000 {
+            cohorts.join(&mut None);
+        }
+
+        let all = cohorts.all();
+        assert!(all.len() < 100, "{}", all.len());
+        assert_eq!(all.iter().filter_map(Weak::upgrade).count(), kept.len());
     }
 }
