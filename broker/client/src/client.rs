@@ -14,7 +14,7 @@ use crate::consumer::{Consumer, ConsumerOptions};
 use crate::error::{Applied, Error};
 use crate::health::Cohorts;
 use crate::identity::{ClientIdentity, Pem};
-use crate::publisher::{Publisher, PublisherOptions};
+use crate::publisher::{Publisher, PublisherOptions, StreamPool};
 use crate::reader::Reader;
 use crate::requests::Requests;
 use crate::routing::{LeaderWatch, Route, Routing, leader_changed};
@@ -108,6 +108,7 @@ pub struct Client {
     routing: Arc<Routing>,
     requests: Arc<Requests>,
     cohorts: Arc<Cohorts>,
+    stream_pool: Arc<StreamPool>,
 }
 
 impl Client {
@@ -138,6 +139,7 @@ impl Client {
             routing,
             requests: Arc::default(),
             cohorts: Arc::default(),
+            stream_pool: Arc::default(),
         })
     }
 
@@ -147,7 +149,8 @@ impl Client {
         &self.options.url
     }
 
-    /// Creates a publisher for a queue or topic, with its own stream.
+    /// Creates a publisher for a queue or topic. If a client has many publishers for queues, they
+    /// share streams; otherwise each has its own.
     #[must_use]
     pub fn publisher(&self, address: impl Into<String>, options: PublisherOptions) -> Publisher {
         Publisher::new(self.clone(), address.into(), options, None)
@@ -222,6 +225,11 @@ impl Client {
     /// The deliveries that the program has taken from the consumers of this client.
     pub(crate) fn cohorts(&self) -> &Cohorts {
         &self.cohorts
+    }
+
+    /// The streams that publishers share.
+    pub(crate) fn stream_pool(&self) -> &StreamPool {
+        &self.stream_pool
     }
 
     /// The same client with a state of its own for requests.

@@ -10,8 +10,12 @@
 mod batch;
 mod delay;
 mod driver;
+mod pooled_stream;
 mod producer;
 mod stopped_keys;
+mod stream;
+mod stream_pool;
+mod verdict;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,6 +27,8 @@ use prost::Message as _;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 use tonic::Code;
+
+pub(crate) use self::stream_pool::StreamPool;
 
 use self::batch::Item;
 use self::driver::PublishDriver;

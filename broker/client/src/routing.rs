@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 
 pub(crate) use self::leader_watch::{LeaderWatch, leader_changed};
-pub(crate) use self::route::Route;
+pub(crate) use self::route::{Route, RouteId};
 
 use self::cluster_view::ClusterView;
 use self::route::{Purpose, Recipient};
@@ -216,6 +216,12 @@ impl Routing {
         let direct = address.and_then(|(node, client)| self.direct(node, &client));
         let route = direct.unwrap_or_else(|| self.configured());
         route.with_purpose(Some(Purpose { shard, leader }))
+    }
+
+    /// Identifies what the calls on a route depend on. `None` if the shard matters and is unknown.
+    pub(crate) fn route_id(&self, route: &Route) -> Option<RouteId> {
+        let is_single_node = self.options.direct && !self.known().has_several_nodes();
+        (is_single_node || route.purpose().is_some()).then(|| route.id())
     }
 
     /// The route to a node that the cluster reported.

@@ -32,7 +32,19 @@ impl<F: Send + 'static, R> Duplex<F, R> {
     where
         A: Future<Output = Result<Response<Streaming<R>>, Status>>,
     {
-        let (frames, outgoing) = mpsc::channel(FRAMES_WAITING_MAX);
+        Self::open_buffered(FRAMES_WAITING_MAX, first, call).await
+    }
+
+    /// As `open`, with another upper bound for the frames that wait for the transport.
+    pub(crate) async fn open_buffered<A>(
+        frames_max: usize,
+        first: Option<F>,
+        call: impl FnOnce(ReceiverStream<F>) -> A,
+    ) -> Result<Self, Error>
+    where
+        A: Future<Output = Result<Response<Streaming<R>>, Status>>,
+    {
+        let (frames, outgoing) = mpsc::channel(frames_max);
         if let Some(first) = first {
             // Cannot fail: the channel is empty, and its receiver exists.
             drop(frames.try_send(first));

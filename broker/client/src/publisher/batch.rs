@@ -8,7 +8,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use bytes::{Bytes, BytesMut};
-use millrace_proto::v1::{PublishFrame, RecordBatch, record_batch::Codec};
+use millrace_proto::v1::{PublishCredit, PublishFrame, RecordBatch, record_batch::Codec};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -64,7 +64,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.items.iter().map(|item| item.record.len()).sum()
     }
 
@@ -115,12 +115,22 @@ pub(super) struct Credit {
 }
 
 impl Credit {
+    pub(super) const UNLIMITED: Self = Self {
+        messages: u64::MAX,
+        bytes: u64::MAX,
+    };
+
+    pub(super) fn add(&mut self, more: PublishCredit) {
+        self.messages = self.messages.saturating_add(more.messages.into());
+        self.bytes = self.bytes.saturating_add(more.bytes);
+    }
+
     /// Whether the credit is enough for these messages and bytes.
     pub(super) const fn covers(self, (messages, bytes): (u64, usize)) -> bool {
         self.messages >= messages && self.bytes >= bytes as u64
     }
 
-    const fn pay(&mut self, (messages, bytes): (u64, usize)) {
+    pub(super) const fn pay(&mut self, (messages, bytes): (u64, usize)) {
         self.messages -= messages;
         self.bytes -= bytes as u64;
     }

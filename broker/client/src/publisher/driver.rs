@@ -5,10 +5,7 @@ use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
 
-use millrace_proto::v1::{
-    self, Acknowledgement, OffsetRange, PublishDecision, PublishFrame, PublishReply, PublishResult,
-    publish_reply::Reply, publish_result::Outcome,
-};
+use millrace_proto::v1::{PublishDecision, PublishFrame, PublishReply, publish_reply::Reply};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use tonic::Code;
@@ -16,30 +13,24 @@ use tonic::Code;
 use super::batch::{
     Batch, Credit, FRAME_BYTES_MAX, FRAME_MESSAGES_MAX, Item, Sent, Unsent, next_frame,
 };
+use super::pooled_stream::{MEMBER_BYTES_MAX, MEMBER_FRAMES_MAX};
 use super::producer::Producer;
 use super::stopped_keys::StoppedKeys;
-use super::{Ack, Durability, PublisherOptions};
+use super::stream::PublishStream;
+use super::stream_pool::Candidate;
+use super::verdict::{Verdict, is_temporary, judge};
+use super::{Ack, PublisherOptions};
 use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::error::{Applied, Error};
 use crate::routing::Route;
-use crate::stream::{Duplex, is_final};
+use crate::stream::is_final;
 
 /// Upper bound for frames without an answer: enough to keep sending during a round trip and a sync,
 /// and few enough for the messages behind them to form large batches.
 const FRAMES_IN_FLIGHT_MAX: usize = 64;
 /// Upper bound for messages taken from the channel before the next frame is sent.
 const TAKE_MAX: usize = 4096;
-
-/// Reason of a server that shuts down. It will be back.
-const DRAINING: &str = "DRAINING";
-/// Reason of a server that cannot take more messages at the moment.
-const OVERLOADED: &str = "OVERLOADED";
-/// Reason of a server if a quota is used up. It says when to try again if clients only publish too
-/// fast.
-const QUOTA_EXCEEDED: &str = "QUOTA_EXCEEDED";
-
-type PublishStream = Duplex<PublishFrame, PublishReply>;
 
 /// Owns all messages without an outcome.
 pub(super) struct PublishDriver {
@@ -65,6 +56,9 @@ pub(super) struct PublishDriver {
     /// with it.
     refused: Option<Error>,
     stopped: StoppedKeys,
+    candidate: Option<Candidate>,
+    /// Whether the server has refused a batch on the current stream.
+    was_refused: bool,
 }
 
 /// State of one stream.
@@ -73,6 +67,7 @@ struct Connection {
     sequence: u64,
     /// Whether no more frames may be sent on this stream.
     draining: bool,
+    is_pooled: bool,
 }
 
 /// Why a stream has ended.
@@ -81,6 +76,8 @@ enum PublishEnd {
     Done,
     /// No more frames may be sent, and every frame that was sent has an answer.
     Drained,
+    /// As `Drained`, because the publisher leaves a pooled stream for one of its own.
+    Left,
     /// The connection was lost, or the server ended the stream.
     Lost(Error),
 }
@@ -99,6 +96,8 @@ impl PublishDriver {
             Producer::anonymous()
         };
         Self {
+            candidate: Candidate::new(&client, &address, &options),
+            was_refused: false,
             client,
             address,
             options,
@@ -137,7 +136,7 @@ impl PublishDriver {
             // forwards the rest.
             let partition = self.partition.unwrap_or(0);
             let route = self.client.route_to(&self.address, partition).await;
-            let end = match open(&route).await {
+            let end = match self.open(&route).await {
                 Ok(stream) => {
                     self.has_decided = false;
                     let end = self.serve(stream, &route).await;
@@ -154,7 +153,8 @@ impl PublishDriver {
             }
             match end {
                 PublishEnd::Done => return,
-                PublishEnd::Drained => self.drained(),
+                PublishEnd::Left if self.refused.is_none() => continue,
+                PublishEnd::Drained | PublishEnd::Left => self.drained(),
                 PublishEnd::Lost(error) => self.lost(&error),
             }
             self.wait(&mut backoff, &route).await;
@@ -162,12 +162,35 @@ impl PublishDriver {
         }
     }
 
+    async fn open(&mut self, route: &Route) -> Result<PublishStream, Error> {
+        let candidate = self.candidate.as_ref().filter(|_| !self.delays_others());
+        let joined = candidate.and_then(|it| it.join(&self.client, route));
+        self.was_refused = false;
+        match joined {
+            Some(stream) => Ok(stream),
+            // Boxed, so that a publisher does not keep the memory of this call.
+            None => Box::pin(PublishStream::open(route)).await,
+        }
+    }
+
+    /// True if the publisher would hold up the other members of a pooled stream: it has much to
+    /// send, or the server refuses its messages, perhaps after a wait.
+    fn delays_others(&self) -> bool {
+        let again: usize = self.waiting.again.iter().map(Batch::bytes).sum();
+        self.was_refused || self.waiting_bytes + again > MEMBER_BYTES_MAX
+    }
+
     /// Runs one stream until it ends.
     async fn serve(&mut self, mut stream: PublishStream, route: &Route) -> PublishEnd {
         let mut connection = Connection {
             credit: Credit::default(),
-            sequence: 0,
+            sequence: stream.sequence,
             draining: false,
+            is_pooled: stream.is_pooled(),
+        };
+        let frames_max = match connection.is_pooled {
+            true => MEMBER_FRAMES_MAX,
+            false => FRAMES_IN_FLIGHT_MAX,
         };
         let mut taken = Vec::new();
         let mut leader_watch = self.client.leader_watch(route);
@@ -177,6 +200,11 @@ impl PublishDriver {
             if self.waiting.is_empty() && self.sent.is_empty() && !self.inbox_open {
                 return PublishEnd::Done;
             }
+            let leaves = connection.is_pooled && self.delays_others();
+            if leaves && self.sent.is_empty() {
+                return PublishEnd::Left;
+            }
+            connection.draining |= leaves;
             if connection.draining && self.sent.is_empty() {
                 return PublishEnd::Drained;
             }
@@ -186,19 +214,15 @@ impl PublishDriver {
             let next = self.waiting.next();
             let ready = next.is_some_and(|next| connection.credit.covers(next))
                 && !connection.draining
-                && self.sent.len() < FRAMES_IN_FLIGHT_MAX;
+                && self.sent.len() < frames_max;
             tokio::select! {
                 biased;
-                reply = stream.replies.message() => match reply {
-                    Ok(Some(reply)) => {
-                        leader_watch.received();
-                        if let Err(error) = self.reply(reply, &mut connection) {
-                            return PublishEnd::Lost(error);
-                        }
+                reply = stream.replies.next() => {
+                    leader_watch.received();
+                    if let Err(error) = reply.and_then(|it| self.reply(it, &mut connection)) {
+                        return PublishEnd::Lost(error);
                     }
-                    Ok(None) => return PublishEnd::Lost(Error::connection_lost()),
-                    Err(status) => return PublishEnd::Lost(status.into()),
-                },
+                }
                 () = &mut renewal, if !connection.draining => connection.draining = true,
                 () = leader_watch.silent() => return PublishEnd::Lost(Error::connection_lost()),
                 count = self.inbox.recv_many(&mut taken, TAKE_MAX), if wants_items => {
@@ -258,9 +282,11 @@ impl PublishDriver {
     fn reply(&mut self, reply: PublishReply, connection: &mut Connection) -> Result<(), Error> {
         match reply.reply {
             Some(Reply::Credit(more)) => {
-                let credit = &mut connection.credit;
-                credit.messages = credit.messages.saturating_add(more.messages.into());
-                credit.bytes = credit.bytes.saturating_add(more.bytes);
+                match connection.is_pooled {
+                    // A pooled stream counts the credit of all its members.
+                    true => connection.credit = Credit::UNLIMITED,
+                    false => connection.credit.add(more),
+                }
                 Ok(())
             }
             Some(Reply::Decision(decision)) => self.decided(decision, connection),
@@ -294,7 +320,9 @@ impl PublishDriver {
             ));
         }
         for (batch, result) in sent.batches.into_iter().zip(decision.results) {
-            match self.judge(&batch, result) {
+            let verdict = judge(&batch, result, &self.options);
+            self.was_refused |= !matches!(verdict, Verdict::Acknowledged(_));
+            match verdict {
                 Verdict::Acknowledged(ack) => {
                     self.has_decided = true;
                     self.acknowledge(batch, ack);
@@ -467,92 +495,10 @@ impl PublishDriver {
     }
 }
 
-async fn open(route: &Route) -> Result<PublishStream, Error> {
-    let path = "/millrace.v1.Publisher/PublishStream";
-    Duplex::open(None, |frames| route.queue_stream(path, frames)).await
-}
-
 /// What happens to messages that have not waited too long yet.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Remaining {
     Waits,
     /// The messages are reported as failed, because the publisher was dropped.
     Fail,
-}
-
-/// What the answer of the server means for a batch.
-enum Verdict {
-    /// Stored. The acknowledgement is that of the first message.
-    Acknowledged(Ack),
-    /// Refused temporarily: send the batch again later, on another stream.
-    Later(Error),
-    /// Refused because of one of its messages: send each message in a batch of its own.
-    OneByOne,
-    Refused(Error),
-}
-
-impl PublishDriver {
-    fn judge(&self, batch: &Batch, result: PublishResult) -> Verdict {
-        let error = match result.outcome {
-            Some(Outcome::Acknowledged(ack)) => return acknowledged(batch, &ack),
-            Some(Outcome::Refused(refused)) => Error::from(refused),
-            None => return Verdict::Refused(Error::protocol("a result says nothing")),
-        };
-        match error.applied {
-            Applied::No if is_temporary(&error) => Verdict::Later(error),
-            Applied::No
-                if error.code == Code::InvalidArgument
-                    && batch.items.len() > 1
-                    && !batch.attempted =>
-            {
-                Verdict::OneByOne
-            }
-            // Send the batch again: the answer then tells whether it was stored.
-            Applied::Unknown if self.options.retry_unknown && error.code == Code::Unavailable => {
-                Verdict::Later(error)
-            }
-            _ => Verdict::Refused(error),
-        }
-    }
-}
-
-fn acknowledged(batch: &Batch, ack: &Acknowledgement) -> Verdict {
-    let count = u64::try_from(batch.items.len()).ok();
-    let length = |offsets: OffsetRange| offsets.end.checked_sub(offsets.first);
-    let durability = match ack.durability() {
-        v1::Durability::MajoritySynced => Durability::MajoritySynced,
-        v1::Durability::Replicated => Durability::Replicated,
-        v1::Durability::Received => Durability::Received,
-        v1::Durability::Unspecified => {
-            let text = "an acknowledgement does not say what it guarantees";
-            return Verdict::Refused(Error::protocol(text));
-        }
-    };
-    match (ack.offsets, durability) {
-        (Some(offsets), _) if length(offsets) == count => {}
-        (None, Durability::Replicated | Durability::Received) => {}
-        (None, _) if ack.routed.is_some() => {}
-        _ => {
-            let text = "an acknowledgement does not cover its batch";
-            return Verdict::Refused(Error::protocol(text));
-        }
-    }
-    Verdict::Acknowledged(Ack {
-        partition: ack.partition,
-        offset: ack.offsets.map(|offsets| offsets.first),
-        durability,
-        replicas: ack.replicas,
-        duplicate: ack.duplicate,
-    })
-}
-
-/// Whether a refusal ends without anybody's help: the server is shutting down or overloaded, or
-/// says when to try again. A damaged shard does not say so. Refusals that need help, such as a full
-/// queue or disk, are reported to the caller.
-fn is_temporary(error: &Error) -> bool {
-    match error.reason.as_str() {
-        DRAINING | OVERLOADED | Error::CREDENTIAL_EXPIRED => true,
-        QUOTA_EXCEEDED => error.retry_after.is_some(),
-        _ => error.code == Code::Unavailable && error.retry_after.is_some(),
-    }
 }

@@ -67,8 +67,16 @@ pub(crate) struct Route {
     purpose: Option<Purpose>,
 }
 
+/// Equal for routes with the same connection and purpose, as long as one of them exists.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) struct RouteId {
+    /// Address of the channel in memory.
+    channel: usize,
+    purpose: Option<Purpose>,
+}
+
 /// The shard that a route was chosen for.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Purpose {
     /// Number of the shard.
     pub(super) shard: u32,
@@ -123,6 +131,13 @@ impl Route {
     /// The shard that the route was chosen for.
     pub(super) const fn purpose(&self) -> Option<&Purpose> {
         self.purpose.as_ref()
+    }
+
+    pub(super) fn id(&self) -> RouteId {
+        RouteId {
+            channel: Arc::as_ptr(&self.channel).addr(),
+            purpose: self.purpose.clone(),
+        }
     }
 
     /// Id of the node; `None` for a configured server.

@@ -2,6 +2,7 @@
 
 mod consuming;
 mod fake;
+mod pooling;
 mod publishing;
 mod requesting;
 mod subscribing;

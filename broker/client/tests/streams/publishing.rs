@@ -14,9 +14,9 @@ use crate::fake::{Call, Server};
 
 const QUEUE: &str = "queue/a/b";
 
-type Stream = Call<PublishFrame, PublishReply>;
+pub(crate) type Stream = Call<PublishFrame, PublishReply>;
 
-fn message(payload: &str) -> Message {
+pub(crate) fn message(payload: &str) -> Message {
     Message {
         payload: payload.to_owned().into(),
         ..Message::default()
@@ -30,7 +30,7 @@ fn options(retry_unknown: bool) -> PublisherOptions {
     }
 }
 
-async fn grant(stream: &Stream, messages: u32) {
+pub(crate) async fn grant(stream: &Stream, messages: u32) {
     let credit = PublishCredit {
         messages,
         bytes: 1 << 20,
@@ -38,11 +38,11 @@ async fn grant(stream: &Stream, messages: u32) {
     say(stream, Reply::Credit(credit)).await;
 }
 
-async fn say(stream: &Stream, reply: Reply) {
+pub(crate) async fn say(stream: &Stream, reply: Reply) {
     stream.say(PublishReply { reply: Some(reply) }).await;
 }
 
-async fn decide(stream: &Stream, frame: &PublishFrame, outcomes: Vec<Outcome>) {
+pub(crate) async fn decide(stream: &Stream, frame: &PublishFrame, outcomes: Vec<Outcome>) {
     let results = outcomes.into_iter().map(|outcome| PublishResult {
         outcome: Some(outcome),
     });
@@ -53,7 +53,7 @@ async fn decide(stream: &Stream, frame: &PublishFrame, outcomes: Vec<Outcome>) {
     say(stream, Reply::Decision(decision)).await;
 }
 
-fn acknowledged(first: u64, count: u64) -> Outcome {
+pub(crate) fn acknowledged(first: u64, count: u64) -> Outcome {
     let offsets = OffsetRange {
         first,
         end: first + count,
@@ -417,7 +417,7 @@ async fn a_server_that_drains_gets_no_more_and_the_next_one_gets_the_rest() {
     assert_eq!(one.await.unwrap().offset, Some(0));
 }
 
-fn refused_for_now(reason: &str) -> Outcome {
+pub(crate) fn refused_for_now(reason: &str) -> Outcome {
     let Outcome::Refused(error) = refused(reason) else {
         unreachable!("it is refused")
     };

@@ -43,8 +43,9 @@ use link::Link;
 #[derive(Clone)]
 pub struct Publisher(Arc<StreamState>);
 
-/// Upper bound of the addresses whose rights a stream remembers.
-const ADDRESSES_MAX: usize = 8;
+/// Upper bound of the addresses whose rights a stream remembers. As many publishers of the Rust
+/// client share a stream.
+const ADDRESSES_MAX: usize = 64;
 
 /// Approximate time that a client needs to open its stream again.
 const RETRY_AFTER_MS: u64 = 50;
