@@ -26,7 +26,6 @@ use millrace_server::config::{
 };
 use millrace_server::{Addresses, Config, Running, Server, exit, report};
 use settings::Settings;
-use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// How long a node stays after an order to restart, so that its reply to the order can leave.
@@ -272,7 +271,7 @@ pub(crate) fn run(mut args: Args) -> ExitCode {
         config.node_tls.is_required = is_required;
     }
     settings.whereabouts.configure(&mut config);
-    let started = memory::start().and_then(|()| Runtime::new());
+    let started = memory::start().and_then(|()| millrace_server::runtime());
     let runtime = match started {
         Ok(runtime) => runtime,
         Err(error) => {

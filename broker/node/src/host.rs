@@ -7,6 +7,7 @@
 //! runs futures, not by the order in which they were woken.
 
 pub(crate) mod clock;
+mod one_thread;
 mod system;
 
 use std::io;
@@ -17,7 +18,10 @@ use futures::future::BoxFuture;
 use millrace_storage::Routine;
 use tokio::sync::oneshot;
 
+pub use one_thread::runtime;
 pub use system::SystemHost;
+
+type Job = Box<dyn FnOnce() + Send>;
 
 /// The environment of a node.
 pub trait Host: Send + Sync + 'static {
@@ -53,6 +57,11 @@ pub trait Host: Send + Sync + 'static {
     fn shares_turns(&self) -> bool {
         false
     }
+
+    /// Says that the caller has appended a few records to the journal. If that goes on, the host
+    /// may keep all tasks on one thread. This thread runs `job` as soon as it has no task; the job
+    /// may block for a short sync. Otherwise the host drops it.
+    fn small_write(&self, _job: Option<Job>) {}
 
     /// Whether to drop the next effect. A node has to work even if effects are lost, so a
     /// simulation drops some.

@@ -118,7 +118,7 @@ pub use groups::calls::{
     JoinGroup, JoinedMember, MemberCall, MemberClaim, MemberReply, NamedBytes, SyncGroup,
 };
 pub use groups::subscription::assigned_partitions;
-pub use host::{Host, Join, SystemHost};
+pub use host::{Host, Join, SystemHost, runtime};
 pub use inboxes::ClientFigures;
 pub use last_values::{
     LastValueConfirm, LastValueFigures, LastValues, NAMESPACE_VALUE_BYTES_MAX, NAMESPACE_VALUES_MAX,

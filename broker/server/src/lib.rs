@@ -51,7 +51,7 @@ pub use founding::restoring::preview::{RestorePreview, preview_restore};
 pub use founding::settings::{PeeringError, check_zone, listener_address};
 pub use lifecycle::{Addresses, Running, Server};
 pub use millrace_cluster::check_message;
-pub use millrace_node::RENUMBER_LEVEL;
+pub use millrace_node::{RENUMBER_LEVEL, runtime};
 pub use report::report;
 pub use start_error::StartError;
 pub use tls::TlsError;

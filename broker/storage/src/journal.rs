@@ -15,7 +15,8 @@
 //!
 //! Two routines do the work: one writes batches (`journal/committer.rs`), the other prepares files
 //! (`journal/supply.rs`). Neither blocks to wait for work or for room. The cost of a batch does not
-//! grow with the number of shards.
+//! grow with the number of shards. The caller of an append may write a small batch itself
+//! (`journal/appended.rs`).
 //!
 //! Files (`DIR/journal/NUMBER.journal`) are filled with zeros once, have a fixed size, and are
 //! reused under a new number, unless segments have linked them (`links.rs`). Each start begins a
@@ -35,6 +36,7 @@ use crate::error::{Corruption, DiskFailure, OpenError};
 use crate::links::LinkOptions;
 use crate::routine::Starter;
 
+mod appended;
 mod committer;
 pub(crate) mod files;
 mod fold;
@@ -53,6 +55,7 @@ mod supply;
 mod tests;
 mod writer;
 
+pub use appended::Appended;
 pub use handle::{JournalHandle, JournalStats, NextFile, Room};
 pub use lookup::Wanted;
 

@@ -54,7 +54,7 @@ pub use error::{
 };
 pub use incarnation::{Claim, Draft, Objection, OwnIncarnation, PeerIncarnations};
 pub use journal::{
-    Damage, Installed, JOURNAL_RECORD_BYTES_MAX, Journal, JournalHandle, JournalOptions,
+    Appended, Damage, Installed, JOURNAL_RECORD_BYTES_MAX, Journal, JournalHandle, JournalOptions,
     JournalRecord, JournalStats, NextFile, ReadOnlyJournal, RecordKind, Recovery, Room,
     ShardRecovery, SyncTimes, TornTail, Wanted,
 };

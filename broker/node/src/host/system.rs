@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use millrace_storage::{Routine, drive};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-use super::{Host, Join};
+use super::{Host, Job, Join, one_thread};
 
 /// The system's clocks and threads, and the tokio runtime that was current when this was created.
 #[derive(Debug)]
@@ -64,6 +64,10 @@ impl Host for SystemHost {
 
     fn shares_turns(&self) -> bool {
         self.runtime.runtime_flavor() == RuntimeFlavor::MultiThread
+    }
+
+    fn small_write(&self, job: Option<Job>) {
+        one_thread::small_write(job);
     }
 }
 

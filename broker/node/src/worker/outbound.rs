@@ -110,8 +110,14 @@ impl Outbound {
         }
         let (records, marks) = self.take();
         let inbox = Arc::clone(inbox);
-        node.disk
-            .journal
-            .append(records, Box::new(move || inbox.send(Input::Synced(marks))))
+        let done = Box::new(move || inbox.send(Input::Synced(marks)));
+        let appended = node.disk.journal.append(records, done)?;
+        if appended.is_small() {
+            // Where the job is dropped, or never made, the journal's thread writes.
+            let appended = appended.is_disk_fast().then_some(appended);
+            let job = appended.map(|it| Box::new(move || it.write()) as _);
+            node.host.small_write(job);
+        }
+        Ok(())
     }
 }

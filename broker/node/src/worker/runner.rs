@@ -2,8 +2,8 @@
 //!
 //! Waking a thread costs more than the turn of a single message. The task runs on the thread that
 //! has just read the message, or that is about to write the answer, which saves two wake-ups for
-//! each sync. It takes only inputs that never block. Timers, the disk and heavy load stay with the
-//! thread, so neither a busy runtime nor a slow disk delays the other.
+//! each sync. It takes only inputs that never block. Timers and heavy load stay with the
+//! thread, so a busy runtime delays no heartbeat. No turn waits for the journal.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -16,11 +16,12 @@
 //! too, and is then written again, byte for byte. No other failed write is retried, and no failed
 //! sync, whatever its reason: the journal acknowledges nothing more and calls `on_failure`.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use millrace_types::ShardId;
 
+use super::appended::SMALL_BYTES_MAX;
 use super::handle::SharedJournal;
 use super::inbox::{Batch, Done, Taken};
 use super::supply::RETRY_EVERY;
@@ -28,10 +29,19 @@ use super::writer::{BatchRoom, JournalWriter};
 use super::{JournalRecord, RecordKind};
 use crate::error::{Action, DiskFailure, OnFailure, failed};
 use crate::routine::{Next, Routine};
+use crate::signal::Signal;
 
 /// Time without writes after which the last batch is sealed. An idle journal seals only once, so
 /// this costs next to nothing.
 const SEAL_AFTER: Duration = Duration::from_secs(1);
+/// Steps from a queued batch to an idle routine: write, sync, acknowledge, find nothing.
+const STEPS_OF_A_BATCH: usize = 4;
+
+/// The routine of the journal's thread. Callers of an append may take steps, too (`appended.rs`).
+pub(crate) struct CommitRoutine {
+    pub(crate) committer: Arc<Mutex<Committer>>,
+    pub(crate) signal: Arc<Signal>,
+}
 
 pub(crate) struct Committer {
     writer: JournalWriter,
@@ -105,6 +115,45 @@ impl Committer {
             is_refused: false,
             on_failure: Some(on_failure),
         }
+    }
+
+    /// Takes the steps of one batch on the caller's thread, unless a batch is under way or the file
+    /// is nearly full. Returns whether the routine can sleep on: nothing is left to do but the seal,
+    /// for which it wakes up anyway.
+    pub(crate) fn write_here(&mut self) -> bool {
+        if !matches!(self.phase, CommitPhase::Idle) || !self.writer.has_room(SMALL_BYTES_MAX) {
+            return false;
+        }
+        let wakes_for_seal = matches!(self.seal, Seal::Due(_));
+        for _ in 0..STEPS_OF_A_BATCH {
+            match self.step(Instant::now()) {
+                Next::Now => {}
+                Next::Wait(_) => return wakes_for_seal && matches!(self.phase, CommitPhase::Idle),
+                Next::Ended => break,
+            }
+        }
+        false
+    }
+
+    fn step(&mut self, now: Instant) -> Next {
+        if self.on_failure.is_none() {
+            return Next::Ended;
+        }
+        let next = match self.go_on(now) {
+            Ok(next) => next,
+            Err(failure) => {
+                self.stop();
+                if let Some(on_failure) = self.on_failure.take() {
+                    on_failure(failure);
+                }
+                Next::Ended
+            }
+        };
+        if next == Next::Ended {
+            self.on_failure = None;
+            self.stop();
+        }
+        next
     }
 
     fn go_on(&mut self, now: Instant) -> Result<Next, DiskFailure> {
@@ -258,30 +307,15 @@ fn has_hard_state(batch: &Batch, shard: ShardId) -> bool {
     records.any(|record| record.kind == RecordKind::HardState && record.shard == shard)
 }
 
-impl Routine for Committer {
+impl Routine for CommitRoutine {
     fn step(&mut self, now: Instant) -> Next {
-        if self.on_failure.is_none() {
-            return Next::Ended;
-        }
-        let next = match self.go_on(now) {
-            Ok(next) => next,
-            Err(failure) => {
-                self.stop();
-                if let Some(on_failure) = self.on_failure.take() {
-                    on_failure(failure);
-                }
-                Next::Ended
-            }
-        };
-        if next == Next::Ended {
-            self.on_failure = None;
-            self.stop();
-        }
-        next
+        // After a panic in a caller's step, this one panics too, which reports the failure.
+        let committer = self.committer.lock();
+        committer.expect("no step has panicked").step(now)
     }
 
     fn wait(&mut self, deadline: Option<Instant>) {
-        self.shared.signal.wait(deadline);
+        self.signal.wait(deadline);
     }
 }
 

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use millrace_types::{LogIndex, ShardId};
 
-use super::committer::Committer;
-use super::inbox::{Done, Inbox};
+use super::appended::Appended;
+use super::committer::{CommitRoutine, Committer};
+use super::inbox::Inbox;
 use super::live::Live;
 use super::lookup::{self, Wanted};
 use super::supply::{Preparer, Supply};
@@ -21,6 +22,9 @@ use crate::routine::Starter;
 use crate::signal::Signal;
 use crate::times::{Times, TimesSeen};
 
+/// What is assumed of a disk until it has synced a few times.
+const FIRST_SYNC_NANOS: u64 = 1_000_000;
+
 /// A handle of a running journal. Clones refer to the same journal.
 #[derive(Clone)]
 pub struct JournalHandle(Arc<SharedJournal>);
@@ -30,6 +34,10 @@ pub(crate) struct SharedJournal {
     /// Without the figures that `live`, `syncs` and `inbox` provide.
     stats: Mutex<JournalStats>,
     syncs: Times,
+    /// Moving average of the syncs, in which the last one has the weight of an eighth.
+    usual_sync_nanos: AtomicU64,
+    /// Owned by the routine.
+    committer: OnceLock<Weak<Mutex<Committer>>>,
     /// Number of the last batch that was synced.
     synced: AtomicU64,
     /// Number of the last batch that was synced when the journal was opened.
@@ -100,15 +108,20 @@ pub(crate) fn start(
         inbox: Inbox::new(writer.options, Arc::clone(&signal)),
         stats: Mutex::default(),
         syncs: Times::default(),
+        usual_sync_nanos: AtomicU64::new(FIRST_SYNC_NANOS),
+        committer: OnceLock::new(),
         synced: AtomicU64::new(writer.last()),
         recovered: writer.recovered,
         live: Arc::clone(&writer.live),
         dir: writer.dir.clone(),
         supply: Arc::clone(&supply),
-        signal,
+        signal: Arc::clone(&signal),
     });
     let preparer = Box::new(Preparer::new(Arc::clone(&supply)));
-    let committer = Box::new(Committer::new(writer, Arc::clone(&shared), on_failure));
+    let committer = Committer::new(writer, Arc::clone(&shared), on_failure);
+    let committer = Arc::new(Mutex::new(committer));
+    shared.committer.get_or_init(|| Arc::downgrade(&committer));
+    let committer = Box::new(CommitRoutine { committer, signal });
     // If the second routine does not start, it is dropped, which ends the first one.
     run("journal-files", preparer)?;
     run("journal", committer)?;
@@ -119,7 +132,8 @@ impl JournalHandle {
     /// Appends records. Records of one shard must be in index order over all calls. The journal's
     /// routine calls `done` when all of them are durable, after the `done` of every earlier call;
     /// after a failure it never does. `done` must neither block nor append. This method never
-    /// blocks and accepts any amount, so the caller has to ask `has_room` first.
+    /// blocks and accepts any amount, so the caller has to ask `has_room` first. The routine
+    /// learns of the records when the result is dropped.
     ///
     /// # Errors
     /// If the journal has stopped or a record is too large. Nothing of the call is written then.
@@ -127,9 +141,9 @@ impl JournalHandle {
         &self,
         records: Vec<JournalRecord>,
         done: Box<dyn FnOnce() + Send>,
-    ) -> Result<(), AppendError> {
-        let done: Done = done;
-        self.0.inbox.push(records, done)
+    ) -> Result<Appended, AppendError> {
+        let queued_bytes = self.0.inbox.push(records, done)?;
+        Ok(Appended::new(Arc::clone(&self.0), queued_bytes))
     }
 
     /// True if fewer than `queued_bytes_max` bytes wait to be written. Also true if the journal has
@@ -226,7 +240,19 @@ impl SharedJournal {
         self.synced.store(batch, Ordering::Release);
     }
 
+    /// `None` when the routine has ended.
+    pub(crate) fn committer(&self) -> Option<Arc<Mutex<Committer>>> {
+        self.committer.get()?.upgrade()
+    }
+
+    pub(crate) fn usual_sync(&self) -> Duration {
+        Duration::from_nanos(self.usual_sync_nanos.load(Ordering::Relaxed))
+    }
+
     pub(crate) fn count(&self, records: u64, bytes: u64, sync: Duration) {
+        let usual = (self.usual_sync() * 7 + sync) / 8;
+        let nanos = u64::try_from(usual.as_nanos()).unwrap_or(u64::MAX);
+        self.usual_sync_nanos.store(nanos, Ordering::Relaxed);
         self.syncs.add(sync);
         let mut stats = self.stats.lock().unwrap_or_else(PoisonError::into_inner);
         stats.fsyncs += 1;

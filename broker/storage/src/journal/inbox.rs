@@ -82,8 +82,9 @@ impl Inbox {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues a request. It is refused as a whole if a record is too large.
-    pub(crate) fn push(&self, records: Vec<JournalRecord>, done: Done) -> Result<(), AppendError> {
+    /// Queues a request without waking the routine, and returns the number of queued bytes. It is
+    /// refused as a whole if a record is too large.
+    pub(crate) fn push(&self, records: Vec<JournalRecord>, done: Done) -> Result<u64, AppendError> {
         let mut bytes = 0;
         for record in &records {
             if record.bytes() > JOURNAL_RECORD_BYTES_MAX {
@@ -104,9 +105,7 @@ impl Inbox {
             records: records.into_iter(),
             done,
         });
-        drop(state);
-        self.signal.ring();
-        Ok(())
+        Ok(state.queued_bytes)
     }
 
     pub(crate) fn has_room(&self) -> bool {

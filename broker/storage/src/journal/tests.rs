@@ -1,5 +1,6 @@
 //! Tests of the journal through its public interface, on the disk in memory.
 
+mod appended;
 mod batches;
 mod crash;
 mod damage;
@@ -154,7 +155,7 @@ fn a_journal_that_was_shut_down_takes_nothing() {
     running.shutdown();
     waiting.recv().expect("what was taken is written first");
     let refused = running.journal.append(Vec::new(), Box::new(|| {}));
-    assert_eq!(refused, Err(AppendError::Stopped));
+    assert_eq!(refused.err(), Some(AppendError::Stopped));
 }
 
 #[test]

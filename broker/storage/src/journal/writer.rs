@@ -121,6 +121,13 @@ impl JournalWriter {
         }
     }
 
+    /// Whether a batch with frames of this size, and a seal behind it, fit into the current file.
+    pub(crate) fn has_room(&self, frames_bytes: u64) -> bool {
+        let needed = batch_bytes_max(frames_bytes) + BATCH_ALIGN;
+        let has_room = |active: &ActiveFile| active.at + needed <= active.file_bytes;
+        self.active.as_ref().is_some_and(has_room)
+    }
+
     /// Goes on in the next file if these records do not fit into the current one.
     pub(crate) fn make_room(
         &mut self,
@@ -128,10 +135,7 @@ impl JournalWriter {
         now: Instant,
     ) -> Result<BatchRoom, DiskFailure> {
         let frames_bytes = records.iter().map(frame_bytes).sum();
-        // Includes room for a seal behind the batch.
-        let needed = batch_bytes_max(frames_bytes) + BATCH_ALIGN;
-        let has_room = |active: &ActiveFile| active.at + needed <= active.file_bytes;
-        if self.active.as_ref().is_some_and(has_room) {
+        if self.has_room(frames_bytes) {
             return Ok(BatchRoom::Made);
         }
         let bytes_min = file_bytes_min(frames_bytes);

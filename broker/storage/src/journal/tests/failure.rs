@@ -35,7 +35,7 @@ fn a_failed_write_or_sync_poisons_the_journal() {
         assert!(later.recv_timeout(PATIENCE).is_err());
         running.shutdown();
         let refused = running.journal.append(Vec::new(), Box::new(|| {}));
-        assert_eq!(refused, Err(AppendError::Stopped));
+        assert_eq!(refused.err(), Some(AppendError::Stopped));
         let failures = running.failures.lock().unwrap();
         let [failure] = &failures[..] else {
             panic!("{failures:?}")
