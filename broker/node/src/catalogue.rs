@@ -6,6 +6,7 @@ pub(crate) mod convert;
 pub(crate) mod leases;
 pub(crate) mod logs;
 pub(crate) mod placement;
+mod positions;
 mod queue_addresses;
 pub(crate) mod restored;
 pub(crate) mod routing;

@@ -39,6 +39,20 @@ impl Objects {
         part.get(at)
     }
 
+    /// The index of an object's part and its index in that part, as one number.
+    pub(super) fn position(&self, address: &Address) -> Option<u32> {
+        let part = self.part_of(address);
+        let at = find(self.parts.get(part)?, address).ok()?;
+        u32::try_from(part * PART_OBJECTS_MAX + at).ok()
+    }
+
+    /// The object at a position, if it has this address.
+    pub(super) fn at(&self, position: u32, address: &Address) -> Option<&Placed> {
+        let part = self.parts.get(position as usize / PART_OBJECTS_MAX)?;
+        let placed = part.get(position as usize % PART_OBJECTS_MAX)?;
+        (*placed.address == *address).then_some(&**placed)
+    }
+
     /// Adds or replaces an object and returns the old one.
     pub(super) fn insert(&mut self, placed: Arc<Placed>) -> Option<Arc<Placed>> {
         let at = self.part_of(&placed.address);
@@ -274,6 +288,9 @@ mod tests {
         for name in 0..900 {
             let found = objects.get(&address(name)).map(|p| p.generation);
             assert_eq!(found, naive.get(&name).copied());
+            let position = objects.position(&address(name));
+            let at = |name| objects.at(position?, &address(name)).map(|p| p.generation);
+            assert_eq!((at(name), at(name + 1)), (found, None));
             let after = objects.iter_after(&address(name)).next();
             let expected = naive.range(name + 1..).next();
             assert_eq!(after.map(|p| p.generation), expected.map(|(_, g)| *g));

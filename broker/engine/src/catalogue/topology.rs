@@ -166,6 +166,18 @@ impl Topology {
         }
     }
 
+    /// Where a declared object is, for `lookup_at`. Any change of the catalogue may move it.
+    #[must_use]
+    pub fn position(&self, address: &Address) -> Option<u32> {
+        self.objects.position(address)
+    }
+
+    /// As `lookup`, without a search; `None` unless the object is at this position.
+    #[must_use]
+    pub fn lookup_at(&self, position: u32, address: &Address) -> Option<Object<'_>> {
+        self.objects.at(position, address).map(Placed::object)
+    }
+
     /// The rules of a declared queue; for an implicit dead-letter queue, those of its queue.
     #[must_use]
     pub fn rules(&self, address: &Address) -> Option<&crate::spec::QueueRules> {

@@ -7,6 +7,8 @@ use millrace_engine::catalogue::{BackupRecords, Roster, Topology, not_stored};
 use millrace_engine::routing::TopicIndex;
 use millrace_types::{Address, EXCHANGES_LEVEL, ErrorCode, LogId, Refusal, ShardId};
 
+use super::positions::Positions;
+
 pub use millrace_engine::catalogue::{Capacity, Object, ObjectKind};
 
 /// The catalogue at one moment.
@@ -19,6 +21,7 @@ pub struct CatalogueView {
     digest: Arc<OnceLock<[u8; 32]>>,
     /// The bindings within namespaces, computed when they are first needed.
     subscribers: Arc<OnceLock<TopicIndex>>,
+    positions: Arc<Positions>,
     /// The reason why this node has no catalogue, for example damage of the metadata shard.
     unavailable: Option<Refusal>,
 }
@@ -83,6 +86,7 @@ impl CatalogueView {
             } else {
                 Arc::default()
             },
+            positions: Arc::clone(&self.positions),
             topology: topology.clone(),
             roster: Arc::clone(roster),
             unavailable: None,
@@ -171,7 +175,7 @@ impl CatalogueView {
     /// The queue or topic with an address.
     #[must_use]
     pub fn lookup(&self, address: &Address) -> Option<Object<'_>> {
-        self.topology.lookup(address)
+        self.positions.lookup(&self.topology, address)
     }
 
     /// True if the deletion of a queue has to wait for its dead letters.
@@ -186,7 +190,7 @@ impl CatalogueView {
     /// `NO_SUCH_QUEUE` or `NO_SUCH_TOPIC`; `SHARD_UNAVAILABLE` if the catalogue cannot be read,
     /// `NOT_LEADER` if this node has none yet.
     pub fn require(&self, address: &Address) -> Result<Object<'_>, Refusal> {
-        match self.topology()?.lookup(address) {
+        match self.positions.lookup(self.topology()?, address) {
             Some(object) => Ok(object),
             None => self.undeclared(address),
         }
