@@ -7,6 +7,7 @@ pub(crate) mod bundle;
 mod claims;
 pub(crate) mod clients;
 mod consume;
+mod deadline;
 mod declare;
 mod delays;
 pub(crate) mod facts;

@@ -9,6 +9,7 @@ use millrace_engine::QUEUE_FULL_RETRY_MS;
 use millrace_engine::marks::StreamId;
 use millrace_types::{Applied, ErrorCode, Refusal, ShardId};
 
+use super::deadline::Timer;
 use crate::node::options::RETRY_AFTER_MS;
 
 /// Tracks whether a publisher's stream of batches to one shard is broken. Cheap to clone.
@@ -19,6 +20,7 @@ pub struct Pipeline(Arc<Shared>);
 struct Shared {
     is_broken: AtomicBool,
     stream: Mutex<Option<Stream>>,
+    spare_timer: Mutex<Option<Timer>>,
 }
 
 /// The id under which ordered queues know the batches of this pipeline. A queue that was full or
@@ -58,6 +60,12 @@ impl Pipeline {
             let ends = now + Duration::from_millis(QUEUE_FULL_RETRY_MS);
             stream.ends.get_or_insert(ends);
         }
+    }
+
+    /// Leaves a timer for the next publish, or takes it.
+    pub(super) fn swap_timer(&self, timer: Option<Timer>) -> Option<Timer> {
+        let spare = self.0.spare_timer.lock();
+        std::mem::replace(&mut spare.unwrap_or_else(PoisonError::into_inner), timer)
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Stream>> {

@@ -2,7 +2,7 @@
 //! for the answer.
 
 use std::future::Future;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
@@ -18,6 +18,7 @@ use millrace_types::{
 
 use super::Broker;
 use super::api::{Acknowledge, Acknowledged, Batch, PublishOptions};
+use super::deadline::Deadline;
 use super::gate::Permit;
 use crate::catalogue::view::{Capacity, CatalogueView, Object, ObjectKind};
 use crate::node::options::{ANSWER_WAIT_MAX, CROWDED_WAIT, PUBLISH_LOOK, PUBLISH_WAIT_MAX};
@@ -81,7 +82,7 @@ impl Broker {
             Ok(self.send(checked, permit, options.acknowledge))
         });
         let until = self.node.host.now() + options.answer_within;
-        self.answers(sent.collect(), until)
+        self.answers(sent.collect(), Deadline::new(until, None))
     }
 
     /// Like `publish_as`, but slows the publisher down: waits a moment while memory is short, and
@@ -103,9 +104,10 @@ impl Broker {
         let patience = seat.as_ref().map_or(Duration::ZERO, |_| options.patience);
         let until = start + patience.min(PUBLISH_WAIT_MAX);
         let slowed = (start + CROWDED_WAIT).min(until);
-        while host.now() < slowed && self.node.is_crowded() {
+        while start < slowed && self.node.is_crowded() && host.now() < slowed {
             host.sleep(PUBLISH_LOOK).await;
         }
+        let stream = batches.first().and_then(|batch| batch.pipeline.clone());
         let mut sent = Vec::with_capacity(batches.len());
         for batch in batches {
             let pipeline = batch.pipeline.clone();
@@ -123,7 +125,7 @@ impl Broker {
         }
         drop(seat);
         let until = start + options.answer_within.min(ANSWER_WAIT_MAX);
-        self.answers(sent, until)
+        self.answers(sent, Deadline::new(until, stream))
     }
 
     /// Chooses the shard and partition of a batch and notes the partition in it, so that publishing
@@ -139,13 +141,11 @@ impl Broker {
         Ok((shard, partition))
     }
 
-    fn answers(&self, sent: Vec<Result<Sent, Refusal>>, until: Instant) -> PublishFuture {
+    fn answers(&self, sent: Vec<Result<Sent, Refusal>>, mut deadline: Deadline) -> PublishFuture {
         let broker = self.clone();
         PublishFuture(Box::pin(async move {
             let host = &broker.node.host;
-            let left = until.saturating_duration_since(host.now());
-            let mut late = pin!(host.sleep(left));
-            let mut is_late = false;
+            let sleep_until = |due: Instant| host.sleep(due.saturating_duration_since(host.now()));
             let mut results = Vec::with_capacity(sent.len());
             for sent in sent {
                 let sent = match sent {
@@ -159,11 +159,7 @@ impl Broker {
                 let answer = tokio::select! {
                     biased;
                     answer = sent.pending.answer() => answer,
-                    () = &mut late, if !is_late => {
-                        is_late = true;
-                        Err(unanswered())
-                    }
-                    () = std::future::ready(()), if is_late => Err(unanswered()),
+                    () = deadline.passed(sleep_until) => Err(unanswered()),
                 };
                 results.push(broker.acknowledged(&address, partition, answer));
             }
