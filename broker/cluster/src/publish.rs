@@ -21,8 +21,6 @@ mod request;
 pub(crate) mod routed_counts;
 mod tally;
 
-use std::collections::BTreeMap;
-
 use millrace_node::{Acknowledged, Batch, Broker, PublishOptions};
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Refusal, ShardId};
@@ -72,8 +70,8 @@ pub(crate) struct Target {
     pub(crate) ignore_keys: bool,
 }
 
-/// Indices of the batches, grouped by shard and partition.
-pub(crate) type Groups = BTreeMap<(ShardId, u32), Vec<usize>>;
+/// Indices of the batches, grouped and sorted by shard and partition.
+pub(crate) type Groups = Vec<((ShardId, u32), Vec<usize>)>;
 
 /// Results of the batches, in the order of the batches; `None` if there is none yet.
 pub(crate) type Answers = Vec<Option<Published>>;
@@ -103,7 +101,10 @@ pub(crate) fn aim(
     let mut groups = Groups::new();
     for (at, (entry, answer)) in entries.iter_mut().zip(answers).enumerate() {
         match broker.aim(&target.address, &mut entry.batch) {
-            Ok(place) => groups.entry(place).or_default().push(at),
+            Ok(place) => match groups.binary_search_by_key(&place, |group| group.0) {
+                Ok(known) => groups[known].1.push(at),
+                Err(new) => groups.insert(new, (place, vec![at])),
+            },
             Err(refusal) => *answer = Some(Err(refusal)),
         }
     }

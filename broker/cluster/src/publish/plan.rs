@@ -112,9 +112,14 @@ impl Plan {
     }
 
     fn of_batches(target: AddressRules, entries: &Entries) -> Self {
-        let mut plan = Self::default();
+        let mut plan = Self {
+            batches: Vec::with_capacity(entries.len()),
+            slots: Vec::with_capacity(entries.len()),
+        };
         for (n, batch) in entries.batches().iter().enumerate() {
             let checked = match &entries.packed {
+                // Most publishes have one batch, and formatting its name would show in their cost.
+                None if n == 0 => target.check("batches[0]", batch),
                 None => target.check(&format!("batches[{n}]"), batch),
                 Some(packed) => target.check_packed(batch, packed),
             };

@@ -10,7 +10,7 @@ mod answering;
 mod link;
 mod routing;
 
-use std::collections::{BTreeMap, btree_map};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -233,16 +233,17 @@ impl Publisher {
         let broker = self.0.cluster.broker();
         let groups = aim(broker, target, entries, answers);
         let (mut here, mut there) = (Vec::new(), Vec::new());
-        let (mut ways, mut entered) = (BTreeMap::new(), Vec::new());
+        let (mut last, mut entered) = (None, Vec::with_capacity(1));
         for ((shard, partition), places) in groups {
-            let way = match ways.entry(shard) {
-                btree_map::Entry::Occupied(known) => known.into_mut(),
-                btree_map::Entry::Vacant(new) => {
+            let way = match last.take() {
+                Some((known, way)) if known == shard => way,
+                _ => {
                     let (way, lane) = self.enter(shard).await;
                     entered.extend(lane);
-                    new.insert(way)
+                    way
                 }
             };
+            let (_, way) = last.insert((shard, way));
             match way {
                 FrameRoute::There(link) => {
                     let batches = places.iter().filter_map(|at| entries.get(*at));
@@ -411,10 +412,12 @@ async fn collect(sent: Sent, answers: &mut Answers) -> Option<Refusal> {
     if let Some((places, found)) = sent.here {
         set(answers, &places, found.await);
     }
-    let there = sent.there.into_iter();
-    let there = there.map(|(places, found)| async { (places, found.await) });
-    for (places, found) in join_all(there).await {
-        set(answers, &places, found);
+    if !sent.there.is_empty() {
+        let there = sent.there.into_iter();
+        let there = there.map(|(places, found)| async { (places, found.await) });
+        for (places, found) in join_all(there).await {
+            set(answers, &places, found);
+        }
     }
     let mut refused = answers.iter().flatten().filter_map(|it| it.as_ref().err());
     let broken = refused.find(|it| Pipeline::is_broken_by(it)).cloned();

@@ -106,10 +106,13 @@ impl PublishLayer {
     }
 
     /// Converts the results of the batches to one result for each entry.
-    pub(crate) fn results(&self, plan: Plan, answers: Answers) -> Vec<Published> {
-        let hinted = |answer: Published| answer.map_err(|refusal| self.broker().hint(refusal));
-        let answers = answers.into_iter().map(|answer| answer.map(hinted));
-        plan.results(&answers.collect())
+    pub(crate) fn results(&self, plan: Plan, mut answers: Answers) -> Vec<Published> {
+        for answer in &mut answers {
+            if let Some(Err(refusal)) = answer.take_if(|it| it.is_err()) {
+                *answer = Some(Err(self.broker().hint(refusal)));
+            }
+        }
+        plan.results(&answers)
     }
 
     /// Pairs the results of a target with their entries, and leaves out the refusals of a target
