@@ -64,7 +64,7 @@ pub(crate) fn clients(
         .add_service(reflection);
     Ok(ClientPort {
         routes: common(routes, ports, front),
-        stop: front.cluster.tasks().stop().clone(),
+        tasks: front.cluster.tasks().clone(),
     })
 }
 

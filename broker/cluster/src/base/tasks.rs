@@ -20,6 +20,9 @@ use tracing::error;
 pub enum Kind {
     /// A stream of one client. Its failure is logged and affects nothing else.
     Stream,
+    /// Like `Stream`, for a connection whose calls count by themselves. The drain does not wait for
+    /// it.
+    Connection,
     /// A task that the node cannot work without. Its failure stops the node.
     Vital,
 }
@@ -100,15 +103,29 @@ impl Tasks {
     }
 
     /// Runs a task to its end. A panic counts as a failure.
-    pub fn spawn<E: std::fmt::Display>(
+    pub fn spawn<E: std::fmt::Display + 'static>(
         &self,
         kind: Kind,
         name: &'static str,
         future: impl Future<Output = Result<(), E>> + Send + 'static,
     ) {
+        tokio::spawn(self.supervise(kind, name, future));
+    }
+
+    /// As `spawn`, but returns the task as a future, which the caller has to run to its end.
+    pub fn supervise<E, F>(
+        &self,
+        kind: Kind,
+        name: &'static str,
+        future: F,
+    ) -> impl Future<Output = ()> + Send + use<E, F>
+    where
+        E: std::fmt::Display,
+        F: Future<Output = Result<(), E>> + Send + 'static,
+    {
         let failure = Arc::clone(&self.failure);
         let call = (kind == Kind::Stream).then(|| self.call());
-        self.tracker.spawn(async move {
+        self.tracker.track_future(async move {
             let _running = call;
             let reason = match AssertUnwindSafe(future).catch_unwind().await {
                 Ok(Ok(())) => return,
@@ -119,7 +136,7 @@ impl Tasks {
             if kind == Kind::Vital {
                 failure.send_replace(Some(format!("{name} failed: {reason}")));
             }
-        });
+        })
     }
 
     /// Waits until a vital task has failed, and returns the reason. Cancel-safe.

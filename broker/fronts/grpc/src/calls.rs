@@ -19,8 +19,8 @@ use tonic::service::Routes;
 use crate::services::Front;
 use crate::status::status;
 
-/// A call is answered ahead of its deadline, by this part of its time. tonic has its own timer for
-/// the deadline, which starts a little earlier, and would answer `CANCELLED`.
+/// A call is answered ahead of its deadline, by this part of its time. The timers of the client and
+/// of tonic's server start a little earlier, and would answer `CANCELLED`.
 const AHEAD_PART: u32 = 20;
 /// Lower bound for the time ahead, because timers have a precision of one millisecond.
 const AHEAD_MIN: Duration = Duration::from_millis(2);

@@ -17,7 +17,7 @@ mod policies;
 mod publisher;
 mod queue_streams;
 mod queues;
-mod rare;
+pub(crate) mod rare;
 mod routing;
 pub(crate) mod scaler;
 mod serve;
@@ -25,11 +25,14 @@ mod shared_stream;
 mod stream;
 mod transactions;
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::extract::Request as HttpRequest;
 use axum::middleware::{Next, from_fn};
-use millrace_cluster::{Caller, Cluster, Stop, draining, headers, refusal_in};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use millrace_cluster::{Caller, Cluster, Kind, Stop, draining, headers, refusal_in};
 use millrace_front::{Link, Meter, Services};
 use millrace_proto::encoded::answers_server::AnswersServer;
 use millrace_proto::encoded::consumer_server::ConsumerServer;
@@ -56,7 +59,7 @@ use crate::calls::{Ports, common};
 use crate::refusals::RefusalCounter;
 use crate::status::status;
 use crate::traffic::Traffic;
-use crate::transport::GRPC_MESSAGE_BYTES_MAX;
+use crate::transport::{GRPC_MESSAGE_BYTES_MAX, Spawner};
 
 /// Everything that the services need. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -162,6 +165,20 @@ impl Front {
             return Err(status(draining()));
         }
         Ok(())
+    }
+
+    /// Runs the work of a stream: in the task of its connection if there is one, else in its own.
+    fn run_stream(
+        &self,
+        connection: Option<Spawner>,
+        name: &'static str,
+        work: BoxFuture<'static, ()>,
+    ) {
+        let (tasks, work) = (self.cluster.tasks(), work.map(Ok::<(), Infallible>));
+        match connection {
+            Some(connection) => connection.spawn(tasks.supervise(Kind::Stream, name, work)),
+            None => tasks.spawn(Kind::Stream, name, work),
+        }
     }
 
     fn stop(&self) -> &Stop {

@@ -1,20 +1,21 @@
 //! The HTTP/2 settings of the servers: flow-control windows, keep-alive and limits. A client that
 //! sends invalid HTTP/2 loses only its own connection.
 
+mod client_port;
+mod task_group;
+
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
-use futures::future::BoxFuture;
-use futures::{FutureExt as _, StreamExt as _};
-use millrace_cluster::{Stop, WhenCutOff};
-use millrace_front::{Connection, Listener};
-use millrace_http2::Coalescing;
+use millrace_front::Connection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::Connected;
+
+pub use client_port::ClientPort;
+pub(crate) use task_group::Spawner;
 
 /// Number of bytes that every client sends first: the preface and the 9 bytes of the header of a
 /// `SETTINGS` frame (RFC 9113 §3.4). After that, keep-alive finds out whether it is still there.
@@ -54,30 +55,6 @@ pub fn server() -> Server {
         .max_concurrent_streams(STREAMS_MAX)
         .max_frame_size(FRAME_BYTES_MAX)
         .http2_max_header_list_size(HEADER_LIST_BYTES_MAX)
-}
-
-/// The services of the client port, as the front of its listener.
-#[derive(Debug)]
-pub struct ClientPort {
-    /// The services.
-    pub routes: Routes,
-    /// Its drain tells the clients to connect elsewhere.
-    pub stop: Stop,
-}
-
-impl millrace_front::Front for ClientPort {
-    fn serve(&self, listener: Listener) -> BoxFuture<'static, Result<(), String>> {
-        let listener = listener.when_cut_off(WhenCutOff::CloseOld);
-        let connections = listener.into_acceptor().map(|connection| {
-            let link = connection.link().clone();
-            link.multiplex(STREAM_WINDOW_BYTES.into());
-            Ok::<_, io::Error>(Coalescing::new(Http2Connection::new(connection, link)))
-        });
-        let (router, stop) = (server().add_routes(self.routes.clone()), self.stop.clone());
-        let draining = async move { stop.draining().await };
-        let serving = router.serve_with_incoming_shutdown(connections, draining);
-        serving.map(|end| end.map_err(|it| it.to_string())).boxed()
-    }
 }
 
 /// A connection that reports the greeting of HTTP/2. Its requests have `I` as an extension.

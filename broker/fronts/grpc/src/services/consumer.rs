@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_cluster::argument::{self, Bounded, invalid};
 use millrace_cluster::{
-    ANSWER_BYTES_MAX, Caller, Delivered, FailurePolicy, Inbound, Kind, MESSAGES_MAX, Peek, Receive,
+    ANSWER_BYTES_MAX, Caller, Delivered, FailurePolicy, Inbound, MESSAGES_MAX, Peek, Receive,
     SettleTag, WAIT_MAX, check_settle,
 };
 use millrace_front::{Meter, Unread};
@@ -31,6 +31,7 @@ use crate::convert;
 use crate::convert::time;
 use crate::status::status;
 use crate::traffic::holding;
+use crate::transport::Spawner;
 
 /// Default number of messages for `Peek`.
 const PEEK_MESSAGES_DEFAULT: u32 = 10;
@@ -81,8 +82,9 @@ impl ConsumerService {
     ) -> Result<Response<Replies<encoded::ConsumeReply>>, Status> {
         self.0.admit()?;
         let client = self.0.client(&request);
+        let connection = request.extensions().get().cloned();
         let frames = request.into_inner().into();
-        Ok(Response::new(start(&self.0, client, frames)))
+        Ok(Response::new(start(&self.0, connection, client, frames)))
     }
 
     async fn receive(
@@ -170,20 +172,16 @@ impl ConsumerService {
     }
 }
 
-/// Serves a `Consume` stream in a task of its own.
+/// Begins to serve a `Consume` stream.
 pub(super) fn start(
     front: &Front,
+    connection: Option<Spawner>,
     client: Client,
     frames: Inbound<v1::ConsumeFrame>,
 ) -> Replies<encoded::ConsumeReply> {
     let (outbox, replies) = outbox();
-    let (cluster, tasks) = (front.cluster.clone(), front.cluster.tasks());
-    // Boxed, because each wrapper of a future doubles its size.
-    let serving = Box::pin(session::serve(cluster, client, frames, outbox));
-    tasks.spawn(Kind::Stream, "consume stream", async move {
-        serving.await;
-        Ok::<(), Refusal>(())
-    });
+    let serving = session::serve(front.cluster.clone(), client, frames, outbox);
+    front.run_stream(connection, "consume stream", Box::pin(serving));
     replies
 }
 

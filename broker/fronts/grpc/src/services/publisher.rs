@@ -4,12 +4,13 @@
 
 mod in_order;
 
-use std::future::{Future, poll_fn};
-use std::pin::Pin;
+use std::collections::VecDeque;
+use std::future::poll_fn;
 
+use futures::future::BoxFuture;
 use millrace_cluster::argument::{self, Destination, invalid};
 use millrace_cluster::{
-    Amount, Caller, Decided, Decision, Entries, Inbound, Kind, Lapse, Partitioning, Publish,
+    Amount, Caller, Decided, Decision, Entries, Inbound, Lapse, Partitioning, Publish,
     ReplySubject, draining,
 };
 use millrace_proto::v1;
@@ -28,6 +29,7 @@ use crate::convert;
 use crate::convert::durability;
 use crate::refusals::Weights;
 use crate::status::status;
+use crate::transport::Spawner;
 use in_order::InOrder;
 
 /// Upper bound for undecided frames of one stream. Some dozen streams of small frames stay below
@@ -103,14 +105,17 @@ impl PublisherService {
         self.0.admit()?;
         let caller = caller(&request);
         let needs_offsets = !caller.is_passed_on() && durability::needs_offsets(request.metadata());
-        let started = start(&self.0, &caller, request.into_inner().into(), needs_offsets);
+        let connection = request.extensions().get().cloned();
+        let frames = request.into_inner().into();
+        let started = start(&self.0, connection, &caller, frames, needs_offsets);
         started.await.map(Response::new)
     }
 }
 
-/// Serves a `PublishStream` in a task of its own.
+/// Begins to serve a `PublishStream`.
 pub(super) async fn start(
     front: &Front,
+    connection: Option<Spawner>,
     caller: &Caller,
     frames: Inbound<v1::PublishFrame>,
     needs_offsets: bool,
@@ -128,15 +133,11 @@ pub(super) async fn start(
         account,
         sending: None,
         pending: InOrder::new(),
+        frames: VecDeque::new(),
         sequence: 0,
     };
-    let tasks = front.cluster.tasks();
-    // Boxed, because each wrapper of a future doubles its size.
     let serving = Box::pin(stream.run(grant, frames));
-    tasks.spawn(Kind::Stream, "publish stream", async move {
-        serving.await;
-        Ok::<(), Refusal>(())
-    });
+    front.run_stream(connection, "publish stream", serving);
     Ok(replies)
 }
 
@@ -193,15 +194,12 @@ fn cut(why: &Refusal) -> Refusal {
 }
 
 /// Waits until the pending frame is sent; forever if there is none. Cancel-safe.
-async fn sending(frame: &mut Option<Pin<Box<dyn Future<Output = Sent> + Send>>>) -> Sent {
+async fn sending(frame: &mut Option<BoxFuture<'static, Decision>>) -> Decision {
     match frame {
         Some(frame) => frame.await,
         None => std::future::pending().await,
     }
 }
-
-/// Resolves when a frame has its results.
-type Deciding = Pin<Box<dyn Future<Output = (Frame, Decided)> + Send>>;
 
 /// A publish stream of one client.
 struct PublishStream {
@@ -217,8 +215,10 @@ struct PublishStream {
     account: Account,
     /// The last frame, while it waits to be sent. Meanwhile no other frame is read, and later ones
     /// wait in the flow-control window of the connection.
-    sending: Option<Pin<Box<dyn Future<Output = Sent> + Send>>>,
-    pending: InOrder<Deciding>,
+    sending: Option<BoxFuture<'static, Decision>>,
+    pending: InOrder<Decision>,
+    /// The frames of `pending`, and then that of `sending`.
+    frames: VecDeque<Frame>,
     /// Number of the last frame that was read.
     sequence: u64,
 }
@@ -229,12 +229,6 @@ struct Frame {
     weights: Weights,
     cost: Amount,
     read_at: Instant,
-}
-
-/// A frame that was sent, and its future results.
-struct Sent {
-    frame: Frame,
-    decision: Decision,
 }
 
 impl PublishStream {
@@ -276,16 +270,15 @@ impl PublishStream {
                     let reason = "the node is going down".to_owned();
                     self.send(Reply::Drain(v1::Drain { reason })).await?;
                 }
-                Some((frame, decided)) = poll_fn(|it| self.pending.poll_next(it)), if !is_idle => {
-                    self.tell(frame, decided.results).await?;
+                Some(decided) = poll_fn(|it| self.pending.poll_next(it)), if !is_idle => {
+                    self.tell(decided.results).await?;
                     if let (None, Some(why)) = (&end, decided.broken) {
                         end = Some(Err(cut(&why)));
                     }
                 }
-                sent = sending(&mut self.sending) => {
+                decision = sending(&mut self.sending) => {
                     self.sending = None;
-                    let Sent { frame, decision } = sent;
-                    self.pending.push(Box::pin(async { (frame, decision.await) }));
+                    self.pending.push(decision);
                 }
                 // Frames that were read before the credential expired still get their results.
                 refusal = self.lapse.ended(), if end.is_none() => end = Some(Err(refusal)),
@@ -295,6 +288,10 @@ impl PublishStream {
     }
 
     /// Handles a frame of the client. Returns `Some` if no more frames are read.
+    #[expect(
+        clippy::async_yields_async,
+        reason = "sending ends before the decision"
+    )]
     fn take(
         &mut self,
         frame: Result<Option<v1::PublishFrame>, Status>,
@@ -322,12 +319,12 @@ impl PublishStream {
             entries.require_route();
         }
         self.sequence = sequence;
-        let frame = Frame {
+        self.frames.push_back(Frame {
             sequence,
             weights: Weights::of(&entries),
             cost: entries.amount(),
             read_at: Instant::now(),
-        };
+        });
         let count = entries.len();
         let destination = or_reply_subject(argument::destination(&address), &address, &mut entries);
         let destination = partitioning(partition, ignore_keys)
@@ -336,28 +333,26 @@ impl PublishStream {
         self.sending = Some(Box::pin(async move {
             let publish = match destination {
                 Ok((_, Destination::Requester(address))) => {
-                    let decision = publisher.answer(address, entries).await;
-                    return Sent { frame, decision };
+                    return publisher.answer(address, entries).await;
                 }
                 Ok((partitioning, Destination::Declared(address))) => {
                     publish(address, entries, acknowledge, partitioning)
                 }
                 Err(refusal) => Err(refusal),
             };
-            let decision = match publish {
+            match publish {
                 Ok(publish) => publisher.send(publish).await,
                 Err(refusal) => Box::pin(std::future::ready(Decided {
                     results: vec![Err(refusal); count],
                     broken: None,
                 })),
-            };
-            Sent { frame, decision }
+            }
         }));
         None
     }
 
     fn is_idle(&self) -> bool {
-        self.pending.is_empty() && self.sending.is_none()
+        self.frames.is_empty()
     }
 
     fn check(
@@ -376,11 +371,9 @@ impl PublishStream {
         Ok(entries)
     }
 
-    async fn tell(
-        &mut self,
-        frame: Frame,
-        results: Vec<millrace_cluster::Published>,
-    ) -> Result<(), Gone> {
+    /// Sends the results of the oldest frame.
+    async fn tell(&mut self, results: Vec<millrace_cluster::Published>) -> Result<(), Gone> {
+        let frame = self.frames.pop_front().expect("each decision has a frame");
         let results = results.into_iter().map(convert::published).collect();
         let mut results = convert::bounded::results(results);
         if self.needs_offsets {
@@ -406,7 +399,7 @@ impl PublishStream {
         if self.is_idle() {
             draining()
         } else {
-            let frames = self.pending.len() + usize::from(self.sending.is_some());
+            let frames = self.frames.len();
             draining().unknown().with("frames", frames.to_string())
         }
     }

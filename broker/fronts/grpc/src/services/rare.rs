@@ -4,15 +4,15 @@
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 
-pub(super) struct Rare<F>(FuturesUnordered<F>);
+pub(crate) struct Rare<F>(FuturesUnordered<F>);
 
 impl<F: Future<Output = ()>> Rare<F> {
-    pub(super) fn new(event: F) -> Self {
+    pub(crate) fn new(event: F) -> Self {
         Self(std::iter::once(event).collect())
     }
 
     /// Resolves once the event has happened, and at once from then on. Cancel-safe.
-    pub(super) async fn happened(&mut self) {
+    pub(crate) async fn happened(&mut self) {
         self.0.next().await;
     }
 }

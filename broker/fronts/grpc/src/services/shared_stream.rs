@@ -70,14 +70,14 @@ fn accept(front: &Front, call: SubstreamCall) -> Result<SubstreamSource, Status>
                 unread,
                 meter: None,
             };
-            Ok(consumer::start(front, client, frames).into_source())
+            Ok(consumer::start(front, None, client, frames).into_source())
         }
         PUBLISH_METHOD => {
             let frames =
                 Inbound::shared(counted(call.requests, account.enter(Share::Publishes, 0)));
             let (front, needs_offsets) = (front.clone(), false);
             let started =
-                async move { publisher::start(&front, &caller, frames, needs_offsets).await };
+                async move { publisher::start(&front, None, &caller, frames, needs_offsets).await };
             let replies = started.map_ok(Replies::into_source);
             Ok(replies.try_flatten_stream().boxed())
         }

@@ -4,8 +4,8 @@
 pub(super) mod member;
 mod subscription;
 
+use millrace_cluster::Read;
 use millrace_cluster::argument::{self, Bounded};
-use millrace_cluster::{Kind, Read};
 use millrace_proto::encoded::stream_reader_server::StreamReader;
 use millrace_proto::{encoded, v1};
 use millrace_types::Refusal;
@@ -70,12 +70,10 @@ impl StreamReaderService {
         self.0.admit()?;
         let (outbox, replies) = outbox();
         let client = self.0.client(&request);
+        let connection = request.extensions().get().cloned();
         let (cluster, frames) = (self.0.cluster.clone(), request.into_inner());
-        let tasks = self.0.cluster.tasks();
-        tasks.spawn(Kind::Stream, "subscription", async move {
-            subscription::serve(cluster, client, frames, outbox).await;
-            Ok::<(), Refusal>(())
-        });
+        let serving = Box::pin(subscription::serve(cluster, client, frames, outbox));
+        self.0.run_stream(connection, "subscription", serving);
         Ok(Response::new(replies))
     }
 }

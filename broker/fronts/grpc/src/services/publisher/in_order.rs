@@ -24,7 +24,7 @@ impl<F: Future + Unpin> InOrder<F> {
         usize::from(self.alone.is_some()) + self.several.len()
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
