@@ -17,7 +17,7 @@ use super::recovered::{Passed, Point};
 /// it starts from a snapshot, which contains them.
 const SENT_FIRST: u64 = 2;
 /// Memory that an entry takes besides its header and body, estimated.
-const ENTRY_BYTES: u64 = 128;
+pub(crate) const ENTRY_BYTES: u64 = 128;
 
 pub(crate) struct Log {
     initial: RaftState,

@@ -44,6 +44,10 @@ pub struct ReplicaOptions {
     pub unapplied_bytes_max: u64,
     /// Bytes of applied entries kept in memory, for followers that are a little behind.
     pub window_bytes_max: u64,
+    /// Bytes of entries that are written before the commit index is written again; with 0, each new
+    /// one is written with the next entries. After a crash, the replica keeps these entries in
+    /// memory until a leader says that they are committed.
+    pub commit_lag_bytes_max: u64,
     /// Bytes of one entry, header and body together, as much as a journal record can hold.
     pub entry_bytes_max: u64,
     /// Reads that wait for a majority. Each takes only a few bytes; the limit exists so that memory
@@ -66,6 +70,7 @@ impl ReplicaOptions {
             apply_bytes_max: 4 << 20,
             unapplied_bytes_max: 64 << 20,
             window_bytes_max: 16 << 20,
+            commit_lag_bytes_max: 128 << 10,
             entry_bytes_max: 32 << 20,
             reads_max: 64 << 10,
         }

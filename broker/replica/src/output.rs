@@ -18,9 +18,9 @@ pub struct HardState {
     pub term: Term,
     /// The replica that got this replica's vote in `term`.
     pub vote: Option<ReplicaId>,
-    /// The commit index when this was written. It may lag behind, but if it has changed, it is
-    /// always written together with new entries. So a replica that accepts a membership change
-    /// knows that the previous one was committed.
+    /// The commit index when this was written. It may lag behind, but once it has passed a
+    /// membership change, it is written with the next entries. So a replica that accepts a
+    /// membership change knows that the previous one was committed.
     pub commit: LogIndex,
 }
 

@@ -37,6 +37,10 @@ pub struct Replica {
     members: Members,
     /// The last hard state that was handed out to be written.
     written: HardState,
+    /// Bytes of the entries that were handed out to be written since then.
+    commit_lag_bytes: u64,
+    /// The next `ready` writes the commit index, even without entries.
+    must_write_commit: bool,
     /// Writes that were handed out and are not synced, oldest first.
     unsynced: VecDeque<Unsynced>,
     sync_wait: SyncWait,
@@ -116,6 +120,8 @@ impl Replica {
             lots: Lots::new(seed),
             members,
             written: recovered.hard_state.unwrap_or_default(),
+            commit_lag_bytes: 0,
+            must_write_commit: false,
             unsynced: VecDeque::new(),
             held: VecDeque::new(),
             released: Vec::new(),

@@ -317,10 +317,16 @@ impl<T: Apply> Recovered<T> {
         // Shards that are added later get ever smaller shares.
         let shares = u64::from(shards.max(shard.get()));
         let window = options.memory_bytes_max / WINDOW_MEMORY_PARTS / shares;
+        let defaults = ReplicaOptions::new(shard, own);
         let options = ReplicaOptions {
             unapplied_bytes_max: UNAPPLIED_BYTES_MAX,
             window_bytes_max: window.clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX),
-            ..ReplicaOptions::new(shard, own)
+            // A node that starts needs its latest catalogue before any shard has a leader.
+            commit_lag_bytes_max: match shard {
+                ShardId::METADATA => 0,
+                _ => defaults.commit_lag_bytes_max,
+            },
+            ..defaults
         };
         let broken = |error| Unusable::Shard(format!("its log cannot be continued: {error}"));
         let log = Replica::open(options, recovered, seed).map_err(broken)?;

@@ -315,6 +315,8 @@ impl ShardLog {
     /// Begins a checkpoint of all applied entries. Returns its position in the log.
     pub(crate) fn begin_checkpoint(&mut self) -> Option<Point> {
         self.wanted = false;
+        self.replica.write_commit();
+        self.news = true;
         self.point = self.replica.point();
         self.point.clone()
     }
@@ -500,6 +502,17 @@ mod tests {
             last,
         } = log.log.reach();
         assert_eq!((committed, synced, last), (last, last, LogIndex::new(4)));
+    }
+
+    #[test]
+    fn a_checkpoint_writes_the_commit_index_that_later_commands_leave_out() {
+        let mut log = leading();
+        for records in [2, 1, 1] {
+            propose(&mut log, "one").unwrap();
+            assert_eq!(sync(&mut log), records);
+        }
+        log.log.begin_checkpoint();
+        assert_eq!(sync(&mut log), 1);
     }
 
     #[test]

@@ -16,6 +16,7 @@ use raft::eraftpb;
 use super::{Replica, Unsynced};
 use crate::convert::{self, from_raft, from_raft_entry};
 use crate::entry::{Entry, EntryKind};
+use crate::log::ENTRY_BYTES;
 use crate::message::{Message, Payload};
 use crate::output::{HardState, Load, Ready, ReadyNumber, Status, Write};
 use crate::recovered::Point;
@@ -34,7 +35,7 @@ impl Replica {
             messages: std::mem::take(&mut self.released),
             ..Ready::default()
         };
-        if self.node.has_ready() {
+        if self.node.has_ready() || self.must_write_commit {
             self.take_raw(&mut ready);
         }
         let store = self.node.mut_store();
@@ -86,8 +87,17 @@ impl Replica {
         self.settle();
     }
 
+    /// Makes the next `ready` write the commit index, if that may lag behind. The caller does so
+    /// when it begins a checkpoint: once the entries are dropped, only the commit index shows that
+    /// a checkpoint is missing or too old.
+    pub fn write_commit(&mut self) {
+        self.must_write_commit =
+            self.options.commit_lag_bytes_max > 0 && self.committed() > self.written.commit;
+    }
+
     fn has_news(&self) -> bool {
         self.node.has_ready()
+            || self.must_write_commit
             || !self.released.is_empty()
             || self.reads.has_answers()
             || self.receipts.has_news()
@@ -137,7 +147,11 @@ impl Replica {
         ready: &mut Ready,
     ) {
         let adds = install.is_some() || !entries.is_empty();
-        let hard_state = self.hard_state_to_write(adds);
+        let sizes = entries.iter().map(|entry| entry.bytes() + ENTRY_BYTES);
+        self.commit_lag_bytes += sizes.sum::<u64>();
+        let wants_commit =
+            std::mem::take(&mut self.must_write_commit) || (adds && self.is_commit_due());
+        let hard_state = self.hard_state_to_write(wants_commit);
         if !adds && hard_state.is_none() {
             if self.unsynced.is_empty() {
                 self.node.on_persist_ready(number);
@@ -148,7 +162,9 @@ impl Replica {
             let old = self.written;
             (state.term, state.vote) != (old.term, old.vote)
         });
-        self.written = hard_state.unwrap_or(self.written);
+        if let Some(state) = hard_state {
+            (self.written, self.commit_lag_bytes) = (state, 0);
+        }
         let at = install.as_ref().map(|point| point.mark.index.get());
         let first = at.or_else(|| entries.first().map(|entry| entry.index.get()));
         let last = entries.last().map(|entry| entry.index.get()).or(at);
@@ -167,11 +183,22 @@ impl Replica {
         });
     }
 
+    /// Whether new entries have to take the commit index with them to the disk.
+    ///
+    /// A replica that accepts a membership change must know, also after a crash, that the previous
+    /// change was committed. Otherwise it could elect a leader with a majority of outdated members.
+    /// The first commit of each term is written too, which shows that the log was not empty.
+    fn is_commit_due(&self) -> bool {
+        let (old, new) = (self.written.commit.get(), self.committed().get());
+        let log = self.node.store();
+        self.commit_lag_bytes >= self.options.commit_lag_bytes_max
+            || log.has_change(old, new)
+            || log.term_of(old) != log.term_of(new)
+    }
+
     /// The hard state, if it has to be written: always for a new term or vote, and for a new commit
-    /// index only together with entries. A replica that accepts a membership change must know, also
-    /// after a crash, that the previous change was committed. Otherwise it could elect a leader
-    /// with a majority of outdated members.
-    fn hard_state_to_write(&self, adds: bool) -> Option<HardState> {
+    /// index only if that is wanted.
+    fn hard_state_to_write(&self, wants_commit: bool) -> Option<HardState> {
         let raw = self.node.raft.hard_state();
         let state = HardState {
             term: Term::new(raw.term),
@@ -181,7 +208,7 @@ impl Replica {
         let old = self.written;
         let votes = (state.term, state.vote) != (old.term, old.vote);
         let commits =
-            adds && state.commit != old.commit && !millrace_types::mutant!(CommitNotWritten);
+            wants_commit && state.commit != old.commit && !millrace_types::mutant!(CommitNotWritten);
         (votes || commits).then_some(state)
     }
 

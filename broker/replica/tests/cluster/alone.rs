@@ -75,6 +75,36 @@ fn a_lone_voter_leads_at_once_and_a_command_costs_one_write() {
     assert_eq!(replica.ready(), None);
 }
 
+/// Writes one command. Returns the commit index that was written with it.
+fn commit_written_with(replica: &mut Replica, body_bytes: usize) -> Option<u64> {
+    let (header, body) = (Bytes::from_static(b"h"), Bytes::from(vec![0; body_bytes]));
+    replica.propose(header, body).unwrap();
+    let write = run(replica).into_iter().find_map(|ready| ready.write);
+    write.unwrap().hard_state.map(|state| state.commit.get())
+}
+
+#[test]
+fn the_commit_index_is_written_after_an_election_many_bytes_and_a_change_of_members() {
+    let mut replica = open(founded(1)).unwrap();
+    run(&mut replica);
+    assert_eq!(commit_written_with(&mut replica, 1), Some(2));
+    assert_eq!(commit_written_with(&mut replica, 1), None);
+
+    assert_eq!(commit_written_with(&mut replica, 100 << 10), None);
+    assert_eq!(commit_written_with(&mut replica, 100 << 10), Some(5));
+    assert_eq!(commit_written_with(&mut replica, 1), None);
+
+    let (learner, node) = (ReplicaId::new(2), NodeId::new(2));
+    let add = Change::Add {
+        replica: learner,
+        node,
+    };
+    let (_, change) = replica.change_members(&[add]).unwrap();
+    run(&mut replica);
+    assert_eq!(commit_written_with(&mut replica, 1), Some(change.get()));
+    assert_eq!(commit_written_with(&mut replica, 1), None);
+}
+
 #[test]
 fn a_lone_voter_sends_nothing_of_a_term_that_is_not_synced() {
     let mut replica = open(founded(1)).unwrap();

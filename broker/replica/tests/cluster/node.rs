@@ -40,6 +40,7 @@ pub(crate) struct Node {
     reads: BTreeMap<u64, u64>,
     /// Number of starts, so that events from before a crash can be ignored.
     pub(crate) life: u64,
+    pub(crate) commit_lag_bytes_max: u64,
     pub(crate) slow_disk: bool,
     /// Approximate milliseconds between the ticks of this node's clock, which may run fast or slow.
     pub(crate) tick: u64,
@@ -74,6 +75,7 @@ impl Node {
             early: BTreeSet::new(),
             reads: BTreeMap::new(),
             life: 0,
+            commit_lag_bytes_max: 0,
             slow_disk: false,
             tick: TICK,
             slow_apply: false,
@@ -84,7 +86,10 @@ impl Node {
 
     pub(crate) fn start(&mut self, seed: u64) -> Judged {
         let (recovered, machine) = self.disk.recover();
-        let options = options(self.replica_id);
+        let options = ReplicaOptions {
+            commit_lag_bytes_max: self.commit_lag_bytes_max,
+            ..options(self.replica_id)
+        };
         let replica = Replica::open(options, recovered, seed)
             .map_err(|error| format!("replica {} does not open: {error}", self.replica_id))?;
         self.replica = Some(replica);
@@ -280,6 +285,7 @@ impl Node {
             return None;
         }
         let upto = point.mark.index.get().saturating_sub(keep);
+        replica.write_commit();
         self.disk.checkpoint(&point, &self.machine, upto);
         replica.snapshot_made(point.clone());
         replica.compact(LogIndex::new(upto));

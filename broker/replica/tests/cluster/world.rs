@@ -60,6 +60,7 @@ pub(crate) struct World {
     cut: BTreeSet<(usize, usize)>,
     operation: u64,
     drop_percent: u64,
+    commit_lag_bytes_max: u64,
 }
 
 impl World {
@@ -79,6 +80,7 @@ impl World {
             cut: BTreeSet::new(),
             operation: 0,
             drop_percent,
+            commit_lag_bytes_max: if seed % 3 == 2 { 10_000 } else { 0 },
         };
         for (replica, _) in founders {
             let founding = Recovered::founding(members.clone()).unwrap();
@@ -179,7 +181,9 @@ impl World {
     }
 
     fn add_node(&mut self, replica: ReplicaId, disk: Disk) -> usize {
-        self.nodes.push(Node::new(replica, disk));
+        let mut node = Node::new(replica, disk);
+        node.commit_lag_bytes_max = self.commit_lag_bytes_max;
+        self.nodes.push(node);
         self.nodes.len() - 1
     }
 
