@@ -25,7 +25,7 @@ use millrace_types::{Address, LogId, Refusal, SessionId, Wall};
 
 use crate::activity::attendance::{Attendee, ConsumerClient};
 use crate::broker::api::{Credit, Delivered, SettleTag};
-use crate::disk::bodies::Bodies;
+use crate::disk::bodies::{Bodies, ReadResults};
 use crate::node::Node;
 use crate::node::options::ANSWER_BYTES_MAX;
 use crate::worker::input::{Input, Proposal};
@@ -49,9 +49,6 @@ pub struct ConsumerEvents {
     bodies: Bodies,
     reading: Option<BodyRead>,
 }
-
-/// One result for each requested message.
-type ReadResults = Vec<Result<StoredRecord, ReadError>>;
 
 /// A read of message bodies that is under way. It continues if a call of `next` is dropped, so that
 /// a busy caller does not start the same read again and again.
@@ -313,21 +310,31 @@ impl ConsumerEvents {
     }
 
     async fn read(&mut self, deliveries: Vec<Delivery>, bytes_max: u64) -> Vec<Delivered> {
-        let reading = self.reading.get_or_insert_with(|| {
-            let offsets = deliveries.iter().map(|delivery| delivery.offset).collect();
-            let (bodies, queue) = (self.bodies.clone(), self.connection.queue);
+        if self.reading.is_none() {
+            let offsets: Vec<_> = deliveries.iter().map(|it| it.offset).collect();
+            let queue = self.connection.queue;
+            if let Some(records) = self.bodies.each_resident(queue, &offsets, bytes_max) {
+                return self.spend_credit(deliveries, records);
+            }
+            let bodies = self.bodies.clone();
             let records = Box::pin(async move { bodies.each(queue, offsets, bytes_max).await });
-            BodyRead {
+            self.reading = Some(BodyRead {
                 deliveries,
                 records,
-            }
-        });
+            });
+        }
+        let reading = self.reading.as_mut().expect("a read has begun");
         let records = reading.records.as_mut().await;
         let deliveries = self.reading.take().map(|reading| reading.deliveries);
-        // There is no `await` from here on, so no message is lost after credit was spent on it.
+        self.spend_credit(deliveries.unwrap_or_default(), records)
+    }
+
+    /// Returns the messages that can be sent. The caller must not wait before it passes them on, or
+    /// they could be lost after credit was spent on them.
+    fn spend_credit(&self, deliveries: Vec<Delivery>, records: ReadResults) -> Vec<Delivered> {
         let now = self.node.host.now();
-        let mut sent = Vec::new();
-        for (delivery, record) in deliveries.unwrap_or_default().into_iter().zip(records) {
+        let mut sent = Vec::with_capacity(records.len());
+        for (delivery, record) in deliveries.into_iter().zip(records) {
             match record {
                 Ok(record) => {
                     let bytes = record.message.len() as u64;

@@ -255,7 +255,7 @@ impl Connection {
     pub(crate) fn settled(&self, held: impl IntoIterator<Item = LeaseId>) {
         let mut state = self.lock();
         // Leases that were never sent were ended by the broker, so they are no sign of life.
-        let by_client = !state.leases.end(held).is_empty();
+        let by_client = held.into_iter().filter(|it| state.leases.end(it)).count() > 0;
         self.end_return(&mut state, None);
         if by_client && state.verdicts.forget() {
             drop(state);
@@ -350,16 +350,16 @@ impl Connection {
     }
 
     /// Removes leases that have ended. The client is told only of those that were sent to it.
-    pub(crate) fn lose(&self, held: Vec<LeaseId>) {
+    pub(crate) fn lose(&self, mut held: Vec<LeaseId>) {
         let mut state = self.lock();
-        let seen = state.leases.end(held);
+        held.retain(|it| state.leases.end(it));
         if !state.leases.is_waiting() {
             // The same message may be leased to this session again at once, so `dry_since` is kept.
             state.stuck_since = None;
         }
         drop(state);
-        if !seen.is_empty() {
-            self.tell(Notice::Lost(seen));
+        if !held.is_empty() {
+            self.tell(Notice::Lost(held));
         }
     }
 

@@ -100,8 +100,10 @@ fn sort(
     settlements: &[SettleTag],
     check_level: impl Fn(Needs) -> Result<(), Refusal>,
 ) -> (Vec<(LogInShard, Group)>, TagResults) {
-    let mut groups: BTreeMap<(LogInShard, usize), Group> = BTreeMap::new();
-    let mut counts: BTreeMap<LogInShard, usize> = BTreeMap::new();
+    let mut groups: Vec<(LogInShard, Group)> = Vec::new();
+    // The index of the last group of each queue but the first. Most calls have only one queue.
+    let mut others: BTreeMap<LogInShard, usize> = BTreeMap::new();
+    let mut first = 0;
     let mut results = Vec::with_capacity(settlements.len());
     for (position, SettleTag { tag, settle, lease }) in settlements.iter().enumerate() {
         let tag = Tag::decode(tag).filter(|tag| {
@@ -124,18 +126,21 @@ fn sort(
         }
         results.push(Ok(()));
         let place = (tag.shard, tag.queue);
-        let count = counts.entry(place).or_default();
-        let group = groups.entry((place, *count / SETTLEMENTS_MAX)).or_default();
-        *count += 1;
+        let at = match groups.first().is_none_or(|it| it.0 == place) {
+            true => &mut first,
+            false => others.entry(place).or_insert(groups.len()),
+        };
+        if (groups.get(*at)).is_none_or(|it| it.1.positions.len() >= SETTLEMENTS_MAX) {
+            *at = groups.len();
+            groups.push((place, Group::default()));
+        }
+        let group = &mut groups[*at].1;
         group
             .settlements
             .push(settlement(&tag, settle.clone(), *lease));
         group.positions.push(position);
     }
-    let groups = groups
-        .into_iter()
-        .map(|((place, _), group)| (place, group))
-        .collect();
+    groups.sort_by_key(|it| it.0);
     (groups, results)
 }
 
@@ -242,6 +247,16 @@ mod tests {
         assert_eq!(positions, [vec![0, 3], vec![2]]);
         assert_eq!(results[1], Err(tag::invalid()));
         assert_eq!(groups[1].0, (ShardId::new(2), LogId::new(8)));
+    }
+
+    #[test]
+    fn each_queue_gets_a_further_command_when_one_is_full() {
+        let pair = |offset| [tagged(2, 8, offset), tagged(1, 7, offset)];
+        let tags: Vec<_> = (0..SETTLEMENTS_MAX as u64 + 2).flat_map(pair).collect();
+        let (groups, _) = sort(None, &tags, |_| Ok(()));
+        let sizes = groups.iter().map(|it| (it.0.1.get(), it.1.positions.len()));
+        let expected = [(7, SETTLEMENTS_MAX), (7, 2), (8, SETTLEMENTS_MAX), (8, 2)];
+        assert_eq!(sizes.collect::<Vec<_>>(), expected);
     }
 
     #[test]

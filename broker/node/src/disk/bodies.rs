@@ -15,6 +15,9 @@ use crate::node::options::{ANSWER_BYTES_MAX, DISK_READ_WAIT_MAX, WRAPPING_BYTES_
 use crate::node::quarantined;
 use crate::shards::slot::{Damage, Hosted};
 
+/// One result for each requested message.
+pub(crate) type ReadResults = Vec<Result<StoredRecord, ReadError>>;
+
 /// Reads the message bodies of one shard.
 #[derive(Clone)]
 pub(crate) struct Bodies {
@@ -54,17 +57,30 @@ impl Bodies {
         log: LogId,
         offsets: Vec<Offset>,
         bytes_max: u64,
-    ) -> Vec<Result<StoredRecord, ReadError>> {
-        if offsets.is_empty() {
-            return Vec::new();
+    ) -> ReadResults {
+        if let Some(found) = self.each_resident(log, &offsets, bytes_max) {
+            return found;
         }
-        let mut found = if self.store.are_resident(log, &offsets) {
-            self.store.read_each(log, &offsets, bytes_max)
-        } else {
-            self.on_disk(move |store| store.read_each(log, &offsets, bytes_max))
-                .await
-                .unwrap_or_else(|error| vec![Err(error)])
-        };
+        let found = self.on_disk(move |store| store.read_each(log, &offsets, bytes_max));
+        self.fit_answer(found.await.unwrap_or_else(|error| vec![Err(error)]))
+    }
+
+    /// As `each`; `None` if that needs the disk.
+    pub(crate) fn each_resident(
+        &self,
+        log: LogId,
+        offsets: &[Offset],
+        bytes_max: u64,
+    ) -> Option<ReadResults> {
+        if offsets.is_empty() {
+            return Some(Vec::new());
+        }
+        let is_resident = self.store.are_resident(log, offsets);
+        is_resident.then(|| self.fit_answer(self.store.read_each(log, offsets, bytes_max)))
+    }
+
+    /// Keeps the results that fit one answer, and notes damage among them.
+    fn fit_answer(&self, mut found: ReadResults) -> ReadResults {
         let sizes = found.iter().map(|record| record.as_ref().map_or(0, bytes));
         found.truncate(fitting(sizes));
         let errors = found.iter().filter_map(|record| record.as_ref().err());

@@ -188,8 +188,8 @@ impl Replica {
             return;
         }
         let own = raft.id;
-        let mut ids: Vec<u64> = raft.prs().iter().map(|(id, _)| *id).collect();
-        ids.retain(|id| *id != own);
+        let all = raft.prs().iter().map(|(id, _)| *id);
+        let mut ids: Vec<u64> = all.filter(|id| *id != own).collect();
         ids.sort_unstable();
         for id in ids {
             let sent = adds && send_entries(raft, id);

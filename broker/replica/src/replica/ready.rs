@@ -207,8 +207,9 @@ impl Replica {
         };
         let old = self.written;
         let votes = (state.term, state.vote) != (old.term, old.vote);
-        let commits =
-            wants_commit && state.commit != old.commit && !millrace_types::mutant!(CommitNotWritten);
+        let commits = wants_commit
+            && state.commit != old.commit
+            && !millrace_types::mutant!(CommitNotWritten);
         (votes || commits).then_some(state)
     }
 

@@ -189,20 +189,14 @@ impl Leases {
         .collect()
     }
 
-    /// Removes leases that have ended. Returns those that were sent.
-    pub(super) fn end(&mut self, held: impl IntoIterator<Item = LeaseId>) -> Vec<LeaseId> {
-        let mut sent = Vec::new();
-        for held in held {
-            let Some(stage) = self.get(&held) else {
-                continue;
-            };
-            self.all.remove(&held.offset);
-            self.leave(stage);
-            if stage.is_sent() {
-                sent.push(held);
-            }
-        }
-        sent
+    /// Removes a lease that has ended. Returns whether its message was sent.
+    pub(super) fn end(&mut self, held: &LeaseId) -> bool {
+        let Some(stage) = self.get(held) else {
+            return false;
+        };
+        self.all.remove(&held.offset);
+        self.leave(stage);
+        stage.is_sent()
     }
 
     /// Compares the known leases with `leases`, which are all that exist. Returns the leases that

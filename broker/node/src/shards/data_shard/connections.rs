@@ -90,19 +90,20 @@ impl DataShard {
 
     /// Notes that leases have ended by settlement. Their consumers need no notice.
     pub(super) fn settled(&mut self, settlements: &[Settlement], results: &[Result<(), Refusal>]) {
-        let ended: Vec<&Settlement> = settlements
-            .iter()
-            .zip(results)
-            .filter(|(one, result)| result.is_ok() && one.settle != Settle::Extend)
-            .map(|(one, _)| one)
-            .collect();
-        for run in ended.chunk_by(|a, b| a.owner == b.owner) {
-            let owner = run.first().map(|one| one.owner);
-            let Some(owner) = owner else {
+        let mut rest = results;
+        for run in settlements.chunk_by(|a, b| a.owner == b.owner) {
+            let owner = run[0].owner;
+            let (own, later) = rest.split_at(run.len().min(rest.len()));
+            rest = later;
+            let mut ended = (run.iter().zip(own))
+                .filter(|(one, result)| result.is_ok() && one.settle != Settle::Extend)
+                .map(|(one, _)| one.held)
+                .peekable();
+            if ended.peek().is_none() {
                 continue;
-            };
+            }
             match self.work.connections.get(&owner) {
-                Some(connection) => connection.settled(run.iter().map(|one| one.held)),
+                Some(connection) => connection.settled(ended),
                 // The owner is a `Receive` call. It settles a message, so the answer has reached
                 // the caller.
                 None => {

@@ -22,10 +22,12 @@ const COMMANDS_MAX: usize = 128;
 /// An entry of this size takes no more commands.
 const FULL_BYTES: usize = 128 << 10;
 
+/// Each with its header and its records.
+type Commands<E> = Vec<(Bytes, Bytes, E)>;
+
 /// Commands that are ordered and not in the log yet. `E` is a command with its caller.
 pub(super) struct Joining<E> {
-    /// Each with its header and its records.
-    commands: Vec<(Bytes, Bytes, E)>,
+    commands: Commands<E>,
     bytes: usize,
     /// Whether a caller is answered as soon as a majority has the entry in memory.
     wants_receipts: bool,
@@ -83,18 +85,20 @@ impl DataShard {
         let is_early = std::mem::take(&mut joining.wants_receipts);
         joining.bytes = 0;
         if joining.commands.len() > 1 {
-            let commands = std::mem::take(&mut joining.commands);
-            self.append_several(commands, is_early);
+            let mut commands = std::mem::take(&mut joining.commands);
+            self.append_several(&mut commands, is_early);
+            self.work.joining.commands = commands;
         } else if let Some((header, body, waiting)) = joining.commands.pop() {
             // The caller has been told of a refusal.
             self.append((header, body), waiting, is_early).ok();
         }
     }
 
-    fn append_several(&mut self, commands: Vec<(Bytes, Bytes, (Entry, Caller))>, is_early: bool) {
+    /// Leaves `commands` empty.
+    fn append_several(&mut self, commands: &mut Commands<(Entry, Caller)>, is_early: bool) {
         let encoded: Vec<_> = commands.iter().map(|it| (&it.0[..], &it.1[..])).collect();
         let joined = Entry::join(&encoded);
-        let parts = commands.into_iter().map(|it| (it.2, it.1));
+        let parts = commands.drain(..).map(|it| (it.2, it.1));
         match self.log.propose_joined(joined, parts, &mut self.proposed) {
             Ok(()) if is_early => self.log.want_receipts(),
             Ok(()) => {}
