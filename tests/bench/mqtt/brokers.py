@@ -24,7 +24,8 @@ START_SECONDS_MAX = STOP_SECONDS_MAX = 600
 IN_FLIGHT = 256
 
 MOSQUITTO_SETTINGS = f"""\
-listener 1883 127.0.0.1
+listener 1883 {{host}}
+set_tcp_nodelay true
 allow_anonymous true
 user root
 connection_messages false
@@ -75,6 +76,8 @@ class Setup:
     # For Millrace: the YAML of its queues.
     topology: str = ""
     has_idle_clients: bool = False
+    # Number of the first node, for systems that run at the same time.
+    first: int = 1
 
 
 @dataclass
@@ -96,13 +99,13 @@ class Brokers:
     processes: list[subprocess.Popen[bytes]] = field(default_factory=list)
 
     def hosts(self) -> list[str]:
-        return [f"127.0.0.{node + 1}" for node in range(self.setup.nodes)]
+        return [f"127.0.0.{self.setup.first + node}" for node in range(self.setup.nodes)]
 
     def launch(self) -> None:
         """Starts all nodes with the data that they have, and does not wait."""
         commands = {MILLRACE: self.millrace, MOSQUITTO: self.mosquitto, RABBITMQ: self.rabbitmq}
         self.processes = []
-        for node, host in enumerate(self.hosts(), 1):
+        for node, host in enumerate(self.hosts(), self.setup.first):
             data = self.data / str(node)
             data.mkdir(parents=True, exist_ok=True)
             command = commands[self.setup.system](host, data)
@@ -120,8 +123,8 @@ class Brokers:
             command.append(f"--topology={self.data}/topology.yaml")
         return command + [f"--{kind}listen={host}:{port}" for kind, port in ports.items()]
 
-    def mosquitto(self, _host: str, data: Path) -> list[str]:
-        (data / "mosquitto.conf").write_text(MOSQUITTO_SETTINGS.format(data=data))
+    def mosquitto(self, host: str, data: Path) -> list[str]:
+        (data / "mosquitto.conf").write_text(MOSQUITTO_SETTINGS.format(host=host, data=data))
         return ["mosquitto", "-c", str(data / "mosquitto.conf")]
 
     def rabbitmq(self, host: str, data: Path) -> list[str]:

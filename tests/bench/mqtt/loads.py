@@ -19,6 +19,8 @@ PAYLOAD_BYTES = 64
 FAN_IN = "-publishers=1000 -subscribers=1 -window=16 -burst=8"
 FAN_OUT = "-publishers=1 -subscribers=1000 -window=64 -burst=16"
 PAIRS = "-publishers=50 -pairs -qos=1 -lasting -window=64 -burst=8"
+LONE = "-publishers=1 -pairs -qos=1 -lasting -window=1 -burst=1"
+MANY = "-publishers=1000 -pairs -qos=1 -lasting -window=1 -burst=1"
 INTO_QUEUE = "-publishers=50 -subscribers=0 -qos=1 -window=64 -burst=8"
 LASTING = "-qos=1 -lasting"
 GRPC_PUBLISHERS = 2

@@ -51,8 +51,8 @@ func main() {
 	flags.Float64Var(&o.seconds, "seconds", 5, "rate: measured time, after a warm-up of a third")
 	check(flags.Parse(os.Args[2:]))
 	o.servers = strings.Split(*servers, ",")
-	if o.qos < 0 || o.qos > 1 || o.burst < 1 || o.window < 2*o.burst {
-		log.Fatal("want a QoS of 0 or 1, and a window of at least two bursts")
+	if o.qos < 0 || o.qos > 1 || o.burst < 1 || o.window < o.burst {
+		log.Fatal("want a QoS of 0 or 1, and a window of at least one burst")
 	}
 	if o.payloadBytes < stampBytes {
 		log.Fatalf("want a payload of at least %d bytes", stampBytes)

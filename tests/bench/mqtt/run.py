@@ -4,6 +4,8 @@
 One system runs at a time, with empty data, in a network that has only the loopback interface. It
 shares the cores with the load generator. Each figure goes to stderr when it is measured. The exit
 code is 1 if one is missing. Needs Go, mosquitto, and micromamba to install RabbitMQ.
+
+With --turns, Millrace, a baseline and Mosquitto keep running instead, and take turns at QoS 1.
 """
 
 import argparse
@@ -15,13 +17,17 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
+from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from statistics import median
 
 from brokers import MILLRACE, MOSQUITTO, RABBITMQ, LoadError, Programs, Setup, started
-from loads import FAN_IN, FAN_OUT, INTO_QUEUE, PAIRS, QUEUE, Figures, Loads
+from loads import FAN_IN, FAN_OUT, INTO_QUEUE, LONE, MANY, PAIRS, QUEUE, Figures, Loads
+
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+import turns
 
 HERE = Path(__file__).resolve().parent
 SCRIPTS = HERE.parents[1] / "cluster/rabbitmq"
@@ -38,6 +44,7 @@ SIZES = {
     "rabbitmq-returning": (10_000, 500, "the same for RabbitMQ, where each is a quorum queue"),
     "fleet": (15_000, 15_000, "connections of the row `fleet`"),
 }
+TURN_LOADS = {"one message at a time": LONE, "50 busy sessions": PAIRS, "1000 sessions": MANY}
 RATE_DETAILS = {
     "cpu": "the brokers' processor time for each, in µs",
     "p99": "p99 from publisher to subscriber, in ms",
@@ -185,6 +192,24 @@ class Bench:
         show(title, results, FLEET_DETAILS)
 
 
+def take_turns(options: argparse.Namespace, home: Path) -> None:
+    def rate(loads: Loads, load: str) -> float:
+        return loads.rate(load)["value"]
+
+    binaries = {MILLRACE: options.broker, "baseline": options.baseline, MOSQUITTO: options.broker}
+    with ExitStack() as stack:
+        running = {}
+        for first, (name, binary) in enumerate(binaries.items(), 1):
+            if binary:
+                setup = Setup(MOSQUITTO if name == MOSQUITTO else MILLRACE, first=first)
+                brokers = stack.enter_context(started(setup, Programs(binary, home), home / name))
+                running[name] = Loads(brokers, home / "load", options.seconds, options.patience)
+        turns.print_head(list(running))
+        for title, load in TURN_LOADS.items():
+            systems = {name: partial(rate, loads, load) for name, loads in running.items()}
+            turns.print_row(title, systems, options.turns)
+
+
 def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("broker", type=Path, help="release build of millrace")
@@ -194,16 +219,19 @@ def parse() -> argparse.Namespace:
     names = [system.lower() for system in SYSTEMS]
     parser.add_argument("--systems", nargs="+", choices=names, default=names)
     parser.add_argument("--nodes", type=int, nargs="+", choices=[1, 3], default=[1, 3])
+    parser.add_argument("--turns", type=int, help="so many for each system, instead of the rows")
+    parser.add_argument("--baseline", type=Path, help="another build of millrace, for --turns")
     parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
     for name, (full, quick, meaning) in SIZES.items():
-        parser.add_argument(f"--{name}", type=int, help=f"{meaning} ({full}; quick: {quick})")
+        kind = float if name == "seconds" else int
+        parser.add_argument(f"--{name}", type=kind, help=f"{meaning} ({full}; quick: {quick})")
     options = parser.parse_args()
     for name, (full, quick, _) in SIZES.items():
         given = getattr(options, name.replace("-", "_"))
         if given is None:
             setattr(options, name.replace("-", "_"), quick if options.quick else full)
-        elif given < 1:
-            parser.error(f"--{name} must be at least 1")
+        elif given <= 0:
+            parser.error(f"--{name} must be above 0")
     options.broker, options.directory = options.broker.resolve(), options.directory.resolve()
     if not os.access(options.broker, os.X_OK):
         parser.error(f"{options.broker} is no program")
@@ -217,7 +245,7 @@ def main() -> int:
     home = options.directory / "mqtt"
     if not options.isolated:
         subprocess.run(["go", "build", "-o", home / "load", "."], cwd=HERE, check=True)
-        if "rabbitmq" in options.systems:
+        if "rabbitmq" in options.systems and not options.turns:
             subprocess.run([SCRIPTS / "install", options.directory, "rabbitmq"], check=True)
         isolate = str(SCRIPTS / "isolate")
         os.execv(isolate, [isolate, sys.executable, "-B", *sys.argv, "--isolated"])
@@ -225,6 +253,9 @@ def main() -> int:
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     for log in home.glob("*.log"):
         log.unlink()
+    if options.turns:
+        take_turns(options, home)
+        return 0
     bench = Bench(options, home)
     print(f"| | {' | '.join(SYSTEMS)} | ratio | aim |\n|---|--:|--:|--:|--:|---|", flush=True)
     for row in ROWS:

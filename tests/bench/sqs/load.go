@@ -1,14 +1,13 @@
-// Load for a server of SQS's JSON protocol: load HOST:PORT CONNECTIONS BATCH DURATION
+// Load for a server of SQS's JSON protocol: load HOST:PORT CONNECTIONS BATCH QUEUES DURATION
 //
-// Each connection sends BATCH messages, receives as many and deletes them, again and again, in a
-// new queue. Prints one line of JSON. Requests are written without an SDK, which would need more
-// processor time than the server.
+// Each connection sends BATCH messages, receives as many and deletes them, again and again, each
+// time in the next queue. Prints the messages a second. Requests are written without an SDK, which
+// would need more processor time than the server.
 package main
 
 import (
 	"bufio"
 	"bytes"
-	"encoding/json"
 	"fmt"
 	"io"
 	"log"
@@ -19,6 +18,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -33,9 +33,6 @@ type connection struct {
 	socket  net.Conn
 	answers *bufio.Reader
 	answer  bytes.Buffer
-	// Durations of calls, by action without "Batch".
-	took    map[string][]time.Duration
-	deleted int
 }
 
 func must[T any](value T, err error) T {
@@ -48,19 +45,16 @@ func must[T any](value T, err error) T {
 func dial(address string) *connection {
 	socket := must(net.Dial("tcp", address))
 	answers := bufio.NewReaderSize(socket, 64<<10)
-	return &connection{socket: socket, answers: answers, took: map[string][]time.Duration{}}
+	return &connection{socket: socket, answers: answers}
 }
 
 // call returns the answer, which is valid until the next call. Any failure ends the program.
 func (c *connection) call(action, request string) []byte {
-	start := time.Now()
-	must(0, c.socket.SetDeadline(start.Add(time.Minute)))
+	must(0, c.socket.SetDeadline(time.Now().Add(time.Minute)))
 	must(fmt.Fprintf(c.socket, head, c.socket.RemoteAddr(), action, len(request), request))
 	response := must(http.ReadResponse(c.answers, nil))
 	c.answer.Reset()
 	must(io.Copy(&c.answer, response.Body))
-	action = strings.TrimSuffix(action, "Batch")
-	c.took[action] = append(c.took[action], time.Since(start))
 	answer := c.answer.Bytes()
 	if response.StatusCode != http.StatusOK || bytes.Contains(answer, []byte(`"SenderFault"`)) {
 		log.Fatalf("%s: %s: %s", action, response.Status, answer)
@@ -88,67 +82,58 @@ func request(queue, action, field string, texts []string, batch int) (string, st
 	return action + "Batch", fmt.Sprintf(`{%s,"Entries":[%s]}`, queue, strings.Join(entries, ","))
 }
 
-func (c *connection) work(queue string, batch int, until time.Time) {
+func (c *connection) cycle(queue string, batch int) {
 	bodies := slices.Repeat([]string{body}, batch)
-	action, send := request(queue, "SendMessage", "MessageBody", bodies, batch)
-	for time.Now().Before(until) {
-		c.call(action, send)
-		for left := batch; left > 0; {
-			receive := fmt.Sprintf(`{%s,"MaxNumberOfMessages":%d,"WaitTimeSeconds":20}`, queue, left)
-			answer := c.call("ReceiveMessage", receive)
-			handles := values(answer, "ReceiptHandle")
-			if len(handles) == 0 || !slices.Equal(values(answer, "Body"), bodies[:len(handles)]) {
-				log.Fatalf("a message is lost or changed: %s", answer)
-			}
-			c.call(request(queue, "DeleteMessage", "ReceiptHandle", handles, batch))
-			left -= len(handles)
-			c.deleted += len(handles)
+	c.call(request(queue, "SendMessage", "MessageBody", bodies, batch))
+	for left := batch; left > 0; {
+		receive := fmt.Sprintf(`{%s,"MaxNumberOfMessages":%d,"WaitTimeSeconds":20}`, queue, left)
+		answer := c.call("ReceiveMessage", receive)
+		handles := values(answer, "ReceiptHandle")
+		if len(handles) == 0 || !slices.Equal(values(answer, "Body"), bodies[:len(handles)]) {
+			log.Fatalf("a message is lost or changed: %s", answer)
 		}
+		c.call(request(queue, "DeleteMessage", "ReceiptHandle", handles, batch))
+		left -= len(handles)
 	}
 }
 
 func main() {
-	if len(os.Args) != 5 {
-		log.Fatal("usage: load HOST:PORT CONNECTIONS BATCH DURATION")
+	if len(os.Args) != 6 {
+		log.Fatal("usage: load HOST:PORT CONNECTIONS BATCH QUEUES DURATION")
 	}
 	address, batch := os.Args[1], must(strconv.Atoi(os.Args[3]))
 	control := dial(address)
-	name := fmt.Sprintf(`{"QueueName":"load-%d"}`, time.Now().UnixNano())
-	queue := `"QueueUrl":"` + values(control.call("CreateQueue", name), "QueueUrl")[0] + `"`
+	queues := make([]string, must(strconv.Atoi(os.Args[4])))
+	for index := range queues {
+		name := fmt.Sprintf(`{"QueueName":"load-%d"}`, index)
+		queues[index] = `"QueueUrl":"` + values(control.call("CreateQueue", name), "QueueUrl")[0] + `"`
+	}
 
 	connections := make([]*connection, must(strconv.Atoi(os.Args[2])))
 	for index := range connections {
 		connections[index] = dial(address)
 	}
 	start := time.Now()
-	until := start.Add(must(time.ParseDuration(os.Args[4])))
+	until := start.Add(must(time.ParseDuration(os.Args[5])))
+	var cycles atomic.Int64
 	var running sync.WaitGroup
 	for _, c := range connections {
 		running.Add(1)
 		go func() {
 			defer running.Done()
-			c.work(queue, batch, until)
+			for time.Now().Before(until) {
+				c.cycle(queues[int(cycles.Add(1))%len(queues)], batch)
+			}
 		}()
 	}
 	running.Wait()
-	figures := map[string]float64{"seconds": time.Since(start).Seconds()}
+	rate := float64(cycles.Load()) * float64(batch) / time.Since(start).Seconds()
 
-	counts := control.call("GetQueueAttributes", `{`+queue+`,"AttributeNames":["All"]}`)
+	counts := control.call("GetQueueAttributes", `{`+queues[0]+`,"AttributeNames":["All"]}`)
 	for _, count := range []string{"", "NotVisible"} {
 		if values(counts, "ApproximateNumberOfMessages"+count)[0] != "0" {
 			log.Fatalf("deleted messages are still there: %s", counts)
 		}
 	}
-	took := map[string][]time.Duration{}
-	for _, c := range connections {
-		figures["messages"] += float64(c.deleted)
-		for action, durations := range c.took {
-			took[action] = append(took[action], durations...)
-		}
-	}
-	for action, durations := range took {
-		slices.Sort(durations)
-		figures[action] = durations[len(durations)*99/100].Seconds()
-	}
-	must(0, json.NewEncoder(os.Stdout).Encode(figures))
+	fmt.Println(rate)
 }

@@ -2,36 +2,29 @@
 """Measures the port for SQS beside ElasticMQ, in turns, and prints a table. Needs Go and Maven."""
 
 import argparse
-import json
-import os
 import socket
 import subprocess
 import sys
 import tempfile
 import time
-from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from statistics import median
+
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+import turns
 
 # Brokers get the environment of the image.
 AS_IN_IMAGE = ["env", "MALLOC_MMAP_THRESHOLD_=131072"]
 HERE = Path(__file__).resolve().parent
-# Connections, and messages in a call.
-LOADS = [(1, 1), (32, 1), (32, 10)]
-ACTIONS = ["SendMessage", "ReceiveMessage", "DeleteMessage"]
+# Connections, messages in a call, and queues.
+LOADS = {
+    "one message at a time": "1 1 1",
+    "32 connections, batches of 10": "32 10 1",
+    "32 connections, 1000 queues": "32 1 1000",
+}
 START_SECONDS_MAX = 120
-
-
-@dataclass
-class Server:
-    """A running server."""
-
-    name: str
-    port: int
-    pid: int
 
 
 def free_port() -> int:
@@ -41,7 +34,7 @@ def free_port() -> int:
 
 
 @contextmanager
-def started(name: str, port: int, command: list[str], log: Path) -> Iterator[Server]:
+def started(name: str, port: int, command: list[str], log: Path) -> Iterator[None]:
     """Runs a server, from when its port is open until the end of the block."""
     with log.open("w") as output, subprocess.Popen(command, stdout=output, stderr=output) as server:
         try:
@@ -53,7 +46,7 @@ def started(name: str, port: int, command: list[str], log: Path) -> Iterator[Ser
                 if server.poll() is not None or time.monotonic() > until:
                     sys.exit(f"{name} did not start:\n{log.read_text()}")
                 time.sleep(0.1)
-            yield Server(name, port, server.pid)
+            yield
         finally:
             server.kill()
 
@@ -65,8 +58,8 @@ def millrace(broker: str, data: Path, port: int) -> list[str]:
     return command + [f"--{kind}listen=127.0.0.1:0" for kind in ("", "control-", "metrics-")]
 
 
-def elasticmq(home: Path, database: str | None, port: int) -> list[str]:
-    """Returns the command for ElasticMQ, which keeps its messages in H2, or in memory."""
+def elasticmq(home: Path, port: int) -> list[str]:
+    """Returns the command for ElasticMQ in its fastest mode, with messages only in memory."""
     settings = [
         "rest-sqs.bind-hostname=127.0.0.1",
         f"rest-sqs.bind-port={port}",
@@ -74,28 +67,14 @@ def elasticmq(home: Path, database: str | None, port: int) -> list[str]:
         f"node-address.port={port}",
         "rest-stats.enabled=false",
     ]
-    if database:
-        settings += ["messages-storage.enabled=true", f"messages-storage.uri=jdbc:h2:{database}"]
     java = ["java", "-Xms1g", "-Xmx1g", *(f"-D{setting}" for setting in settings)]
     return [*java, "-cp", f"{home}/jars/*", "org.elasticmq.server.Main"]
 
 
-def processor_seconds(pid: int) -> float:
-    """Returns the processor time of a process with all its threads."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
-def measure(home: Path, server: Server, load: tuple[int, int], seconds: float) -> list[float]:
-    """Returns messages a second, p99 of each action in ms, and the server's µs per message."""
-    before = processor_seconds(server.pid)
-    command = [f"{home}/load", f"127.0.0.1:{server.port}", *map(str, load), f"{seconds}s"]
-    found = json.loads(subprocess.check_output(command))
-    cost = (processor_seconds(server.pid) - before) / found["messages"]
-    latencies = [found[action] * 1e3 for action in ACTIONS]
-    figures = [found["messages"] / found["seconds"], *latencies, cost * 1e6]
-    print(server.name, load, *(f"{figure:.1f}" for figure in figures), file=sys.stderr)
-    return figures
+def measure(home: Path, port: int, load: str, seconds: float) -> float:
+    """Returns messages a second."""
+    command = [f"{home}/load", f"127.0.0.1:{port}", *load.split(), f"{seconds}s"]
+    return float(subprocess.check_output(command))
 
 
 def main() -> None:
@@ -103,9 +82,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("broker", help="release build of millrace")
     parser.add_argument("directory", type=Path, help="for what is installed, and for the data")
-    parser.add_argument("--passes", type=int, default=3, help="runs, of which the median counts")
-    parser.add_argument("--seconds", type=float, default=4, help="duration of each run")
-    parser.add_argument("--warm-up", type=float, default=45, help="seconds for each JVM")
+    parser.add_argument("--baseline", help="another build of millrace, for the same rounds")
+    parser.add_argument("--turns", type=int, default=15, help="of each server at each load")
+    parser.add_argument("--seconds", type=float, default=1, help="duration of each turn")
+    parser.add_argument("--warm-up", type=float, default=45, help="seconds for the JVM")
     options = parser.parse_args()
     home = options.directory.resolve() / "sqs"
     subprocess.run(["go", "build", "-o", home / "load", "."], cwd=HERE, check=True)
@@ -113,30 +93,22 @@ def main() -> None:
         fetch = ["mvn", "-q", "-B", "dependency:copy-dependencies"]
         subprocess.run([*fetch, f"-DoutputDirectory={home}/jars"], cwd=HERE, check=True)
 
-    runs = defaultdict(list)
     with ExitStack() as stack:
         data = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=home)))
-        port = free_port()
-        command = millrace(options.broker, data / "millrace", port)
-        servers = [stack.enter_context(started("Millrace", port, command, home / "millrace.log"))]
-        # H2 never syncs. Without its delay, it at least writes each change before the answer.
-        stores = {"H2 at once": f"{data}/a;WRITE_DELAY=0", "H2": f"{data}/b", "memory": None}
-        for name, store in stores.items():
-            port = free_port()
-            command, log = elasticmq(home, store, port), home / f"{name}.log"
-            servers.append(stack.enter_context(started(f"ElasticMQ, {name}", port, command, log)))
-            for load in LOADS:
-                measure(home, servers[-1], load, options.warm_up / len(LOADS))
-        for _ in range(options.passes):
-            for load in LOADS:
-                for server in servers:
-                    runs[load, server.name].append(measure(home, server, load, options.seconds))
-
-    print("| connections, batch | server | messages/s | p99 in ms: send | receive | delete | µs |")
-    print("|---|---|---:|---:|---:|---:|---:|")
-    for ((connections, batch), name), figures in runs.items():
-        medians = " | ".join(f"{median(column):.1f}" for column in zip(*figures, strict=True))
-        print(f"| {connections}, {batch} | {name} | {medians} |")
+        commands = {"Millrace": partial(millrace, options.broker, data / "millrace")}
+        if options.baseline:
+            commands["baseline"] = partial(millrace, options.baseline, data / "baseline")
+        commands["ElasticMQ"] = partial(elasticmq, home)
+        ports = {}
+        for name, command in commands.items():
+            ports[name] = port = free_port()
+            stack.enter_context(started(name, port, command(port), home / f"{name}.log"))
+        for load in ("32 1 1", "32 10 1"):
+            measure(home, ports["ElasticMQ"], load, options.warm_up / 2)
+        turns.print_head(list(ports))
+        for title, load in LOADS.items():
+            systems = {it: partial(measure, home, ports[it], load, options.seconds) for it in ports}
+            turns.print_row(title, systems, options.turns)
 
 
 if __name__ == "__main__":
