@@ -2,15 +2,16 @@
 # are those of `Scenario` in src/compare/scenario.rs. Work with `quick: true` is what `--quick` runs.
 
 # The usual case, as fast as each can.
-- {name: queue, kind: Queue, nodes: [1, 3], quick: true}
-- {name: stream, kind: Stream, nodes: [1, 3], places: 4, quick: true}
+- {name: queue, kind: Queue, nodes: [1, 3], quick: true, protocols: [Grpc, Amqp]}
+- {name: stream, kind: Stream, nodes: [1, 3], places: 4, quick: true, protocols: [Grpc, Kafka]}
 
 # Latency at a rate that all of them sustain.
 - {name: queue-2000, kind: Queue, nodes: [1, 3], rate: 2000}
 - {name: stream-2000, kind: Stream, nodes: [1, 3], places: 4, rate: 2000}
 
 # The next message is sent when the last one is confirmed.
-- {name: one-at-a-time, kind: Queue, nodes: [1, 3], producers: 1, consumers: 1, window: 1}
+- {name: one-at-a-time, nodes: [1, 3], producers: 1, consumers: 1, window: 1, protocols: [Grpc, Amqp]}
+- {name: stream-lone, kind: Stream, producers: 1, consumers: 1, window: 1, only: [Millrace, Kafka], protocols: [Kafka]}
 
 # As the users of the others run them: nothing is synced before it is confirmed.
 - {name: stream-unsynced, kind: Stream, nodes: [1, 3], places: 4, durability: Unsynced}
@@ -25,7 +26,8 @@
 - {name: queue-1-producer, kind: Queue, nodes: [1], producers: 1}
 - {name: queue-64-producers, kind: Queue, nodes: [1], producers: 64, window: 16}
 - {name: queues-100, kind: Queue, nodes: [1], places: 100}
-- {name: queues-1000, kind: Queue, nodes: [1], places: 1000, only: [Millrace, Rabbitmq]}
+- {name: queues-1000, kind: Queue, nodes: [1], places: 1000, only: [Millrace, Rabbitmq], protocols: [Grpc, Amqp]}
+- {name: stream-1000, kind: Stream, places: 1000, only: [Millrace, Kafka], protocols: [Kafka]}
 - {name: queues-10k, kind: Queue, places: 10000, only: [Millrace], ownCluster: true, over: queue}
 
 # A topic with bound queues, of which one matches: at full speed, and for messages that come alone.

@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 
 use self::brokers::Peers;
 use self::outcome::Outcome;
-use self::scenario::{Durability, Kind, Scenario, Setting};
+use self::scenario::{Durability, Kind, Protocol, Scenario, Setting};
 use self::slow_disk::SlowDisk;
 use self::table::{Row, Table};
 use self::turns::{Clusters, Contender};
@@ -111,6 +111,9 @@ pub struct Args {
     /// Run only scenarios whose names contain one of these texts; NAME$ is the end of a name
     #[arg(long, value_name = "NAME,NAME", value_delimiter = ',')]
     only: Vec<String>,
+    /// Run only on clusters of these sizes
+    #[arg(long, value_name = "N,N", value_delimiter = ',')]
+    nodes: Vec<usize>,
     /// Compare only these systems
     #[arg(
         long,
@@ -119,6 +122,14 @@ pub struct Args {
         default_value = "millrace,nats,kafka,rabbitmq"
     )]
     systems: Vec<System>,
+    /// Load Millrace by these protocols, in the scenarios that have them
+    #[arg(
+        long,
+        value_name = "NAME,NAME",
+        value_delimiter = ',',
+        default_value = "grpc"
+    )]
+    protocols: Vec<Protocol>,
     /// Build this released version, and take it as the baseline
     #[arg(long, value_name = "VERSION", requires = "baseline")]
     against: Option<String>,
@@ -129,12 +140,15 @@ pub struct Args {
     #[arg(long, value_name = "N", default_value_t = 15)]
     turns: u32,
     /// Duration of the measured part of each turn
-    #[arg(long, value_name = "SECONDS", default_value_t = 1)]
-    seconds: u64,
+    #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = parse_seconds)]
+    seconds: Duration,
+    /// Duration of the load before Kafka's first turn; further scenarios get a third of it
+    #[arg(long, value_name = "SECONDS", default_value = "45", value_parser = parse_seconds)]
+    warm_up: Duration,
     /// Make each flush of the disk this much slower, as on a cloud volume; needs root
     #[arg(long, value_name = "MS")]
     sync_delay_ms: Option<u64>,
-    /// File for all figures, as JSON
+    /// File for all figures, as JSON; it is written after each scenario
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
     /// Directory for plots
@@ -183,54 +197,90 @@ pub async fn run(options: &Options, args: &Args) -> Result<()> {
     if let Some(disk) = &slow_disk {
         options.dir = disk.path();
     }
-    let mut rows = Vec::new();
+    let mut table = Table::new(Vec::new(), limits::measure(&options.dir).await?);
     for (setting, chosen) in settings {
         let (mut clusters, nodes) = (Clusters::new(&options, args, setting), setting.nodes);
-        for scenario in chosen {
+        for (index, scenario) in chosen.iter().enumerate() {
             let disk = baseline::measure(&options.dir, BASELINE)?;
             println!("{} on {nodes} node(s); {disk}", scenario.name);
-            let mut contenders = contenders(&scenario, &there, &scenarios);
-            clusters.compare(&scenario, &mut contenders).await;
-            let measured = contenders.into_iter().filter(|it| !it.turns.is_empty());
-            rows.extend(measured.map(|it| row(&scenario, nodes, it)));
+            let mut contenders = contenders(scenario, &there, &scenarios);
+            clusters.compare(scenario, &mut contenders).await;
+            table.add(rows(scenario, nodes, &contenders));
+            save(&table, args)?;
+            if index + 1 < chosen.len() {
+                clusters.clean_up(contenders).await;
+            }
         }
     }
-    rows.sort_by(|a, b| (a.nodes, &a.scenario, a.system).cmp(&(b.nodes, &b.scenario, b.system)));
-    let table = Table::new(rows, limits::measure(&options.dir).await?);
     println!("{table}");
+    Ok(())
+}
+
+fn parse_seconds(text: &str) -> Result<Duration> {
+    Ok(Duration::try_from_secs_f64(text.parse()?)?)
+}
+
+/// Writes the results so far, so that a run that is stopped keeps them.
+fn save(table: &Table, args: &Args) -> Result<()> {
     if let Some(path) = &args.json {
         let json = serde_json::to_string_pretty(&table.json())?;
         std::fs::write(path, json).with_context(|| format!("cannot write {}", path.display()))?;
     }
     if let Some(dir) = &args.plots {
-        plot::write(&table, dir)?;
+        plot::write(table, dir)?;
     }
     Ok(())
 }
 
-/// The systems that can run the scenario, Millrace first.
+/// The systems that can run the scenario, Millrace first. Those with the protocol of another system
+/// come last.
 fn contenders(scenario: &Scenario, systems: &[System], all: &[Scenario]) -> Vec<Contender> {
-    let able = systems.iter().filter(|system| scenario.is_for(**system));
-    let able = able.map(|system| Contender::new(*system, scenario.clone()));
+    let able = || systems.iter().copied().filter(|it| scenario.is_for(*it));
+    let has_grpc = scenario.protocols.contains(&Protocol::Grpc);
+    let mut contenders: Vec<Contender> = able()
+        .filter(|system| has_grpc || !system.is_millrace())
+        .map(|system| Contender::new(system, Protocol::Grpc, scenario.clone()))
+        .collect();
     let over = all
         .iter()
         .find(|it| Some(&it.name) == scenario.over.as_ref());
     let over = over.filter(|_| systems.contains(&System::Millrace));
-    let over = over.map(|over| Contender::new(System::Reference, over.clone()));
-    able.chain(over).collect()
+    contenders.extend(over.map(|it| Contender::new(System::Reference, Protocol::Grpc, it.clone())));
+    for protocol in scenario.protocols.iter().filter(|it| it.peer().is_some()) {
+        let own = able().filter(|system| system.is_millrace());
+        contenders.extend(own.map(|it| Contender::new(it, *protocol, scenario.clone())));
+    }
+    contenders
 }
 
-fn row(scenario: &Scenario, nodes: usize, contender: Contender) -> Row {
-    Row {
-        scenario: scenario.name.clone(),
-        nodes,
-        durability: contender.system.durability(scenario),
-        series: scenario.series.clone(),
-        over: scenario.over.clone(),
-        system: contender.system,
-        outcome: Outcome::median(&contender.turns),
-        turns: contender.turns,
+/// The results of a scenario. The protocol of another system has rows of its own, as
+/// `SCENARIO/PROTOCOL`, and is compared with that system only.
+fn rows(scenario: &Scenario, nodes: usize, contenders: &[Contender]) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for protocol in &scenario.protocols {
+        let name = match protocol.peer() {
+            None => scenario.name.clone(),
+            Some(_) => format!("{}/{}", scenario.name, protocol.name()),
+        };
+        let belongs = |it: &&Contender| {
+            if it.system.is_millrace() {
+                return it.protocol == *protocol;
+            }
+            protocol.peer().is_none_or(|peer| peer == it.system)
+        };
+        let measured = contenders.iter().filter(|it| !it.turns.is_empty());
+        rows.extend(measured.filter(belongs).map(|it| Row {
+            scenario: name.clone(),
+            nodes,
+            durability: it.system.durability(scenario),
+            series: scenario.series.clone(),
+            over: scenario.over.clone(),
+            system: it.system,
+            outcome: Outcome::median(&it.turns),
+            turns: it.turns.clone(),
+        }));
     }
+    rows
 }
 
 /// Groups the selected scenarios by the cluster that they need, in the order of the file.
@@ -240,10 +290,13 @@ fn chosen(args: &Args, scenarios: &[Scenario]) -> Vec<(Setting, Vec<Scenario>)> 
         let name = format!("{}$", scenario.name);
         let is_named = args.only.iter().any(|part| name.contains(part));
         let is_chosen = args.only.is_empty() || is_named;
-        if !is_chosen || (args.quick && !scenario.quick) {
+        let mut scenario = scenario.clone();
+        scenario.protocols.retain(|it| args.protocols.contains(it));
+        if !is_chosen || (args.quick && !scenario.quick) || scenario.protocols.is_empty() {
             continue;
         }
-        for nodes in &scenario.nodes {
+        let is_wanted = |nodes: &&usize| args.nodes.is_empty() || args.nodes.contains(nodes);
+        for nodes in scenario.nodes.iter().filter(is_wanted) {
             let setting = Setting {
                 nodes: *nodes,
                 durability: scenario.durability,
@@ -257,4 +310,40 @@ fn chosen(args: &Args, scenarios: &[Scenario]) -> Vec<(Setting, Vec<Scenario>)> 
         }
     }
     settings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_protocol_is_compared_with_the_baseline_and_its_own_system_only() {
+        let scenario = Scenario {
+            name: "queue".to_owned(),
+            protocols: vec![Protocol::Grpc, Protocol::Amqp],
+            ..Scenario::default()
+        };
+        let systems = [
+            System::Millrace,
+            System::Baseline,
+            System::Nats,
+            System::Rabbitmq,
+        ];
+        let mut contenders = contenders(&scenario, &systems, &[]);
+        for (failed, contender) in (0..).zip(&mut contenders) {
+            contender.turns.push(Outcome {
+                failed,
+                ..Outcome::default()
+            });
+        }
+
+        let rows = rows(&scenario, 1, &contenders);
+
+        let of = |name: &str| -> Vec<u64> {
+            let rows = rows.iter().filter(|row| row.scenario == name);
+            rows.map(|row| row.outcome.failed).collect()
+        };
+        assert_eq!(of("queue"), [0, 1, 2, 3]);
+        assert_eq!(of("queue/amqp"), [3, 4, 5]);
+    }
 }

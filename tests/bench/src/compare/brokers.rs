@@ -1,17 +1,20 @@
 //! The processes of one system: starts them with empty directories, measures, kills and stops them.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use millrace_test_kit::broker::Node;
+use millrace_test_kit::ports;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use super::System;
-use super::scenario::{Durability, Setting};
+use super::scenario::{Durability, Protocol, Setting};
 use crate::broker;
 use crate::cluster::Cluster;
 use crate::options::Options;
@@ -92,12 +95,14 @@ pub struct Brokers {
     peers: Peers,
     pids: Vec<u32>,
     own: Option<Arc<Cluster>>,
+    /// For Millrace with the protocol of another system: the listener of each node.
+    front: Vec<SocketAddr>,
     /// Data of another system, on the same disk as Millrace's.
     data: Option<TempDir>,
 }
 
 impl Brokers {
-    /// Starts a cluster.
+    /// Starts a cluster. Only Millrace has a choice of `protocol`.
     ///
     /// # Errors
     /// When the processes do not start.
@@ -105,6 +110,7 @@ impl Brokers {
         options: &Options,
         peers: &Peers,
         system: System,
+        protocol: Protocol,
         setting: Setting,
     ) -> Result<Self> {
         let Setting {
@@ -118,10 +124,20 @@ impl Brokers {
             peers: peers.clone(),
             pids: Vec::new(),
             own: None,
+            front: Vec::new(),
             data: None,
         };
         if system.is_millrace() {
-            let cluster = Cluster::start(options, nodes, shards, "").await?;
+            if protocol != Protocol::Grpc {
+                brokers.front = (0..nodes).map(|_| ports::free()).collect::<Result<_>>()?;
+            }
+            let option = format!("--{}-listen", protocol.name());
+            let listen = |index: usize, node: &mut Node| {
+                if let Some(address) = brokers.front.get(index) {
+                    node.set([&option, &address.to_string()]);
+                }
+            };
+            let cluster = Cluster::start_with(options, nodes, shards, "", listen).await?;
             for broker in cluster.running() {
                 broker::reach_own_feature_level(broker).await?;
             }
@@ -160,6 +176,20 @@ impl Brokers {
     /// When it is another system.
     pub fn own(&self) -> Result<Arc<Cluster>> {
         self.own.clone().context("this is not Millrace")
+    }
+
+    /// The address of each node for the client of another system.
+    #[must_use]
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        // The script `up` gives each further node the next port.
+        let first: u16 = match self.system {
+            System::Millrace | System::Baseline | System::Reference => return self.front.clone(),
+            System::Nats => 14201,
+            System::Kafka => 19201,
+            System::Rabbitmq => 15701,
+        };
+        let ports = (first..).take(self.nodes());
+        ports.map(|port| ([127, 0, 0, 1], port).into()).collect()
     }
 
     /// Number of brokers that were started.

@@ -20,8 +20,10 @@ use crate::process::{self, Device};
 
 /// The start of a turn, in which the producers' windows fill. It is not measured.
 const RAMP: Duration = Duration::from_millis(300);
-/// Time limit until a consumer receives the first message. Share groups of Kafka need fifteen
-/// seconds.
+/// A warm-up publishes for this long, and then lets the consumers catch up. Without these pauses, a
+/// system that publishes faster than it delivers would take several times as long.
+const BURST: Duration = Duration::from_secs(1);
+/// Time limit until a consumer receives the first message.
 const OPEN_MAX: Duration = Duration::from_secs(60);
 /// Time limit for the missing confirmations at the end of a turn.
 const CONFIRM_LIMIT: Duration = Duration::from_secs(20);
@@ -51,7 +53,10 @@ pub trait Load {
     /// Loads the system for a turn, and waits until everything is consumed.
     fn take<'a>(&'a mut self, turn: Turn<'a>) -> LocalBoxFuture<'a, Result<Outcome>>;
 
-    /// Disconnects the consumers and deletes the queues or partitions.
+    /// Stops the consumers.
+    fn disconnect(&mut self) -> LocalBoxFuture<'_, ()>;
+
+    /// Stops the consumers and deletes the queues or partitions.
     fn close(&mut self) -> LocalBoxFuture<'_, Result<()>>;
 }
 
@@ -87,9 +92,13 @@ impl<T: Target> Load for Session<T> {
         Box::pin(self.measure(turn))
     }
 
+    fn disconnect(&mut self) -> LocalBoxFuture<'_, ()> {
+        Box::pin(self.consumers.shutdown())
+    }
+
     fn close(&mut self) -> LocalBoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            self.consumers.shutdown().await;
+            self.disconnect().await;
             self.target.remove().await.context("removing")
         })
     }
@@ -125,9 +134,12 @@ impl<T: Target> Session<T> {
         if !scenario.has_backlog() {
             session.consume();
             session.pass(scenario.places as u64).await?;
-            let sending = session.send(now() + nanos(warm_up), u64::MAX);
-            session.join(sending).await?;
-            session.drain(SILENCE_MAX).await;
+            let end = now() + nanos(warm_up);
+            while now() < end {
+                let sending = session.send(now() + nanos(BURST), u64::MAX);
+                session.join(sending).await?;
+                session.drain(SILENCE_MAX).await;
+            }
         }
         Ok(session)
     }

@@ -50,6 +50,39 @@ pub enum Course {
     Unmatched,
 }
 
+/// The protocol by which clients reach Millrace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, clap::ValueEnum)]
+pub enum Protocol {
+    /// Millrace's own client.
+    Grpc,
+    /// The client that also loads the quorum queues of `RabbitMQ`.
+    Amqp,
+    /// The client that also loads the topics of Kafka.
+    Kafka,
+}
+
+impl Protocol {
+    /// Name in reports, and in the broker's option for the listener.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Grpc => "grpc",
+            Self::Amqp => "amqp",
+            Self::Kafka => "kafka",
+        }
+    }
+
+    /// The system whose protocol this is; `None` for Millrace's own.
+    #[must_use]
+    pub const fn peer(self) -> Option<System> {
+        match self {
+            Self::Grpc => None,
+            Self::Amqp => Some(System::Rabbitmq),
+            Self::Kafka => Some(System::Kafka),
+        }
+    }
+}
+
 /// A cluster that several scenarios share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Setting {
@@ -87,6 +120,9 @@ pub struct Scenario {
     pub quick: bool,
     /// The systems that can run the scenario; empty if all of them can.
     pub only: Vec<System>,
+    /// Millrace runs once with each of these, in the same rounds. `Amqp` needs queues, and `Kafka`
+    /// a stream.
+    pub protocols: Vec<Protocol>,
     /// What a confirmation guarantees.
     pub durability: Durability,
     /// The order in which producers and consumers work.
@@ -134,6 +170,7 @@ impl Default for Scenario {
             nodes: vec![1],
             quick: false,
             only: Vec::new(),
+            protocols: vec![Protocol::Grpc],
             durability: Durability::Synced,
             course: Course::Steady,
             payload_bytes: 1024,
@@ -244,6 +281,14 @@ pub fn read(path: Option<&Path>) -> Result<Vec<Scenario>> {
         ensure!(
             one.keys == 0 || one.kind == Kind::Queue && one.only == [System::Millrace],
             "{name}: keys need `kind: Queue` and `only: [Millrace]`"
+        );
+        let unfit = match one.kind {
+            Kind::Queue => Protocol::Kafka,
+            Kind::Stream => Protocol::Amqp,
+        };
+        ensure!(
+            !one.protocols.contains(&unfit),
+            "{name}: the protocol {unfit:?} does not serve this kind"
         );
         if one.bound_queues > 0 || one.course == Course::Unmatched {
             ensure!(

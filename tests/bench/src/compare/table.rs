@@ -166,6 +166,13 @@ impl Table {
         Self { rows, limits }
     }
 
+    /// Adds the rows of a further scenario.
+    pub fn add(&mut self, rows: Vec<Row>) {
+        self.rows.extend(rows);
+        let key = |row: &Row| (row.nodes, row.scenario.clone(), row.system);
+        self.rows.sort_by_key(key);
+    }
+
     /// The results of all systems in all scenarios.
     #[must_use]
     pub fn rows(&self) -> &[Row] {

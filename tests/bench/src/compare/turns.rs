@@ -2,26 +2,30 @@
 //! the next round has the opposite order, so that a machine that slows down favours none of them.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+use std::fmt::Display;
 use std::fs::File;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
 use super::brokers::Brokers;
 use super::drive::{Load, Session, Turn};
 use super::outcome::Outcome;
-use super::scenario::{Course, Scenario, Setting};
+use super::scenario::{Course, Protocol, Scenario, Setting};
 use super::{Args, System, targets};
 use crate::options::Options;
 
 /// Scenarios that begin anew in each turn get turns that are this many times as long, and as many
 /// times fewer: a backlog needs time to grow, and a leader to be replaced.
 const LONG_TURN: u32 = 5;
+/// Duration of the load before the first turn, for all systems but Kafka.
+const WARM_UP: Duration = Duration::from_secs(1);
 
 /// A system with its scenario, and its results so far.
 pub(super) struct Contender {
     pub(super) system: System,
+    /// `Grpc` for other systems, which have no choice.
+    pub(super) protocol: Protocol,
     scenario: Scenario,
     load: Option<Box<dyn Load>>,
     /// One outcome for each round; none after a failure.
@@ -31,14 +35,25 @@ pub(super) struct Contender {
 }
 
 impl Contender {
-    pub(super) const fn new(system: System, scenario: Scenario) -> Self {
+    pub(super) const fn new(system: System, protocol: Protocol, scenario: Scenario) -> Self {
         Self {
             system,
+            protocol,
             scenario,
             load: None,
             turns: Vec::new(),
             is_out: false,
         }
+    }
+
+    /// Each protocol has brokers of its own, so that its idle queues cost the others nothing.
+    const fn cluster(&self) -> (System, Protocol) {
+        (self.system, self.protocol)
+    }
+
+    fn say(&self, text: impl Display) {
+        let protocol = self.protocol.peer().map_or("", |_| self.protocol.name());
+        println!("  {:9} {protocol:5} {text}", self.system.name());
     }
 }
 
@@ -47,7 +62,7 @@ pub(super) struct Clusters<'a> {
     options: &'a Options,
     args: &'a Args,
     setting: Setting,
-    running: BTreeMap<System, Brokers>,
+    running: BTreeMap<(System, Protocol), Brokers>,
 }
 
 impl<'a> Clusters<'a> {
@@ -68,18 +83,21 @@ impl<'a> Clusters<'a> {
             LONG_TURN
         };
         let rounds = if self.args.quick { 5 } else { self.args.turns };
-        let time = Duration::from_secs(self.args.seconds) * factor;
-        let time = self.options.scaled_time(time);
+        let time = self.args.seconds * factor;
+        let time = self.options.scaled_time(time).min(time);
         if scenario.own_cluster {
-            self.running.retain(|system, _| !system.is_millrace());
+            self.running.retain(|(system, _), _| !system.is_millrace());
         }
         // All start before the first turn, so that each turn has the same idle neighbours.
         for contender in contenders.iter_mut() {
+            let begin = Instant::now();
             let prepared = self.prepare(contender).await;
+            contender.say(format!("prepared for {:.1?}", begin.elapsed()));
             self.note(contender, prepared);
         }
+        let protocols: Vec<Protocol> = contenders.iter().map(|it| it.protocol).collect();
         for round in 0..rounds.div_ceil(factor) {
-            for index in order(contenders.len(), round) {
+            for index in order(&protocols, round) {
                 let contender = &mut contenders[index];
                 if !contender.is_out {
                     let taken = self.take_turn(contender, time).await;
@@ -87,24 +105,31 @@ impl<'a> Clusters<'a> {
                 }
             }
         }
-        for contender in contenders {
-            if let Err(error) = self.close(contender).await {
-                println!("  {:9} cannot clean up: {error:#}", contender.system.name());
-                self.running.remove(&contender.system);
+        for load in contenders.iter_mut().filter_map(|it| it.load.as_mut()) {
+            load.disconnect().await;
+        }
+    }
+
+    /// Makes the clusters ready for the next scenario.
+    pub(super) async fn clean_up(&mut self, contenders: Vec<Contender>) {
+        for mut contender in contenders {
+            let is_own = contender.scenario.own_cluster && contender.system.is_millrace();
+            if is_own || contender.system == System::Reference {
+                self.running.remove(&contender.cluster());
+            } else if let Err(error) = self.close(&mut contender).await {
+                contender.say(format!("cannot clean up: {error:#}"));
+                self.running.remove(&contender.cluster());
             }
         }
-        self.running.retain(|system, _| {
-            *system != System::Reference && !(scenario.own_cluster && system.is_millrace())
-        });
     }
 
     fn note(&mut self, contender: &mut Contender, result: Result<()>) {
         if let Err(error) = result {
-            println!("  {:9} FAILED: {error:#}", contender.system.name());
+            contender.say(format!("FAILED: {error:#}"));
             contender.is_out = true;
             contender.turns.clear();
             contender.load = None;
-            self.running.remove(&contender.system);
+            self.running.remove(&contender.cluster());
         }
     }
 
@@ -113,10 +138,10 @@ impl<'a> Clusters<'a> {
         // What the previous system has left for the disk to write would slow this one down.
         let dir = &self.options.dir;
         rustix::fs::syncfs(File::open(dir)?)?;
-        let brokers = &self.running[&contender.system];
+        let brokers = &self.running[&contender.cluster()];
         let load = contender.load.as_mut().expect("it is prepared");
         let outcome = load.take(Turn { brokers, dir, time }).await?;
-        println!("  {:9} {outcome}", contender.system.name());
+        contender.say(&outcome);
         contender.is_out = outcome.lost > 0;
         contender.turns.push(outcome);
         if !contender.scenario.is_repeatable() {
@@ -130,7 +155,7 @@ impl<'a> Clusters<'a> {
             return Ok(());
         };
         if contender.scenario.course == Course::LeaderKilled {
-            self.running.remove(&contender.system);
+            self.running.remove(&contender.cluster());
             return Ok(());
         }
         load.close().await
@@ -138,49 +163,55 @@ impl<'a> Clusters<'a> {
 
     /// Starts the brokers and the clients, unless they run.
     async fn prepare(&mut self, contender: &mut Contender) -> Result<()> {
-        let system = contender.system;
-        if let Entry::Vacant(entry) = self.running.entry(system) {
+        let (system, protocol) = contender.cluster();
+        let is_new = !self.running.contains_key(&(system, protocol));
+        if is_new {
             let mut options = self.options.clone();
             if let (System::Baseline, Some(binary)) = (system, &self.args.baseline) {
                 options.binary.clone_from(binary);
             }
-            entry.insert(Brokers::start(&options, &self.args.peers, system, self.setting).await?);
+            let peers = &self.args.peers;
+            let brokers = Brokers::start(&options, peers, system, protocol, self.setting).await?;
+            self.running.insert((system, protocol), brokers);
         }
         if contender.load.is_none() {
-            contender.load = Some(self.open(system, &contender.scenario).await?);
+            // Java compiles what runs often, and reaches its speed only then.
+            let warm_up = match system {
+                System::Kafka if is_new => self.args.warm_up,
+                System::Kafka => self.args.warm_up / 3,
+                _ => WARM_UP,
+            };
+            let warm_up = self.options.scaled_time(warm_up);
+            contender.load = Some(self.open(contender, warm_up).await?);
         }
         Ok(())
     }
 
-    async fn open(&self, system: System, scenario: &Scenario) -> Result<Box<dyn Load>> {
-        // Java compiles what runs often, and reaches its speed only then.
-        let seconds = if system == System::Kafka { 20 } else { 2 };
-        let warm_up = self.options.scaled_time(Duration::from_secs(seconds));
-        let mut scenario = scenario.clone();
+    async fn open(&self, contender: &Contender, warm_up: Duration) -> Result<Box<dyn Load>> {
+        let mut scenario = contender.scenario.clone();
         if scenario.backlog > 0 {
             scenario.backlog = self.options.scaled(scenario.backlog);
         }
-        let scenario = &scenario;
-        let load: Box<dyn Load> = match system {
+        let (scenario, brokers) = (&scenario, &self.running[&contender.cluster()]);
+        let load: Box<dyn Load> = match contender.protocol.peer().unwrap_or(contender.system) {
             System::Millrace | System::Baseline | System::Reference => {
-                let cluster = self.running[&system].own()?;
-                let target = targets::millrace::Millrace::new(cluster, scenario);
+                let target = targets::millrace::Millrace::new(brokers.own()?, scenario);
                 Box::new(Session::open(scenario, target, warm_up).await?)
             }
             #[cfg(feature = "peers")]
             System::Nats => {
-                let target = targets::nats::Nats::new(self.setting.nodes, scenario);
+                let target = targets::nats::Nats::new(brokers.addresses(), scenario);
                 Box::new(Session::open(scenario, target, warm_up).await?)
             }
             #[cfg(feature = "peers")]
             System::Kafka => {
                 let home = self.args.peers.home()?.to_path_buf();
-                let target = targets::kafka::Kafka::new(self.setting.nodes, scenario, home);
+                let target = targets::kafka::Kafka::new(brokers.addresses(), scenario, home);
                 Box::new(Session::open(scenario, target, warm_up).await?)
             }
             #[cfg(feature = "peers")]
             System::Rabbitmq => {
-                let target = targets::rabbitmq::RabbitMq::new(self.setting.nodes, scenario);
+                let target = targets::rabbitmq::RabbitMq::new(brokers.addresses(), scenario);
                 Box::new(Session::open(scenario, target, warm_up).await?)
             }
             #[cfg(not(feature = "peers"))]
@@ -192,11 +223,14 @@ impl<'a> Clusters<'a> {
     }
 }
 
-/// The order of the contenders in a round. The first contender, Millrace, is in the middle, so that
-/// its turn is close to those of all others.
-fn order(contenders: usize, round: u32) -> Vec<usize> {
-    let mut order: Vec<usize> = (0..contenders).collect();
-    order.rotate_right(contenders / 2);
+/// The order of the contenders in a round, from the protocol of each. The first one, Millrace, is
+/// in the middle, so that its turn is close to those of all others. With the protocol of Kafka or
+/// `RabbitMQ`, it is on the side of these systems.
+fn order(protocols: &[Protocol], round: u32) -> Vec<usize> {
+    let plain = protocols.iter().filter(|it| it.peer().is_none()).count();
+    let mut middle: Vec<usize> = (0..plain).collect();
+    middle.rotate_right(plain / 2);
+    let mut order: Vec<usize> = (plain..protocols.len()).rev().chain(middle).collect();
     if round % 2 == 1 {
         order.reverse();
     }
@@ -205,12 +239,19 @@ fn order(contenders: usize, round: u32) -> Vec<usize> {
 
 #[cfg(test)]
 mod tests {
+    use super::Protocol::{Amqp, Grpc};
     use super::*;
 
     #[test]
     fn the_first_contender_is_in_the_middle_and_rounds_change_direction() {
-        assert_eq!(order(5, 0), [3, 4, 0, 1, 2]);
-        assert_eq!(order(5, 1), [2, 1, 0, 4, 3]);
-        assert_eq!([order(2, 0), order(2, 1)], [[1, 0], [0, 1]]);
+        assert_eq!(order(&[Grpc; 5], 0), [3, 4, 0, 1, 2]);
+        assert_eq!(order(&[Grpc; 5], 1), [2, 1, 0, 4, 3]);
+        assert_eq!(order(&[Grpc; 2], 0), [1, 0]);
+    }
+
+    #[test]
+    fn both_protocols_of_millrace_are_neighbours_of_the_other_system() {
+        // Millrace, the baseline, RabbitMQ, and the first two again.
+        assert_eq!(order(&[Grpc, Grpc, Grpc, Amqp, Amqp], 0), [4, 3, 2, 0, 1]);
     }
 }

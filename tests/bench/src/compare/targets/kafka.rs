@@ -1,6 +1,7 @@
 //! Apache Kafka. Topics are used through librdkafka. Its queues, called share groups, are used
 //! through a Java program, because librdkafka does not support them.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
@@ -21,8 +22,6 @@ use super::{Sender, Target, run_name};
 use crate::compare::meter::{HEADER_BYTES, Sink, Ticket};
 use crate::compare::scenario::{Durability, Kind, Scenario};
 
-/// Port for clients of the first node. Each further node has the next port.
-const PORT: usize = 19201;
 /// Length of a record from the Java program: the header of a message, and the time at which it
 /// arrived.
 const RECORD_BYTES: usize = HEADER_BYTES + 8;
@@ -30,10 +29,10 @@ const RECORD_BYTES: usize = HEADER_BYTES + 8;
 const DECLARED: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Kafka, prepared for one scenario.
+/// Kafka or Millrace's listener for it, prepared for one scenario.
 #[derive(Clone)]
 pub struct Kafka {
-    nodes: usize,
+    nodes: Vec<SocketAddr>,
     scenario: Scenario,
     name: String,
     /// Directory with Kafka's jar files.
@@ -43,7 +42,7 @@ pub struct Kafka {
 impl Kafka {
     /// Prepares a run.
     #[must_use]
-    pub fn new(nodes: usize, scenario: &Scenario, home: PathBuf) -> Self {
+    pub fn new(nodes: Vec<SocketAddr>, scenario: &Scenario, home: PathBuf) -> Self {
         Self {
             nodes,
             scenario: scenario.clone(),
@@ -53,13 +52,14 @@ impl Kafka {
     }
 
     fn bootstrap(&self) -> String {
-        let nodes = (0..self.nodes).map(|node| format!("127.0.0.1:{}", PORT + node));
+        let nodes = self.nodes.iter().map(SocketAddr::to_string);
         nodes.collect::<Vec<_>>().join(",")
     }
 
     fn config(&self) -> ClientConfig {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", self.bootstrap());
+        config.set("socket.nagle.disable", "true");
         config
     }
 
@@ -111,9 +111,9 @@ impl Target for Kafka {
 
     async fn declare(&self) -> Result<()> {
         let admin: AdminClient<_> = self.config().create()?;
-        let replicas = TopicReplication::Fixed(i32::try_from(self.nodes)?);
+        let replicas = TopicReplication::Fixed(i32::try_from(self.nodes.len())?);
         let places = i32::try_from(self.scenario.places)?;
-        let in_sync = if self.nodes > 1 { "2" } else { "1" };
+        let in_sync = if self.nodes.len() > 1 { "2" } else { "1" };
         let mut topic =
             NewTopic::new(&self.name, places, replicas).set("min.insync.replicas", in_sync);
         if self.scenario.durability == Durability::Synced {

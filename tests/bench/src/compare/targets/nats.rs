@@ -1,6 +1,7 @@
 //! NATS `JetStream`. Queues are streams with work-queue retention and a pull consumer that all
 //! clients share.
 
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail};
@@ -17,8 +18,6 @@ use super::{COMMIT_EVERY, Sender, Target, Unconfirmed, confirmations, run_name};
 use crate::compare::meter::{Sink, Ticket};
 use crate::compare::scenario::{Durability, Kind, Scenario};
 
-/// Port for clients of the first node. Each further node has the next port.
-const PORT: usize = 14201;
 /// Name of the durable consumer of each stream.
 const CONSUMER: &str = "bench";
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -26,7 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// NATS, prepared for one scenario.
 #[derive(Clone)]
 pub struct Nats {
-    nodes: usize,
+    nodes: Vec<SocketAddr>,
     scenario: Scenario,
     name: String,
 }
@@ -34,7 +33,7 @@ pub struct Nats {
 impl Nats {
     /// Prepares a run.
     #[must_use]
-    pub fn new(nodes: usize, scenario: &Scenario) -> Self {
+    pub fn new(nodes: Vec<SocketAddr>, scenario: &Scenario) -> Self {
         Self {
             nodes,
             scenario: scenario.clone(),
@@ -43,7 +42,7 @@ impl Nats {
     }
 
     async fn connect(&self, index: usize) -> Result<jetstream::Context> {
-        let url = format!("nats://127.0.0.1:{}", PORT + index % self.nodes);
+        let url = format!("nats://{}", self.nodes[index % self.nodes.len()]);
         let client = async_nats::connect(url).await?;
         let context = ContextBuilder::new()
             .timeout(PATIENCE)
@@ -73,7 +72,7 @@ impl Target for Nats {
         let context = self.connect(0).await?;
         let prefetch = self.scenario.consumers * usize::from(self.scenario.prefetch);
         // NATS's fastest mode for streams on disk. It exists only without replicas.
-        let is_async = self.scenario.durability == Durability::Unsynced && self.nodes == 1;
+        let is_async = self.scenario.durability == Durability::Unsynced && self.nodes.len() == 1;
         for place in 0..self.scenario.places {
             let name = self.stream(place);
             let (retention, ack_policy, max_ack_pending) = match self.scenario.kind {
@@ -88,7 +87,7 @@ impl Target for Nats {
                 name: name.clone(),
                 subjects: vec![name.clone()],
                 storage: StorageType::File,
-                num_replicas: self.nodes,
+                num_replicas: self.nodes.len(),
                 retention,
                 persist_mode: is_async.then_some(PersistenceMode::Async),
                 ..Config::default()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::mem::ManuallyDrop;
-use std::time::Instant;
+use std::net::SocketAddr;
 
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
@@ -19,21 +19,19 @@ use lapin::{
 use rabbitmq_stream_client::types::{Message, OffsetSpecification};
 use rabbitmq_stream_client::{Environment, NoDedup};
 
-use super::{COMMIT_EVERY, Sender, Target, Unconfirmed, confirmations, run_name};
+use super::{Sender, Target, Unconfirmed, confirmations, run_name};
 use crate::compare::meter::{Sink, Ticket};
 use crate::compare::scenario::{Kind, Scenario};
 
-/// AMQP port of the first node. Each further node has the next port.
-const AMQP_PORT: usize = 15701;
 /// Port of the first node for the stream protocol.
 const STREAM_PORT: usize = 15711;
 /// Delivery mode of AMQP for persistent messages.
 const PERSISTENT: u8 = 2;
 
-/// `RabbitMQ`, prepared for one scenario.
+/// `RabbitMQ` or Millrace's listener for AMQP, prepared for one scenario.
 #[derive(Clone)]
 pub struct RabbitMq {
-    nodes: usize,
+    nodes: Vec<SocketAddr>,
     scenario: Scenario,
     name: String,
 }
@@ -41,7 +39,7 @@ pub struct RabbitMq {
 impl RabbitMq {
     /// Prepares a run.
     #[must_use]
-    pub fn new(nodes: usize, scenario: &Scenario) -> Self {
+    pub fn new(nodes: Vec<SocketAddr>, scenario: &Scenario) -> Self {
         Self {
             nodes,
             scenario: scenario.clone(),
@@ -50,15 +48,15 @@ impl RabbitMq {
     }
 
     async fn channel(&self, index: usize) -> Result<(Connection, Channel)> {
-        let port = AMQP_PORT + index % self.nodes;
-        let uri = format!("amqp://guest:guest@127.0.0.1:{port}/%2f");
+        let address = self.nodes[index % self.nodes.len()];
+        let uri = format!("amqp://guest:guest@{address}/%2f");
         let connection = Connection::connect(&uri, ConnectionProperties::default()).await?;
         let channel = connection.create_channel().await?;
         Ok((connection, channel))
     }
 
     async fn environment(&self, index: usize) -> Result<Environment> {
-        let port = u16::try_from(STREAM_PORT + index % self.nodes)?;
+        let port = u16::try_from(STREAM_PORT + index % self.nodes.len())?;
         let environment = Environment::builder().host("127.0.0.1").port(port);
         Ok(environment
             .username("guest")
@@ -106,14 +104,10 @@ impl RabbitMq {
             handles.push(consumer.handle());
             consumers.push(consumer);
         }
-        let mut committed = Instant::now();
         while let Some(delivery) = consumers.next().await {
             let delivery = delivery?;
             let data = delivery.message().data().context("a message is empty")?;
             sink.receive(data).await;
-            if committed.elapsed() > COMMIT_EVERY {
-                committed = Instant::now();
-            }
         }
         bail!("the consumers have ended")
     }
@@ -129,7 +123,7 @@ impl Target for RabbitMq {
                 let mut arguments = FieldTable::default();
                 let quorum = AMQPValue::LongString("quorum".into());
                 arguments.insert("x-queue-type".into(), quorum);
-                let size = AMQPValue::LongInt(i32::try_from(self.nodes)?);
+                let size = AMQPValue::LongInt(i32::try_from(self.nodes.len())?);
                 arguments.insert("x-quorum-initial-group-size".into(), size);
                 for place in 0..self.scenario.places {
                     let options = QueueDeclareOptions {
