@@ -2,8 +2,8 @@
 //!
 //! Work is estimated from counts, in microseconds of processor time, and load is work per second.
 //! A clock would make the same shard look heavier on a slower or busier node, so that each move
-//! would change the figures that have led to it. The weights are rounded from
-//! `docs/reference/benchmarks.md`.
+//! would change the figures that have led to it. The weights are rounded from the processor
+//! times that `cargo xtask bench` has measured.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
