@@ -18,7 +18,7 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     /// Compare with other systems under the same load
-    Compare(compare::Args),
+    Compare(Box<compare::Args>),
     /// Count what a message costs the whole broker
     Costs(costs::Args),
     #[command(flatten)]

@@ -59,7 +59,6 @@ impl Kafka {
     fn config(&self) -> ClientConfig {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", self.bootstrap());
-        config.set("socket.nagle.disable", "true");
         config
     }
 
