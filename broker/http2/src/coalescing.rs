@@ -18,7 +18,6 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 
 use futures::task::AtomicWaker;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tonic::transport::server::Connected;
 
 /// Upper bound of a write that is held. Copying a larger one costs more than its system call.
 const WRITE_BYTES_MAX: usize = 8 << 10;
@@ -192,13 +191,5 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Coalescing<S> {
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_send(context))?;
         Pin::new(&mut self.socket).poll_shutdown(context)
-    }
-}
-
-impl<S: Connected> Connected for Coalescing<S> {
-    type ConnectInfo = S::ConnectInfo;
-
-    fn connect_info(&self) -> Self::ConnectInfo {
-        self.socket.connect_info()
     }
 }

@@ -11,6 +11,7 @@ mod parcel;
 mod substream;
 #[cfg(test)]
 mod tests;
+mod when_woken;
 
 use std::collections::HashMap;
 use std::fmt;

@@ -7,11 +7,13 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
 use tonic::{Status, Streaming};
 
+use super::when_woken::WhenWoken;
+
 /// The receiving half of a stream.
 pub struct Inbound<T>(Carrier<T>);
 
 enum Carrier<T> {
-    Own(Box<Streaming<T>>),
+    Own(Box<WhenWoken<Streaming<T>>>),
     Shared(BoxStream<'static, Result<Bytes, Status>>),
 }
 
@@ -33,7 +35,7 @@ impl<T: prost::Message + Default> Inbound<T> {
     /// The status with which the stream has failed.
     pub fn message(&mut self) -> impl Future<Output = Result<Option<T>, Status>> {
         std::future::poll_fn(|cx| match &mut self.0 {
-            Carrier::Own(stream) => stream.poll_next_unpin(cx).map(Option::transpose),
+            Carrier::Own(stream) => stream.poll_item(cx).map(Option::transpose),
             Carrier::Shared(stream) => stream.poll_next_unpin(cx).map(|next| {
                 let decoded = next.transpose()?.map(T::decode).transpose();
                 decoded.map_err(|error| Status::internal(error.to_string()))
@@ -44,7 +46,7 @@ impl<T: prost::Message + Default> Inbound<T> {
 
 impl<T> From<Streaming<T>> for Inbound<T> {
     fn from(stream: Streaming<T>) -> Self {
-        Self(Carrier::Own(Box::new(stream)))
+        Self(Carrier::Own(Box::new(WhenWoken::new(stream))))
     }
 }
 
