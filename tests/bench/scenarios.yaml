@@ -27,7 +27,6 @@
 - {name: queue-64-producers, kind: Queue, nodes: [1], producers: 64, window: 16}
 - {name: queues-100, kind: Queue, nodes: [1], places: 100}
 - {name: queues-1000, kind: Queue, nodes: [1], places: 1000, only: [Millrace, Rabbitmq], protocols: [Grpc, Amqp]}
-- {name: stream-1000, kind: Stream, places: 1000, only: [Millrace, Kafka], protocols: [Kafka]}
 - {name: queues-10k, kind: Queue, places: 10000, only: [Millrace], ownCluster: true, over: queue}
 
 # A topic with bound queues, of which one matches: at full speed, and for messages that come alone.
@@ -46,6 +45,9 @@
 
 # Everybody reads everything.
 - {name: fan-out-10, kind: Stream, nodes: [1], producers: 1, consumers: 10, fanOut: true}
+
+# Many partitions. Kafka deletes them in the background, which would disturb a rate that followed.
+- {name: stream-1000, kind: Stream, places: 1000, only: [Millrace, Kafka], protocols: [Kafka]}
 
 # What is not consumed as it comes.
 - {name: backlog, kind: Queue, nodes: [1], course: Backlog}

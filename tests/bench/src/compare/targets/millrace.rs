@@ -14,7 +14,10 @@ use millrace_client::{
     PublisherOptions, Settling, SubscribeOptions,
 };
 use millrace_proto::v1::routing_client::RoutingClient;
-use millrace_proto::v1::{ApplyTopologyRequest, LocateRequest, Removal, RoutingRequest};
+use millrace_proto::v1::topology_object::Spec;
+use millrace_proto::v1::{
+    ApplyTopologyRequest, LocateRequest, Removal, RoutingRequest, TopologyObject,
+};
 use tokio::sync::mpsc;
 use tonic::transport::Endpoint;
 
@@ -58,9 +61,9 @@ impl Millrace {
         format!("{kind}/default/{}-{place}", self.name)
     }
 
-    /// The queue or topic of a place, or one of the further bound queues.
-    fn yaml(&self, place: usize) -> String {
-        let name = format!("{}-{place}", self.name);
+    /// The queue or topic of the first place.
+    fn first(&self) -> Result<TopologyObject> {
+        let name = format!("{}-0", self.name);
         let ordering = match self.scenario.keys {
             0 => "",
             _ => ", ordering: Key",
@@ -68,13 +71,27 @@ impl Millrace {
         if self.scenario.bound_queues == 0 {
             return self.object(self.scenario.kind, &name, ordering);
         }
-        let (topic, subject) = (&self.name, subject(place));
+        let (topic, subject) = (&self.name, subject(0));
         let binding =
             format!("{ordering}, bindings: [{{topic: {{name: {topic}}}, subject: {subject}}}]");
         self.object(Kind::Queue, &name, &binding)
     }
 
-    fn object(&self, kind: Kind, name: &str, more: &str) -> String {
+    /// A copy of `first` for another place, or for a further bound queue. Checking the YAML of ten
+    /// thousand queues would take longer than all turns.
+    fn copy(&self, first: &TopologyObject, place: usize) -> TopologyObject {
+        let mut object = first.clone();
+        object.address = self.address(place);
+        object.uid = format!("{}-{place}", first.uid);
+        if let Some(Spec::Queue(queue)) = &mut object.spec {
+            for binding in &mut queue.bindings {
+                binding.pattern = subject(place);
+            }
+        }
+        object
+    }
+
+    fn object(&self, kind: Kind, name: &str, more: &str) -> Result<TopologyObject> {
         let durability = match self.scenario.durability {
             Durability::Synced => "Synced",
             Durability::Unsynced => "Replicated",
@@ -83,10 +100,13 @@ impl Millrace {
             Kind::Queue => ("Queue", "delivery: {maxInFlight: 100000, ackDeadline: 10m}"),
             Kind::Stream => ("Topic", "partitions: 1"),
         };
-        format!(
+        let yaml = format!(
             "apiVersion: millrace.dev/v1alpha1\nkind: {kind}\nmetadata: {{name: {name}}}\n\
-             spec: {{deletionPolicy: Delete, durability: {durability}, {rest}{more}}}\n---\n"
-        )
+             spec: {{deletionPolicy: Delete, durability: {durability}, {rest}{more}}}\n"
+        );
+        let mut objects =
+            millrace_crds::load(&yaml).map_err(|report| anyhow::anyhow!("{report}"))?;
+        objects.pop().context("the YAML has no object")
     }
 
     /// Changes the topology and waits until every shard has applied it.
@@ -115,13 +135,13 @@ impl Target for Millrace {
     async fn declare(&self) -> Result<()> {
         let bound = self.scenario.bound_queues;
         let places: Vec<usize> = (0..self.scenario.places.max(bound)).collect();
+        let first = self.first()?;
         for page in places.chunks(PAGE) {
-            let mut yaml: String = page.iter().map(|place| self.yaml(*place)).collect();
+            let copies = page.iter().map(|place| self.copy(&first, *place));
+            let mut upserts: Vec<TopologyObject> = copies.collect();
             if bound > 0 {
-                yaml += &self.object(Kind::Stream, &self.name, "");
+                upserts.push(self.object(Kind::Stream, &self.name, "")?);
             }
-            let upserts =
-                millrace_crds::load(&yaml).map_err(|report| anyhow::anyhow!("{report}"))?;
             let delta = ApplyTopologyRequest {
                 upserts,
                 ..ApplyTopologyRequest::default()
