@@ -25,7 +25,6 @@ IN_FLIGHT = 256
 
 MOSQUITTO_SETTINGS = f"""\
 listener 1883 {{host}}
-set_tcp_nodelay true
 allow_anonymous true
 user root
 connection_messages false
