@@ -236,9 +236,12 @@ fn save(table: &Table, args: &Args) -> Result<()> {
 /// come last.
 fn contenders(scenario: &Scenario, systems: &[System], all: &[Scenario]) -> Vec<Contender> {
     let able = || systems.iter().copied().filter(|it| scenario.is_for(*it));
-    let has_grpc = scenario.protocols.contains(&Protocol::Grpc);
+    let is_wanted = |system: &System| {
+        let mut peers = scenario.protocols.iter().map(|it| it.peer());
+        peers.any(|peer| peer.is_none_or(|peer| peer == *system))
+    };
     let mut contenders: Vec<Contender> = able()
-        .filter(|system| has_grpc || !system.is_millrace())
+        .filter(is_wanted)
         .map(|system| Contender::new(system, Protocol::Grpc, scenario.clone()))
         .collect();
     let over = all
