@@ -52,7 +52,7 @@ fn a_busy_thread_ends_the_mode_for_a_while() {
 async fn offer(job: impl Fn() + Clone + Send + 'static, has_begun: impl Fn() -> bool) {
     while !has_begun() {
         small_write(Some(Box::new(job.clone())));
-        tokio::time::sleep(Duration::from_millis(1)).await;
+        tokio::time::sleep(Duration::from_millis(1)).await; // polls
     }
 }
 
