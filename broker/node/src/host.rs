@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 pub use one_thread::runtime;
 pub use system::SystemHost;
 
-type Job = Box<dyn FnOnce() + Send>;
+type IdleJob = Box<dyn FnOnce() + Send>;
 
 /// The environment of a node.
 pub trait Host: Send + Sync + 'static {
@@ -61,7 +61,7 @@ pub trait Host: Send + Sync + 'static {
     /// Says that the caller has appended a few records to the journal. If that goes on, the host
     /// may keep all tasks on one thread. This thread runs `job` as soon as it has no task; the job
     /// may block for a short sync. Otherwise the host drops it.
-    fn small_write(&self, _job: Option<Job>) {}
+    fn small_write(&self, _job: Option<IdleJob>) {}
 
     /// Whether to drop the next effect. A node has to work even if effects are lost, so a
     /// simulation drops some.

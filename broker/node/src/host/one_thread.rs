@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-use super::Job;
+use super::IdleJob;
 
 const PERIOD: Duration = Duration::from_millis(10);
 /// So many small writes, each within a period of the one before, begin the mode.
@@ -60,7 +60,7 @@ fn build(builder: &mut Builder) -> io::Result<Runtime> {
 }
 
 /// See [`super::Host::small_write`].
-pub(super) fn small_write(job: Option<Job>) {
+pub(super) fn small_write(job: Option<IdleJob>) {
     with(|mode| mode.small_write(job));
 }
 
@@ -78,7 +78,7 @@ struct OneThread {
 struct State {
     traffic: Traffic,
     /// Run when the thread is idle. Dropped outside the lock.
-    jobs: Vec<Job>,
+    jobs: Vec<IdleJob>,
 }
 
 /// Decides when the mode begins and ends.
@@ -101,7 +101,7 @@ struct Period {
 }
 
 impl OneThread {
-    fn small_write(self: &Arc<Self>, job: Option<Job>) {
+    fn small_write(self: &Arc<Self>, job: Option<IdleJob>) {
         let mut state = self.lock();
         let now = Instant::now();
         let has_enough = state.traffic.write(now);

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use millrace_storage::{Routine, drive};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-use super::{Host, Job, Join, one_thread};
+use super::{Host, IdleJob, Join, one_thread};
 
 /// The system's clocks and threads, and the tokio runtime that was current when this was created.
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl Host for SystemHost {
         self.runtime.runtime_flavor() == RuntimeFlavor::MultiThread
     }
 
-    fn small_write(&self, job: Option<Job>) {
+    fn small_write(&self, job: Option<IdleJob>) {
         one_thread::small_write(job);
     }
 }
