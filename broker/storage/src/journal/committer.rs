@@ -118,8 +118,8 @@ impl Committer {
     }
 
     /// Takes the steps of one batch on the caller's thread, unless a batch is under way or the file
-    /// is nearly full. Returns whether the routine can sleep on: nothing is left to do but the seal,
-    /// for which it wakes up anyway.
+    /// is nearly full. Returns whether the routine can sleep on: nothing is left to do but the
+    /// seal, for which it wakes up anyway.
     pub(crate) fn write_here(&mut self) -> bool {
         if !matches!(self.phase, CommitPhase::Idle) || !self.writer.has_room(SMALL_BYTES_MAX) {
             return false;

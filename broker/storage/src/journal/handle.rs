@@ -22,7 +22,7 @@ use crate::routine::Starter;
 use crate::signal::Signal;
 use crate::times::{Times, TimesSeen};
 
-/// What is assumed of a disk until it has synced a few times.
+/// The assumed duration of a sync until the disk has made a few.
 const FIRST_SYNC_NANOS: u64 = 1_000_000;
 
 /// A handle of a running journal. Clones refer to the same journal.
