@@ -13,10 +13,12 @@ const SIMULATED: [&str; 3] = [
 ];
 
 /// Files that may use these things, because a simulation replaces them or does not use them.
-const GIVERS: [&str; 5] = [
+const GIVERS: [&str; 7] = [
+    "broker/node/src/host/one_thread.rs",
     "broker/node/src/host/system.rs",
     "broker/storage/src/disk/counted.rs",
     "broker/storage/src/disk/real.rs",
+    "broker/storage/src/journal/appended.rs",
     "broker/storage/src/routine.rs",
     "broker/storage/src/signal.rs",
 ];

@@ -2,7 +2,7 @@
 //! and being woken by it. This pays only for few bytes and a fast disk.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::handle::SharedJournal;
 
@@ -46,7 +46,7 @@ impl Appended {
         if let Some(committer) = self.journal.committer()
             && let Ok(mut committer) = committer.try_lock()
         {
-            self.wakes_routine = !committer.write_here();
+            self.wakes_routine = !committer.write_here(Instant::now);
         }
     }
 }

@@ -120,13 +120,13 @@ impl Committer {
     /// Takes the steps of one batch on the caller's thread, unless a batch is under way or the file
     /// is nearly full. Returns whether the routine can sleep on: nothing is left to do but the
     /// seal, for which it wakes up anyway.
-    pub(crate) fn write_here(&mut self) -> bool {
+    pub(crate) fn write_here(&mut self, clock: fn() -> Instant) -> bool {
         if !matches!(self.phase, CommitPhase::Idle) || !self.writer.has_room(SMALL_BYTES_MAX) {
             return false;
         }
         let wakes_for_seal = matches!(self.seal, Seal::Due(_));
         for _ in 0..STEPS_OF_A_BATCH {
-            match self.step(Instant::now()) {
+            match self.step(clock()) {
                 Next::Now => {}
                 Next::Wait(_) => return wakes_for_seal && matches!(self.phase, CommitPhase::Idle),
                 Next::Ended => break,
