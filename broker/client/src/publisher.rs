@@ -208,6 +208,7 @@ impl Publisher {
                 true => message.key_bytes().map(<[u8]>::to_vec),
                 false => None,
             },
+            has_key: message.key_bytes().is_some(),
             order_key: message
                 .key_bytes()
                 .filter(|_| self.stops_keys)

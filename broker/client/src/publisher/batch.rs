@@ -38,6 +38,8 @@ pub(super) struct Item {
     pub(super) key: Option<Vec<u8>>,
     /// Key of the message, if its failure stops the later messages with that key.
     pub(super) order_key: Option<Vec<u8>>,
+    /// Whether the message has a key, by which a queue may order it.
+    pub(super) has_key: bool,
     /// Bytes reserved in the publisher's buffer until the message has an outcome.
     pub(super) cost: u32,
     /// When the message was handed over.
@@ -272,6 +274,7 @@ mod tests {
         };
         Item {
             order_key: None,
+            has_key: false,
             number,
             record: record(&message),
             key: (!key.is_empty()).then(|| key.into()),

@@ -59,6 +59,8 @@ pub(super) struct PublishDriver {
     candidate: Option<Candidate>,
     /// Whether the server has refused a batch on the current stream.
     was_refused: bool,
+    /// Whether any message has had a key.
+    has_keys: bool,
 }
 
 /// State of one stream.
@@ -98,6 +100,7 @@ impl PublishDriver {
         Self {
             candidate: Candidate::new(&client, &address, &options),
             was_refused: false,
+            has_keys: false,
             client,
             address,
             options,
@@ -163,7 +166,7 @@ impl PublishDriver {
     }
 
     async fn open(&mut self, route: &Route) -> Result<PublishStream, Error> {
-        let candidate = self.candidate.as_ref().filter(|_| !self.delays_others());
+        let candidate = self.candidate.as_ref().filter(|_| !self.needs_own_stream());
         let joined = candidate.and_then(|it| it.join(&self.client, route));
         self.was_refused = false;
         match joined {
@@ -174,10 +177,11 @@ impl PublishDriver {
     }
 
     /// True if the publisher would hold up the other members of a pooled stream: it has much to
-    /// send, or the server refuses its messages, perhaps after a wait.
-    fn delays_others(&self) -> bool {
+    /// send, or the server refuses its messages, perhaps after a wait. Or if it has keys: a full
+    /// queue keeps their order for a time that the first refusal of the whole stream starts.
+    fn needs_own_stream(&self) -> bool {
         let again: usize = self.waiting.again.iter().map(Batch::bytes).sum();
-        self.was_refused || self.waiting_bytes + again > MEMBER_BYTES_MAX
+        self.has_keys || self.was_refused || self.waiting_bytes + again > MEMBER_BYTES_MAX
     }
 
     /// Runs one stream until it ends.
@@ -200,7 +204,7 @@ impl PublishDriver {
             if self.waiting.is_empty() && self.sent.is_empty() && !self.inbox_open {
                 return PublishEnd::Done;
             }
-            let leaves = connection.is_pooled && self.delays_others();
+            let leaves = connection.is_pooled && self.needs_own_stream();
             if leaves && self.sent.is_empty() {
                 return PublishEnd::Left;
             }
@@ -242,6 +246,7 @@ impl PublishDriver {
     }
 
     fn take(&mut self, mut item: Item) {
+        self.has_keys |= item.has_key;
         item.number = self.next_number;
         self.next_number += 1;
         self.waiting_bytes += item.record.len();

@@ -143,6 +143,23 @@ async fn a_member_with_much_to_send_moves_to_its_own_stream() {
 }
 
 #[tokio::test]
+async fn a_message_with_a_key_is_not_sent_on_a_pooled_stream() {
+    let mut server = Server::start().await;
+    let publishers = many(&server.client(), &PublisherOptions::default());
+    let _plain = send(&publishers[0]).await;
+    let mut pooled = next_stream(&mut server).await;
+    let frame = pooled.frame().await;
+    let mut keyed = message("two");
+    keyed.key = "order-7".into();
+    let _keyed = publishers[0].send(&keyed).await.unwrap();
+
+    accept(&pooled, &frame, 0).await;
+
+    let mut own = next_stream(&mut server).await;
+    assert_eq!(own.frame().await.address, "queue/a/0");
+}
+
+#[tokio::test]
 async fn other_namespaces_topics_and_publishers_that_cannot_repeat_do_not_join() {
     let mut server = Server::start().await;
     let client = server.client();
