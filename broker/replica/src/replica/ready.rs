@@ -241,8 +241,13 @@ impl Replica {
     }
 
     fn pass_one(&mut self, message: Message, last: Option<u64>, unsure: bool, ready: &mut Ready) {
-        let is_answer = matches!(message.payload, Payload::HeartbeatAnswer { .. });
-        let waits = promises(&message.payload, unsure) || (is_answer && self.sync_wait.hangs());
+        let hangs = last.is_some() && self.sync_wait.hangs();
+        let waits = match message.payload {
+            // A leader applies only what it has synced. It falls silent, so that it is replaced.
+            Payload::Append { .. } | Payload::Heartbeat { .. } if hangs => return,
+            Payload::HeartbeatAnswer { .. } if hangs => true,
+            _ => promises(&message.payload, unsure),
+        };
         match last {
             Some(number) if waits => {
                 self.held.push_back((number, message));

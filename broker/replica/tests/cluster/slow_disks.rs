@@ -194,6 +194,22 @@ fn followers_whose_disks_hang_count_as_failed() {
 }
 
 #[test]
+fn a_busy_leader_whose_disk_hangs_is_replaced() {
+    for seed in 0..50 {
+        let mut group = Group::new(seed, [HANGS, 0, 0]);
+        for _ in 0..options(1).sync_ticks_max {
+            group.propose();
+            group.tick();
+        }
+        assert!(group.leads(0), "seed {seed}: so far the disk is only slow");
+
+        let is_replaced = |group: &Group| !group.leads(0) && (group.leads(1) || group.leads(2));
+
+        assert!(group.within(10 * election_ticks(), is_replaced), "{seed}");
+    }
+}
+
+#[test]
 fn replicas_with_slow_disks_replace_a_dead_leader() {
     for seed in 0..50 {
         let mut group = Group::new(seed, [SLOW; 3]);
