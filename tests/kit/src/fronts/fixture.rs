@@ -78,6 +78,8 @@ fn topology(exchange: Option<&str>, mut strict: Value) -> String {
         json!({"apiVersion": version, "kind": kind, "metadata": metadata, "spec": spec}).to_string()
     };
     let queues = specs.map(|(queue, mut spec)| {
+        // pika repeats a publish to a frozen broker after 130 s, beyond the default window.
+        spec["dedup"] = json!({"window": format!("{LIMIT:?}")});
         if let Some(name) = exchange.filter(|_| queue != BYSTANDER) {
             let subject = format!("{}.#", queue.name);
             spec["bindings"] = json!([{"topic": {"name": name}, "subject": subject}]);
