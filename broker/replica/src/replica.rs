@@ -357,6 +357,12 @@ impl Replica {
         LogIndex::new(self.node.raft.raft_log.persisted)
     }
 
+    /// Whether writes have waited for more than `sync_ticks_max` without any sync.
+    #[must_use]
+    pub const fn disk_hangs(&self) -> bool {
+        self.sync_wait.hangs()
+    }
+
     /// Index of the last entry that this replica knows to be committed.
     #[must_use]
     pub fn committed(&self) -> LogIndex {

@@ -225,6 +225,12 @@ impl ShardLog {
             }));
             self.wanted |= ready.wants_snapshot;
         }
+        // A command that the others have committed is applied here only after this disk's sync.
+        // Its caller is better off with the new leader.
+        if self.standing == Standing::Follows && self.replica.disk_hangs() && !proposed.is_empty() {
+            let unknown = proposed.take_all();
+            lost.get_or_insert(Lost(Vec::new())).0.extend(unknown);
+        }
         lost
     }
 

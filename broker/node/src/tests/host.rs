@@ -146,6 +146,16 @@ impl TestHost {
         drop((routines, jobs, tasks));
     }
 
+    /// Takes the journal's routine from this run of a node, so that no write of it ends.
+    pub(super) fn take_journal(&self) -> Box<dyn Routine> {
+        let mut state = self.0.state();
+        let mut slots = state.routines.iter_mut();
+        let found = slots.find(|slot| slot.life == self.1 && slot.name == "journal");
+        let slot = found.unwrap();
+        slot.deadline = None;
+        slot.routine.take().unwrap()
+    }
+
     /// All steps so far, in order, including the texts from `note`.
     pub(super) fn steps(&self) -> Vec<String> {
         self.0.state().steps.clone()

@@ -80,6 +80,36 @@ fn when_a_leader_dies_another_one_leads_and_nothing_acknowledged_is_lost() {
 }
 
 #[test]
+fn a_leader_whose_disk_hangs_lets_its_callers_go_when_it_is_replaced() {
+    live(
+        15,
+        |_| {},
+        |cluster| async move {
+            cluster.declare(vec![queue(QUEUE)]).await;
+            let shard = cluster.shard(QUEUE);
+            let first = cluster.leader(shard, &[0, 1, 2]).await;
+            cluster.publish(first, QUEUE, "before").await.unwrap();
+            let life = cluster.members()[first].life.clone().unwrap();
+            let _hanging = life.take_journal();
+            let began = cluster.host.elapsed();
+
+            // The other two commit it.
+            let refusal = cluster.publish(first, QUEUE, "hung").await.unwrap_err();
+
+            assert_eq!(
+                (refusal.code, refusal.applied),
+                (ErrorCode::NotLeader, Applied::Unknown)
+            );
+            let waited = cluster.host.elapsed() - began;
+            assert!(waited < Duration::from_secs(5) + ELECTION, "{waited:?}");
+            let others = [(first + 1) % 3, (first + 2) % 3];
+            let second = cluster.leader(shard, &others).await;
+            assert_eq!(cluster.take(second, QUEUE).await, ["before", "hung"]);
+        },
+    );
+}
+
+#[test]
 fn a_leader_that_is_to_go_down_has_another_one_lead_while_it_still_serves() {
     live(
         14,
