@@ -5,6 +5,7 @@ The broker has amqp_surroundings.yaml, and maps the host `Old Shop` to the names
 
 import json
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection
 from typing import Any
 from urllib.parse import quote
@@ -92,6 +93,16 @@ def nservicebus_finds_the_fields_that_it_requires() -> None:
     assert (shown["type"], shown["delivery_limit"]) == ("quorum", 20)
     assert shown["effective_policy_definition"] == {}
     assert get(f"queues/%2F/{made}/bindings")[0]["properties_key"] == made
+
+
+@case
+def the_overview_answers_while_queues_are_declared() -> None:
+    channel = connect()
+    with ThreadPoolExecutor(1) as pool:
+        declared = pool.submit(lambda: [queue(channel) for _ in range(50)])
+        while not declared.done():
+            get("overview")
+    assert get("overview")["object_totals"]["queues"] >= len(declared.result())
 
 
 @case

@@ -1,6 +1,7 @@
 //! Queues with their figures, and the overview, which adds them up.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use millrace_cluster::{Exit, List, QueueFacts, Summary, SummaryKind};
 use millrace_proto::v1;
@@ -20,6 +21,9 @@ use crate::{arguments, streams};
 const DEAD_SUFFIX: &str = "--dead";
 /// Number of queues whose figures are fetched together.
 const FETCHED_AT_ONCE: usize = 1_000;
+/// Time for which missing figures are asked for again. KEDA gives a request three seconds.
+const FIGURES_WITHIN: Duration = Duration::from_secs(2);
+const ASK_EVERY: Duration = Duration::from_millis(50);
 
 /// The figures of a queue at one time.
 #[derive(Debug)]
@@ -166,11 +170,26 @@ async fn objects(
     Ok(now.iter().map(object).collect())
 }
 
+/// The figures of those objects that exist. A new one is listed before its shard has it.
+pub(crate) async fn summaries(
+    call: &Call<'_>,
+    addresses: &[Address],
+) -> Result<Vec<Summary>, HttpFault> {
+    let until = Instant::now() + FIGURES_WITHIN;
+    loop {
+        let found = call.cluster.summaries(&call.caller, addresses).await?;
+        if Instant::now() >= until || found.iter().all(|it| it.kind.is_some()) {
+            return Ok(found);
+        }
+        sleep(ASK_EVERY).await;
+    }
+}
+
 /// Leaves out the queues that are gone.
 async fn states(call: &Call<'_>, addresses: &[Address]) -> Result<Vec<QueueState>, HttpFault> {
     let mut states = Vec::new();
     for addresses in addresses.chunks(FETCHED_AT_ONCE) {
-        for summary in call.cluster.summaries(&call.caller, addresses).await? {
+        for summary in summaries(call, addresses).await? {
             states.push(QueueState::of(summary)?);
         }
     }

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use crate::call::Call;
 use crate::fault::HttpFault;
+use crate::queues::summaries;
 
 /// The name of a queue or stream for clients.
 pub(crate) fn name(address: &Address) -> &str {
@@ -26,7 +27,7 @@ pub(crate) async fn objects(
     topics: &[Address],
 ) -> Result<Vec<Value>, HttpFault> {
     let mut objects = Vec::new();
-    for summary in call.cluster.summaries(&call.caller, topics).await? {
+    for summary in summaries(call, topics).await? {
         let address = &summary.address;
         let Some(SummaryKind::Topic(facts)) = summary.kind else {
             let text = format!("the leader of {address} does not answer");
