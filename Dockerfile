@@ -1,9 +1,9 @@
 # syntax=docker/dockerfile:1
 # One image, both binaries: /millrace (the entry point) and /millrace-operator.
 #
-#   docker build -t millrace:0.4.0 .                                       compiles
+#   docker build -t millrace:0.5.0 .                                       compiles
 #   docker buildx build --platform linux/amd64,linux/arm64 …               for both, compiled on this machine's own
-#   docker build --build-arg PREBUILT=dist -t millrace:0.4.0 .             packs dist/millrace and dist/millrace-operator,
+#   docker build --build-arg PREBUILT=dist -t millrace:0.5.0 .             packs dist/millrace and dist/millrace-operator,
 #                                                                          static binaries for the platform asked for, and
 #                                                                          dist/LICENSES.txt (cargo xtask licences)
 #
@@ -66,7 +66,7 @@ FROM scratch
 LABEL org.opencontainers.image.title="millrace" \
       org.opencontainers.image.description="Message broker and its Kubernetes operator" \
       org.opencontainers.image.licenses="Apache-2.0" \
-      org.opencontainers.image.version="0.4.0"
+      org.opencontainers.image.version="0.5.0"
 COPY --from=binaries /millrace /millrace-operator /LICENSES.txt* /
 COPY --from=certificates /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 # A new volume at /data gets this owner. `serve --dev` without --data-dir uses /tmp.

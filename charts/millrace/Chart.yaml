@@ -4,15 +4,15 @@ description: >-
   Operator of Millrace, a message broker whose clusters, queues and topics are declared as Kubernetes
   resources
 type: application
-version: 0.4.0
-appVersion: 0.4.0
+version: 0.5.0
+appVersion: 0.5.0
 # CEL rules on quantities, and StatefulSet retention of claims, are in every version from here on.
 kubeVersion: ">=1.31.0-0"
 keywords: [messaging, queue, stream, broker, operator]
 dependencies:
 # Unpacked in charts/crds, versioned in lockstep.
 - name: crds
-  version: 0.4.0
+  version: 0.5.0
   condition: crds.enabled
 annotations:
   artifacthub.io/category: streaming-messaging
@@ -22,7 +22,7 @@ annotations:
   artifacthub.io/prerelease: "true"
   artifacthub.io/images: |
     - name: millrace
-      image: millrace:0.4.0
+      image: millrace:0.5.0
   artifacthub.io/crds: |
     - kind: BrokerCluster
       version: v1alpha1

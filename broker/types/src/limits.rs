@@ -2,7 +2,7 @@
 
 /// Feature level that this build supports. A cluster uses the highest level that all of its nodes
 /// support.
-pub const FEATURE_LEVEL: u32 = 5;
+pub const FEATURE_LEVEL: u32 = 6;
 /// Feature level from which on a publish can be acknowledged as soon as a majority has it in
 /// memory. Nodes of an earlier level send no receipts. When they forward a publish, they take such
 /// an acknowledgement for a weaker one.

@@ -1,7 +1,7 @@
 # One broker for development, without authentication: see docs/start/docker.md.
 services:
   millrace:
-    image: millrace:0.4.0
+    image: millrace:0.5.0
     command: [serve, --dev, --data-dir, /data]
     env_file: broker.env
     volumes: ["data:/data"]

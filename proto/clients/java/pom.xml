@@ -4,7 +4,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>dev.millrace</groupId>
   <artifactId>millrace-client</artifactId>
-  <version>0.4.0</version>
+  <version>0.5.0</version>
   <name>Millrace client</name>
   <description>Client for Millrace, a message broker for Kubernetes</description>
   <licenses>

@@ -10,7 +10,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: millrace-cluster
     app.kubernetes.io/part-of: millrace
-    helm.sh/chart: millrace-cluster-0.4.0
+    helm.sh/chart: millrace-cluster-0.5.0
     team: shop
 spec:
   cluster:
@@ -30,7 +30,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: millrace-cluster
     app.kubernetes.io/part-of: millrace
-    helm.sh/chart: millrace-cluster-0.4.0
+    helm.sh/chart: millrace-cluster-0.5.0
     team: shop
 spec:
   auth:
@@ -50,7 +50,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: millrace-cluster
     app.kubernetes.io/part-of: millrace
-    helm.sh/chart: millrace-cluster-0.4.0
+    helm.sh/chart: millrace-cluster-0.5.0
     team: shop
 spec:
   bindings:
@@ -72,7 +72,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: millrace-cluster
     app.kubernetes.io/part-of: millrace
-    helm.sh/chart: millrace-cluster-0.4.0
+    helm.sh/chart: millrace-cluster-0.5.0
     team: shop
 spec:
   clusterRef:

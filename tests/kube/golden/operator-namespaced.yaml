@@ -9,10 +9,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.4.0
+    helm.sh/chart: millrace-0.5.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -32,10 +32,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.4.0
+    helm.sh/chart: millrace-0.5.0
 ---
 # Source: millrace/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -47,10 +47,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.4.0
+    helm.sh/chart: millrace-0.5.0
 rules:
   - apiGroups: [millrace.dev]
     resources: [brokerclusters, brokerbackups, clusterlinks]
@@ -111,10 +111,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.4.0
+    helm.sh/chart: millrace-0.5.0
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -130,10 +130,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.4.0
+    helm.sh/chart: millrace-0.5.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -154,10 +154,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.4.0
+    helm.sh/chart: millrace-0.5.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -178,10 +178,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.4.0
+    helm.sh/chart: millrace-0.5.0
 spec:
   replicas: 2
   selector:
@@ -197,8 +197,8 @@ spec:
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: millrace
         app.kubernetes.io/part-of: millrace
-        app.kubernetes.io/version: 0.4.0
-        helm.sh/chart: millrace-0.4.0
+        app.kubernetes.io/version: 0.5.0
+        helm.sh/chart: millrace-0.5.0
     spec:
       serviceAccountName: main-millrace
       enableServiceLinks: false
@@ -213,13 +213,13 @@ spec:
           type: RuntimeDefault
       containers:
       - name: operator
-        image: "millrace:0.4.0"
+        image: "millrace:0.5.0"
         imagePullPolicy: IfNotPresent
         command: [/millrace-operator]
         args:
         - run
         - --http-listen=0.0.0.0:8080
-        - --broker-image=millrace:0.4.0
+        - --broker-image=millrace:0.5.0
         - --lease-name=main-millrace
         - --lease-namespace=$(POD_NAMESPACE)
         - --watch-namespaces=system
@@ -287,8 +287,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: millrace
     app.kubernetes.io/part-of: millrace
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: millrace-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: millrace-0.5.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-2"
@@ -306,8 +306,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: millrace
     app.kubernetes.io/part-of: millrace
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: millrace-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: millrace-0.5.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-2"
@@ -332,8 +332,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: millrace
     app.kubernetes.io/part-of: millrace
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: millrace-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: millrace-0.5.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-1"
@@ -359,8 +359,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: millrace
     app.kubernetes.io/part-of: millrace
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: millrace-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: millrace-0.5.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -378,7 +378,7 @@ spec:
       type: RuntimeDefault
   containers:
   - name: self-test
-    image: "millrace:0.4.0"
+    image: "millrace:0.5.0"
     imagePullPolicy: IfNotPresent
     command: [/millrace-operator]
     args:

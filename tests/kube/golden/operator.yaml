@@ -9,10 +9,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.4.0
+    helm.sh/chart: millrace-0.5.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -32,10 +32,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.4.0
+    helm.sh/chart: millrace-0.5.0
 ---
 # Source: millrace/templates/aggregated.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -46,10 +46,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.4.0
+    helm.sh/chart: millrace-0.5.0
     rbac.authorization.k8s.io/aggregate-to-view: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
@@ -70,10 +70,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.4.0
+    helm.sh/chart: millrace-0.5.0
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
@@ -93,10 +93,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.4.0
+    helm.sh/chart: millrace-0.5.0
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [millrace.dev]
@@ -115,10 +115,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.4.0
+    helm.sh/chart: millrace-0.5.0
 rules:
   - apiGroups: [millrace.dev]
     resources: [brokerclusters, brokerbackups, clusterlinks]
@@ -188,10 +188,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.4.0
+    helm.sh/chart: millrace-0.5.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -212,10 +212,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.4.0
+    helm.sh/chart: millrace-0.5.0
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -231,10 +231,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.4.0
+    helm.sh/chart: millrace-0.5.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -255,10 +255,10 @@ metadata:
     app.kubernetes.io/name: millrace
     app.kubernetes.io/instance: main
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: millrace
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: millrace-0.4.0
+    helm.sh/chart: millrace-0.5.0
 spec:
   replicas: 2
   selector:
@@ -274,8 +274,8 @@ spec:
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: millrace
         app.kubernetes.io/part-of: millrace
-        app.kubernetes.io/version: 0.4.0
-        helm.sh/chart: millrace-0.4.0
+        app.kubernetes.io/version: 0.5.0
+        helm.sh/chart: millrace-0.5.0
     spec:
       serviceAccountName: main-millrace
       enableServiceLinks: false
@@ -290,13 +290,13 @@ spec:
           type: RuntimeDefault
       containers:
       - name: operator
-        image: "millrace:0.4.0"
+        image: "millrace:0.5.0"
         imagePullPolicy: IfNotPresent
         command: [/millrace-operator]
         args:
         - run
         - --http-listen=0.0.0.0:8080
-        - --broker-image=millrace:0.4.0
+        - --broker-image=millrace:0.5.0
         - --lease-name=main-millrace
         - --lease-namespace=$(POD_NAMESPACE)
         env:
@@ -363,8 +363,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: millrace
     app.kubernetes.io/part-of: millrace
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: millrace-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: millrace-0.5.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-2"
@@ -382,8 +382,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: millrace
     app.kubernetes.io/part-of: millrace
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: millrace-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: millrace-0.5.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-2"
@@ -408,8 +408,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: millrace
     app.kubernetes.io/part-of: millrace
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: millrace-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: millrace-0.5.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "-1"
@@ -435,8 +435,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: millrace
     app.kubernetes.io/part-of: millrace
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: millrace-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: millrace-0.5.0
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -454,7 +454,7 @@ spec:
       type: RuntimeDefault
   containers:
   - name: self-test
-    image: "millrace:0.4.0"
+    image: "millrace:0.5.0"
     imagePullPolicy: IfNotPresent
     command: [/millrace-operator]
     args:

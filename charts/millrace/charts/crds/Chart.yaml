@@ -2,5 +2,5 @@ apiVersion: v2
 name: crds
 description: Custom resource definitions of Millrace, kept when the release is uninstalled
 type: application
-version: 0.4.0
-appVersion: 0.4.0
+version: 0.5.0
+appVersion: 0.5.0
