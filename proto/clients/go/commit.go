@@ -36,8 +36,9 @@ func (client *Client) Commit() *Commit {
 	return &Commit{client: client, request: &pb.CommitRequest{}}
 }
 
-// Accept accepts a delivery of a queue with the commit.
+// Accept accepts a delivery of a queue with the commit. From now on, returning from its handler does not accept it.
 func (commit *Commit) Accept(delivery *Delivery) *Commit {
+	delivery.commits.isInCommit.Store(true)
 	if commit.mayAdd(nil) {
 		if len(commit.deliveries) == 0 {
 			commit.request.Settlements = []*pb.Settlement{{Outcome: pb.Settlement_ACCEPT}}
@@ -59,8 +60,12 @@ func (commit *Commit) Publish(address string, message Message) *Commit {
 	return commit
 }
 
-// Advance moves the group's cursor past a message that a handler of ReadGroup has got.
+// Advance moves the group's cursor past a message that a handler of ReadGroup has got. From now on, returning from the
+// handler does not move the cursor.
 func (commit *Commit) Advance(event *Event) *Commit {
+	if event.turn != nil {
+		event.turn.isInCommit.Store(true)
+	}
 	var mistake error
 	if event.turn == nil || len(commit.events) > 0 && commit.events[0].turn.open != event.turn.open {
 		mistake = errInvalid("a commit takes the messages of one call of ReadGroup")
@@ -191,13 +196,14 @@ func (delivery *Delivery) endCommit(err error) {
 	defer session.mu.Unlock()
 	if err == nil {
 		delivery.settled = true
+		delivery.commits.isCommitted.Store(true)
 		delete(session.held, delivery.tag)
 		session.changed.set()
 	} else if delivery.isLossDue {
 		close(delivery.lost)
 	}
 	delivery.isCommitting, delivery.isLossDue = false, false
-	delivery.mayCommitLater.Store(mayCommitLater(err))
+	delivery.commits.mayCommitLater.Store(mayCommitLater(err))
 }
 
 // lose ends the lease for the program. The caller holds the session's lock.

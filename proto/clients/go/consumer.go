@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"iter"
 	"os"
-	"sync/atomic"
 	"time"
 
 	"millrace.dev/client/internal/pb"
@@ -37,7 +36,7 @@ type Delivery struct {
 	isCommitting bool
 	isLossDue    bool // the lease has ended during a commit
 
-	mayCommitLater atomic.Bool // the last commit has failed for a temporary reason
+	commits commitState
 }
 
 // Lost returns a channel that is closed if the lease ends before the message is settled. Another consumer
@@ -62,6 +61,12 @@ func (delivery *Delivery) Retry(delay time.Duration, reason string) {
 
 // Reject turns the message into a dead letter, because handling it can never succeed.
 func (delivery *Delivery) Reject(reason string) { delivery.settle(pb.Settlement_REJECT, 0, reason) }
+
+func (delivery *Delivery) isSettled() bool {
+	delivery.session.mu.Lock()
+	defer delivery.session.mu.Unlock()
+	return delivery.settled
+}
 
 func (delivery *Delivery) settle(outcome pb.Settlement_Outcome, delay time.Duration, note string) {
 	session := delivery.session

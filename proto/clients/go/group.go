@@ -13,7 +13,8 @@ import (
 )
 
 // GroupHandler handles a message of a topic. If it returns nil, the group's cursor moves past the message. After an
-// error or a panic, it gets the same message again. The context ends at the end of the grace period.
+// error, a panic or runtime.Goexit, it gets the same message again, and also if it has given the message to a commit that
+// has not succeeded. The context ends at the end of the grace period.
 type GroupHandler func(ctx context.Context, event *Event) error
 
 // GroupOption is a setting for ReadGroup. Concurrency and Grace are such settings, too.

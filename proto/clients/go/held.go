@@ -1,7 +1,6 @@
 package millrace
 
 import (
-	"sync/atomic"
 	"time"
 
 	"millrace.dev/client/internal/pb"
@@ -9,11 +8,9 @@ import (
 
 // turn is one call of a group's handler, as a commit needs to know it.
 type turn struct {
-	open        *pb.SubscribeOpen
-	epoch       uint32
-	isCommitted atomic.Bool
-
-	mayCommitLater atomic.Bool // the last commit has failed for a temporary reason
+	commitState
+	open  *pb.SubscribeOpen
+	epoch uint32
 }
 
 // heldPartition is a partition that a member of a group owns.

@@ -109,12 +109,12 @@ func (member *member) update(change func()) {
 			return
 		}
 		member.running++
-		stored := partition.begun
-		go func() {
-			taken := &turn{open: member.open, epoch: partition.epoch}
-			err := member.call(stored, taken)
-			member.update(func() { member.settle(partition, taken, err) })
-		}()
+		event := newEvent(partition.begun)
+		taken := &turn{open: member.open, epoch: partition.epoch}
+		event.turn = taken
+		runHandler(func() error { return member.handler(member.working, event) }, func(err error) {
+			member.update(func() { member.settle(partition, taken, taken.result(err)) })
+		})
 	}
 }
 
@@ -127,26 +127,14 @@ func (member *member) fail(err error) {
 	member.stop()
 }
 
-// call calls the handler. A panic becomes an error.
-func (member *member) call(stored *pb.StreamMessage, taken *turn) (err error) {
-	event := newEvent(stored)
-	event.turn = taken
-	defer func() {
-		if cause := recover(); cause != nil {
-			err = fmt.Errorf("panic: %v", cause)
-		}
-		if err != nil && event.turn.isCommitted.Load() {
-			member.client.log.Error("a handler failed after its commit", "topic", member.open.GetAddress(), "error", err)
-			err = nil
-		}
-	}()
-	return member.handler(member.working, event)
-}
-
 func (member *member) settle(partition *heldPartition, taken *turn, err error) {
 	member.running--
 	partition.isRunning = false
 	member.finished.set()
+	if err != nil && taken.isCommitted.Load() {
+		member.client.log.Error("a handler failed after its commit", "topic", member.open.GetAddress(), "error", err)
+		err = nil
+	}
 	switch {
 	case member.working.Err() != nil:
 		// The handler was interrupted, so its result says nothing about the message.

@@ -10,7 +10,8 @@ import (
 )
 
 // Handler handles a message. If it returns nil, the message is accepted; see Reject and RetryAfter for other
-// results. The context ends if the message's lease is lost, or at the end of the grace period.
+// results. A panic or runtime.Goexit is a failure, and so is nil for a message whose commit has not succeeded. The
+// context ends if the message's lease is lost, or at the end of the grace period; the result is then ignored.
 type Handler func(ctx context.Context, delivery *Delivery) error
 
 type rejection struct{ reason string }
@@ -181,54 +182,53 @@ func (worker *worker) next(key messageKey) *Delivery {
 	return waiting[0]
 }
 
+// work calls the handler, and settles the message unless the handler has done that.
 func (worker *worker) work(ctx context.Context, delivery *Delivery) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	over := make(chan struct{})
-	defer close(over)
-	go func() {
-		select {
-		case <-delivery.Lost():
-			cancel()
-		case <-over:
-		}
-	}()
-	err := worker.call(ctx, delivery)
+	err := worker.call(ctx, cancel, delivery)
+	log, queue := worker.client.log, delivery.session.address
 	var rejected rejection
 	var later retry
 	switch {
+	case ctx.Err() != nil:
+		// The handler was interrupted, so its result says nothing about the message.
+		delivery.Release(0)
 	case err == nil:
 		delivery.Accept()
 	case errors.As(err, &rejected):
 		delivery.Reject(rejected.reason)
 	case errors.As(err, &later):
 		delivery.Retry(later.delay, later.reason)
-	case ctx.Err() != nil:
-		// The handler was interrupted because the worker ends, so this is no failure of the message.
-		delivery.Release(0)
-	case delivery.mayCommitLater.Load():
-		worker.client.log.Warn("a message waits for its commit", "queue", delivery.session.address, "error", err)
+	case delivery.commits.mayCommitLater.Load():
+		log.Warn("a message waits for its commit", "queue", queue, "error", err)
 		delivery.Release(refusalPause)
 	default:
-		worker.client.log.Error("handling a message failed", "queue", delivery.session.address, "offset", delivery.Offset,
-			"error", err)
-		delivery.Retry(0, err.Error())
+		log.Error("handling a message failed", "queue", queue, "offset", delivery.Offset, "error", err)
+		// Unlike the method Error, fmt survives a nil pointer in the error.
+		delivery.Retry(0, fmt.Sprint(err))
 	}
 }
 
-// call calls the handler. A panic becomes an error, so that it does not stop other handlers.
-func (worker *worker) call(ctx context.Context, delivery *Delivery) (err error) {
+// call returns the result of the handler. It cancels the handler's context if the lease is lost.
+func (worker *worker) call(ctx context.Context, cancel func(), delivery *Delivery) (err error) {
 	if tracer := worker.client.tracer; tracer != nil {
 		var end func(error)
 		ctx, end = tracer.Process(ctx, delivery.session.address, delivery.TraceParent)
 		defer func() { end(err) }()
 	}
-	defer func() {
-		if cause := recover(); cause != nil {
-			err = fmt.Errorf("panic: %v", cause)
-		}
-	}()
-	return worker.handler(ctx, delivery)
+	result := make(chan error, 1)
+	runHandler(func() error { return worker.handler(ctx, delivery) }, func(err error) { result <- err })
+	select {
+	case err = <-result:
+	case <-delivery.Lost():
+		cancel()
+		err = <-result
+	}
+	if delivery.commits.isInCommit.Load() && delivery.isSettled() {
+		return err
+	}
+	return delivery.commits.result(err)
 }
 
 // finish waits for the handlers, at most for this time. It returns how many still run.

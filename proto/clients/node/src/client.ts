@@ -1,13 +1,14 @@
 import { hostname } from "node:os";
 
 import { type Kind, complete } from "./address";
-import { span, wrong } from "./arguments";
+import { span } from "./arguments";
 import { cancel } from "./cancel";
 import { Commit } from "./commit";
 import { Connection, servers } from "./connection";
 import type { Delivery } from "./delivery";
 import { called, closed } from "./errors";
 import { type GroupHandler, type GroupOptions, groupSettings } from "./group";
+import { checkHandler, checkResult } from "./handler";
 import { type Logger, STDERR } from "./log";
 import { type Taking, each } from "./mailbox";
 import { Member } from "./member";
@@ -187,9 +188,7 @@ export class Client {
     positive({ concurrency: options.concurrency });
     span("timeout", options.timeout);
     span("grace", options.grace);
-    if (typeof handler !== "function") {
-      throw wrong("handler", handler, "a function");
-    }
+    checkHandler(handler);
     const session = this.#session(this.#address(address, "queue"), options);
     const tracing = this.#tracing;
     const traced: Handler =
@@ -197,7 +196,7 @@ export class Client {
         ? handler
         : (delivery, context) =>
             tracing.process(session.address, delivery.traceparent, async () => {
-              await handler(delivery, context);
+              checkResult(await handler(delivery, context));
             });
     await called(new Worker(session, traced, this.#connection.log, options).run());
   }
@@ -228,9 +227,7 @@ export class Client {
   ): Promise<void> {
     this.#checkOpen();
     positive({ concurrency: options.concurrency, prefetch: options.prefetch });
-    if (typeof handler !== "function") {
-      throw wrong("handler", handler, "a function");
-    }
+    checkHandler(handler);
     const settings = groupSettings(this.#address(address, "topic"), group, options);
     await called(new Member(this.#connection, handler, settings).run(options.signal));
   }

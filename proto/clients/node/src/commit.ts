@@ -52,8 +52,9 @@ export class Commit {
     this.#settings = settings;
   }
 
-  /** Accepts a delivery of a queue with the commit. */
+  /** Accepts a delivery of a queue with the commit. From now on, its handler's return does not. */
   accept(delivery: Delivery): this {
+    Delivery.lease(delivery).isInCommit = true;
     this.#checkUnsent();
     if (delivery.isSettled) {
       throw new Error("the message is settled already");
@@ -70,10 +71,16 @@ export class Commit {
     return this;
   }
 
-  /** Moves the group's cursor past a message that a handler of `readGroup` has got. */
+  /**
+   * Moves the group's cursor past a message that a handler of `readGroup` has got. From now on, the
+   * handler's return does not.
+   */
   advance(event: Event): this {
-    this.#checkUnsent();
     const turn = Event.turn(event);
+    if (turn !== undefined) {
+      turn.isInCommit = true;
+    }
+    this.#checkUnsent();
     if (turn === undefined || this.#turns.some(({ open }) => open !== turn.open)) {
       throw new TypeError("a commit takes the messages of one call of readGroup");
     }

@@ -3,6 +3,7 @@
 import { span, text } from "./arguments";
 import { REFUSAL_PAUSE_MS, Reject, Retry } from "./errors";
 import * as protocol from "./generated/protocol";
+import { describe } from "./handler";
 import type { Lease } from "./lease";
 import {
   type Death,
@@ -116,18 +117,18 @@ export class Delivery extends Message {
 
   /** @internal Settles the message after an error of its handler. False for unexpected errors. */
   failed(error: unknown): boolean {
-    if (error instanceof Reject) {
-      this.reject(error.message);
-    } else if (error instanceof Retry) {
-      this.retry(error.delay, error.message);
-    } else if (this.#lease.isStopped) {
+    if (this.#lease.isStopped) {
       // The handler was told to stop, so this is no failure of the message.
       this.release();
+    } else if (error instanceof Reject) {
+      this.reject(describe(error.message));
+    } else if (error instanceof Retry) {
+      this.retry(error.delay, describe(error.message));
     } else if (this.#lease.mayCommitLater) {
       this.release(REFUSAL_PAUSE_MS);
       return false;
     } else {
-      this.retry(undefined, String(error));
+      this.retry(undefined, describe(error));
       return false;
     }
     return true;

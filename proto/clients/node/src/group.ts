@@ -11,7 +11,8 @@ import type { Draft } from "./wire";
 
 /**
  * Handles a message of a topic. If it returns, the group's cursor moves past the message. After any
- * error, it gets the same message again. The signal is aborted at the end of the grace period.
+ * error, it gets the same message again, and also if it has given the message to a commit that has
+ * not succeeded. The signal is aborted at the end of the grace period.
  */
 export type GroupHandler = (event: Event, context: { readonly signal: AbortSignal }) => unknown;
 

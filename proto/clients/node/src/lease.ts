@@ -33,6 +33,8 @@ export class Lease implements PromiseLike<void> {
   isBegun = false;
   /** Whether a settlement was sent whose answer was lost. */
   isAttempted = false;
+  /** Whether a commit was given the message, so that only its success accepts it. */
+  isInCommit = false;
   isCommitting = false;
   /** Whether the last commit has failed for a temporary reason. */
   mayCommitLater = false;

@@ -8,6 +8,7 @@ import type { Connection } from "./connection";
 import { HANDLER_FAILED, MillraceError, REFUSAL_PAUSE_MS, isTransient } from "./errors";
 import type * as protocol from "./generated/protocol";
 import type { GroupHandler, GroupSettings } from "./group";
+import { checkResult, describe, uncommitted } from "./handler";
 import { HeldPartitions, type Partition } from "./held";
 import { GROUPS_LEVEL, hasLevel, tooOld } from "./level";
 import { Event, type Turn } from "./message";
@@ -265,9 +266,13 @@ export class Member {
     let failure: { error: unknown } | undefined;
     try {
       // A handler that throws at once rejects this promise, too.
-      await new Promise((resolve) => {
+      const result = await new Promise((resolve) => {
         resolve(this.#handler(new Event(stored, turn), { signal }));
       });
+      checkResult(result);
+      if (turn.isInCommit === true && !turn.isCommitted) {
+        throw uncommitted();
+      }
     } catch (error) {
       if (turn.isCommitted) {
         const facts = { topic: this.#settings.address, error };
@@ -314,7 +319,7 @@ export class Member {
     partition.failures += 1;
     if (partition.failures === attemptsMax) {
       const place = `offset ${offset} of partition ${partition.number}`;
-      const text = `the handler has failed ${attemptsMax} times with ${place}: ${String(cause)}`;
+      const text = `the handler has failed ${attemptsMax} times with ${place}: ${describe(cause)}`;
       const metadata = { partition: String(partition.number), offset: String(offset) };
       this.#finish(new MillraceError(HANDLER_FAILED, text, { cause, metadata }));
       return;

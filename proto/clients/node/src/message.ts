@@ -175,6 +175,8 @@ export class Event extends Message {
 export interface Turn {
   readonly open: Draft<protocol.SubscribeOpen>;
   readonly epoch: number;
+  /** Whether a commit was given the message, so that only its success moves the cursor. */
+  isInCommit?: boolean;
   isCommitted: boolean;
   /** Whether the last commit has failed for a temporary reason. */
   mayCommitLater?: boolean;

@@ -1,6 +1,7 @@
 /** Passes the messages of a queue to a handler. */
 
 import { Delivery } from "./delivery";
+import { checkResult, uncommitted } from "./handler";
 import type { Logger } from "./log";
 import type { Session } from "./session";
 
@@ -8,7 +9,8 @@ import type { Session } from "./session";
  * Handles a message. If it returns, the message is accepted. If it throws `Reject`, the message
  * becomes a dead letter. After `Retry`, the message is delivered again after the given delay; after
  * any other error, after the queue's backoff. The signal is aborted when the work should stop:
- * because the lease has ended, or the worker or the handler has no time left.
+ * because the lease has ended, or the worker or the handler has no time left. The result is then
+ * ignored. Returning is a failure if the message was given to a commit that has not succeeded.
  */
 export type Handler = (delivery: Delivery, context: { readonly signal: AbortSignal }) => unknown;
 
@@ -123,10 +125,8 @@ export class Worker {
     for (let next: Delivery | undefined = first; next !== undefined;) {
       const delivery: Delivery = next;
       try {
-        await this.#handle(delivery);
-        if (!delivery.isSettled) {
-          delivery.accept();
-        }
+        checkResult(await this.#call(delivery));
+        returned(delivery);
       } catch (error) {
         this.#failed(delivery, error);
       }
@@ -143,19 +143,23 @@ export class Worker {
   }
 
   #failed(delivery: Delivery, error: unknown): void {
-    if (!delivery.isSettled && !delivery.failed(error)) {
-      const facts = { queue: this.#session.address, offset: delivery.offset, error };
-      this.#log.error("millrace: handling a message failed", facts);
+    const facts = { queue: this.#session.address, offset: delivery.offset, error };
+    if (!delivery.isSettled) {
+      if (!delivery.failed(error)) {
+        this.#log.error("millrace: handling a message failed", facts);
+      }
+    } else if (!Delivery.lease(delivery).isStopped) {
+      this.#log.error("millrace: a handler failed after its message was settled", facts);
     }
   }
 
-  async #handle(delivery: Delivery): Promise<void> {
+  /** Calls the handler. Its result may have to be awaited. */
+  #call(delivery: Delivery): unknown {
     const { timeout } = this.#options;
     // The delivery is also the context, because it has the property `signal`.
     const work = this.#handler(delivery, delivery);
     if (timeout === undefined) {
-      await work;
-      return;
+      return work;
     }
     let timer: NodeJS.Timeout | undefined;
     const late = new Promise((_, reject) => {
@@ -166,11 +170,9 @@ export class Worker {
         reject(error);
       }, timeout);
     });
-    try {
-      await Promise.race([work, late]);
-    } finally {
+    return Promise.race([work, late]).finally(() => {
       clearTimeout(timer);
-    }
+    });
   }
 
   /** Waits for running handlers. After the time limit, aborts their signals. */
@@ -198,5 +200,20 @@ export class Worker {
       await this.#change();
     }
     clearTimeout(timer);
+  }
+}
+
+/** Settles a message whose handler has returned. Throws if that was not the end of its work. */
+function returned(delivery: Delivery): void {
+  const lease = Delivery.lease(delivery);
+  if (delivery.isSettled) {
+    return;
+  }
+  if (lease.isStopped) {
+    delivery.release();
+  } else if (lease.isInCommit) {
+    throw uncommitted();
+  } else {
+    delivery.accept();
   }
 }

@@ -10,6 +10,8 @@ import { Client, type Delivery, Event, MillraceError, Reject } from "../src";
 
 const SLOW_MS = 8_000;
 const LINGER_MS = 1_000;
+/** The remainders with which a handler leaves its work undone, the first time. */
+const UNDONE = [9, 10, 11];
 
 interface Command {
   do: string;
@@ -85,6 +87,23 @@ async function request(address: string, number: number, bytes: number): Promise<
   }
 }
 
+/** Ends a handler without an `Error`, although its work is not done. */
+async function leaveUndone(action: number, taken: Delivery | Event): Promise<void> {
+  if (action === 11) {
+    // eslint-disable-next-line @typescript-eslint/only-throw-error -- JavaScript allows it
+    throw undefined;
+  }
+  const commit = client.commit();
+  if (taken instanceof Event) {
+    commit.advance(taken);
+  } else {
+    commit.accept(taken);
+  }
+  if (action === 10) {
+    await commit.publish("queue/default/missing", "").send().catch(console.error);
+  }
+}
+
 /** Performs the action that the number of the message selects. */
 async function handle(address: string, delivery: Delivery, signal: AbortSignal): Promise<void> {
   const [number, offset] = [numberOf(delivery.payload), Number(delivery.offset)];
@@ -107,6 +126,11 @@ async function handle(address: string, delivery: Delivery, signal: AbortSignal):
     released.add(number);
     settled("release");
     delivery.release();
+    return;
+  }
+  if (UNDONE.includes(action) && attempts === 0) {
+    settled("retry");
+    await leaveUndone(action, delivery);
     return;
   }
   if (action === 5) {
@@ -168,6 +192,11 @@ async function readGroup(
     if (number % 16 === 2 && !failed.has(number)) {
       failed.add(number);
       throw new Error("as its number says");
+    }
+    if (UNDONE.includes(number % 16) && !failed.has(number)) {
+      failed.add(number);
+      await leaveUndone(number % 16, event);
+      return;
     }
     if (number % 16 === 7) {
       await sleep(LINGER_MS);

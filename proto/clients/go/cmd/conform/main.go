@@ -12,6 +12,7 @@ import (
 	"log"
 	"os"
 	"os/signal"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -198,9 +199,13 @@ func sayRead(address string, read *millrace.Event) {
 }
 
 func (driver *driver) readGroup(ctx context.Context, next command) error {
-	handler := func(_ context.Context, read *millrace.Event) error {
+	handler := func(ctx context.Context, read *millrace.Event) error {
 		switch number := numberOf(read.Payload); {
 		case number == nil:
+		case *number%16 >= 9 && *number%16 <= 11:
+			if _, hasFailed := driver.failed.LoadOrStore(*number, true); !hasFailed {
+				return driver.leaveUndone(ctx, *number%16, func(commit *millrace.Commit) { commit.Advance(read) })
+			}
 		case *number%16 == 2:
 			if _, hasFailed := driver.failed.LoadOrStore(*number, true); !hasFailed {
 				return errFail
@@ -332,6 +337,11 @@ func (driver *driver) handle(ctx context.Context, address string, delivery *mill
 		select {}
 	case 7:
 		work = linger
+	case 9, 10, 11:
+		if delivery.Attempts == 0 {
+			settled("retry")
+			return driver.leaveUndone(ctx, action, func(commit *millrace.Commit) { commit.Accept(delivery) })
+		}
 	}
 	select {
 	case <-time.After(work):
@@ -349,6 +359,20 @@ func (driver *driver) handle(ctx context.Context, address string, delivery *mill
 		settled("release")
 		return ctx.Err()
 	}
+}
+
+// leaveUndone ends a handler without an error, although its work is not done.
+func (driver *driver) leaveUndone(ctx context.Context, action uint64, take func(*millrace.Commit)) error {
+	if action == 11 {
+		runtime.Goexit()
+	}
+	commit := driver.client.Commit()
+	take(commit)
+	if action == 10 {
+		_, err := commit.Publish("queue/default/missing", millrace.Message{}).Send(ctx)
+		log.Print(err)
+	}
+	return nil
 }
 
 func message(number uint64, size int) millrace.Message {

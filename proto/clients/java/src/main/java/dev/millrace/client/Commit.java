@@ -50,8 +50,9 @@ public final class Commit {
     request.id = newId();
   }
 
-  /** Accepts a delivery of a queue with the commit. */
+  /** Accepts a delivery of a queue with the commit. From now on, its handler's return does not. */
   public Commit accept(Delivery delivery) {
+    delivery.lease.isInCommit = true;
     checkUnsent();
     if (delivery.isSettled()) {
       throw new IllegalStateException("the message is settled already");
@@ -76,8 +77,12 @@ public final class Commit {
     return this;
   }
 
-  /** Moves the group's cursor past a message that a {@link GroupHandler} has got. */
+  /**
+   * Moves the group's cursor past a message that a {@link GroupHandler} has got. From now on, the
+   * handler's return does not.
+   */
   public Commit advance(Event event) {
+    event.isInCommit = true;
     checkUnsent();
     if (event.member == null || (!events.isEmpty() && events.get(0).member != event.member)) {
       throw new IllegalArgumentException("a commit takes the messages of one GroupReader");

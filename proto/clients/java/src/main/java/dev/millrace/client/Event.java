@@ -10,6 +10,9 @@ public final class Event extends Message {
   int epoch;
   volatile boolean isCommitted;
 
+  /** Whether a commit was given the message, so that only its success moves the cursor. */
+  volatile boolean isInCommit;
+
   /** Whether the last commit has failed for a temporary reason. */
   volatile boolean mayCommitLater;
 

@@ -20,6 +20,9 @@ final class Lease {
   /** Whether a settlement was sent whose answer was lost. Only for the loop. */
   boolean isAttempted;
 
+  /** Whether a commit was given the message, so that only its success accepts it. */
+  volatile boolean isInCommit;
+
   /** Whether the last commit has failed for a temporary reason. */
   volatile boolean mayCommitLater;
 
@@ -54,7 +57,11 @@ final class Lease {
 
   /** Releases the message unless it is settled. */
   void release() {
-    if (verdict.compareAndSet(null, Verdict.RELEASE)) {
+    settleIfOpen(Verdict.RELEASE);
+  }
+
+  void settleIfOpen(Verdict said) {
+    if (verdict.compareAndSet(null, said)) {
       session.settle(this);
     }
   }

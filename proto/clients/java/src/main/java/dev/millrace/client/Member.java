@@ -324,11 +324,19 @@ final class Member implements Stream.Listener<Protocol.SubscribeReply> {
   /** Runs on a thread for handlers. */
   private void work(Partition partition, Event event) {
     handling.add(Thread.currentThread());
+    Throwable thrown = call(event);
+    connection.loop().execute(() -> settle(partition, thrown));
+  }
+
+  /** Calls the handler, and returns why it has failed; null if it has not. */
+  private Throwable call(Event event) {
+    event.isInCommit = false;
+    event.mayCommitLater = false;
     try {
       handler.handle(event);
-      connection.loop().execute(() -> settle(partition, null));
+      return Endings.ofReturn(Thread.interrupted(), event.isInCommit && !event.isCommitted);
     } catch (Throwable thrown) { // One message must not end the work on other partitions.
-      connection.loop().execute(() -> settle(partition, thrown));
+      return thrown;
     }
   }
 
@@ -344,9 +352,8 @@ final class Member implements Stream.Listener<Protocol.SubscribeReply> {
         Connection.LOG.log(Logger.Level.ERROR, line, thrown);
         succeed(partition);
       } else if (partition.begun.mayCommitLater) {
-        partition.begun.mayCommitLater = false;
-        String line = "a message of " + opening.address + " waits for its commit: " + thrown;
-        Connection.LOG.log(Logger.Level.WARNING, line);
+        String line = "a message of " + opening.address + " waits for its commit: ";
+        Connection.LOG.log(Logger.Level.WARNING, line + Endings.describe(thrown));
         pause(partition, Commit.REFUSAL_PAUSE.toNanos());
       } else {
         repeat(partition, thrown);
@@ -376,7 +383,12 @@ final class Member implements Stream.Listener<Protocol.SubscribeReply> {
     partition.failures++;
     if (partition.failures == options.attemptsMax) {
       String text =
-          "the handler has failed " + partition.failures + " times with " + place + ": " + thrown;
+          "the handler has failed "
+              + partition.failures
+              + " times with "
+              + place
+              + ": "
+              + Endings.describe(thrown);
       Map<String, String> facts =
           Map.of("partition", String.valueOf(partition.number), "offset", String.valueOf(offset));
       String reason = MillraceException.HANDLER_FAILED;

@@ -96,8 +96,6 @@ public final class Worker implements AutoCloseable {
         Delivery behind = turns.next(Keys.name(next.wire));
         next = behind == null ? take() : behind;
       }
-    } catch (InterruptedException unexpected) {
-      // Only the thread factory can have interrupted this thread. The other threads continue.
     } catch (MillraceException failure) {
       if (ended.completeExceptionally(failure)) {
         String text = "the worker of " + session.address + " has ended";
@@ -111,14 +109,21 @@ public final class Worker implements AutoCloseable {
     }
   }
 
-  private Delivery take() throws InterruptedException {
-    return options.isByKey ? turns.take() : session.mailbox.take(Mailbox.FOREVER);
+  private Delivery take() {
+    while (true) {
+      try {
+        return options.isByKey ? turns.take() : session.mailbox.take(Mailbox.FOREVER);
+      } catch (InterruptedException late) {
+        // The interrupt was meant for a handler that has ended. Only closing ends the worker.
+      }
+    }
   }
 
   private void work(Delivery delivery) {
+    Lease lease = delivery.lease;
     Task task = new Task(Thread.currentThread());
     tasks.add(task);
-    delivery.lease.onLoss(task::stop);
+    lease.onLoss(task::stop);
     Throwable failure = null;
     try {
       handler.handle(delivery);
@@ -127,31 +132,38 @@ public final class Worker implements AutoCloseable {
     }
     tasks.remove(task);
     boolean wasStopped = task.end();
-    if (delivery.isSettled() || delivery.isLost()) {
+    boolean wasInterrupted = Thread.interrupted();
+    if (lease.isLost()) {
       return;
     }
-    settle(delivery, failure, wasStopped);
+    if (wasStopped) {
+      // The result of a handler that the worker has interrupted says nothing about the message.
+      lease.release();
+    } else if (!lease.isSettled()) {
+      failure = failure == null ? Endings.ofReturn(wasInterrupted, lease.isInCommit) : failure;
+      // Another thread may settle the message meanwhile.
+      lease.settleIfOpen(verdict(delivery, failure));
+    } else if (failure != null) {
+      String text = "a handler of " + session.address + " failed after its message was settled";
+      Connection.LOG.log(Logger.Level.ERROR, text, failure);
+    }
   }
 
-  private void settle(Delivery delivery, Throwable failure, boolean wasStopped) {
+  private Verdict verdict(Delivery delivery, Throwable failure) {
     if (failure == null) {
-      delivery.accept();
+      return Verdict.ACCEPT;
     } else if (failure instanceof Reject) {
-      delivery.reject(failure.getMessage());
+      return Verdict.reject(failure.getMessage());
     } else if (failure instanceof Retry retry) {
-      delivery.lease.settle(Verdict.retry(retry.delay().orElse(null), retry.getMessage()));
-    } else if (wasStopped) {
-      // The handler was interrupted because the worker ends, so this is no failure of the message.
-      delivery.release();
+      return Verdict.retry(retry.delay().orElse(null), retry.getMessage());
     } else if (delivery.lease.mayCommitLater) {
-      String text = "a message of " + session.address + " waits for its commit: " + failure;
-      Connection.LOG.log(Logger.Level.WARNING, text);
-      delivery.release(Commit.REFUSAL_PAUSE);
-    } else {
-      String text = "a message of " + session.address + " failed: offset " + delivery.offset();
-      Connection.LOG.log(Logger.Level.ERROR, text, failure);
-      delivery.retry(failure.toString());
+      String text = "a message of " + session.address + " waits for its commit: ";
+      Connection.LOG.log(Logger.Level.WARNING, text + Endings.describe(failure));
+      return Verdict.release(Commit.REFUSAL_PAUSE);
     }
+    String text = "a message of " + session.address + " failed: offset " + delivery.offset();
+    Connection.LOG.log(Logger.Level.ERROR, text, failure);
+    return Verdict.retry(null, Endings.describe(failure));
   }
 
   /** A running handler, whose thread is interrupted when it should stop. */
@@ -171,14 +183,10 @@ public final class Worker implements AutoCloseable {
       }
     }
 
-    /**
-     * Ends the task. Returns whether it was interrupted, and clears the interrupt status for the
-     * next message.
-     */
+    /** Ends the task, and returns whether it was stopped. No interrupt follows. */
     synchronized boolean end() {
       hasEnded = true;
-      boolean wasInterrupted = Thread.interrupted();
-      return isStopped || wasInterrupted;
+      return isStopped;
     }
   }
 

@@ -34,6 +34,7 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.CountDownLatch;
+import java.util.function.Supplier;
 
 /**
  * The driver of this client for the conformance suite. It executes commands from stdin and reports
@@ -305,6 +306,10 @@ public final class Conform {
     if (action == 2 && failed.add(number)) {
       throw new IllegalStateException(AS_TOLD);
     }
+    if (action >= 9 && action <= 11 && failed.add(number)) {
+      leaveUndone(action, () -> client.commit().advance(event));
+      return;
+    }
     if (action == 7) {
       Thread.sleep(LINGER.toMillis());
     }
@@ -365,6 +370,13 @@ public final class Conform {
           return;
         }
       }
+      case 9, 10, 11 -> {
+        if (delivery.attempts() == 0) {
+          settled(address, delivery, "retry");
+          leaveUndone(action, () -> client.commit().accept(delivery));
+          return;
+        }
+      }
       default -> {
         // All other messages are accepted at once.
       }
@@ -373,6 +385,21 @@ public final class Conform {
       delivery.reply(Message.of(delivery.payload()));
     }
     settled(address, delivery, "accept");
+  }
+
+  /** Ends a handler without an exception, although its work is not done. */
+  private static void leaveUndone(long action, Supplier<Commit> taking) {
+    if (action == 11) {
+      throw new AssertionError(AS_TOLD);
+    }
+    Commit commit = taking.get();
+    if (action == 10) {
+      try {
+        commit.publish("queue/default/missing", Message.of("")).send();
+      } catch (MillraceException refusal) {
+        System.err.println(refusal.getMessage());
+      }
+    }
   }
 
   /** Waits like a handler that works for this time. Returns false if the lease ends meanwhile. */
