@@ -3,6 +3,7 @@
 use futures::future::join_all;
 use millrace_engine::JOINED_LEVEL;
 use millrace_types::ErrorCode;
+use millrace_types::limits::FEATURE_LEVEL;
 
 use super::*;
 use crate::{Acknowledge, Taken};
@@ -78,7 +79,7 @@ impl Busy {
 fn publishes_of_a_turn_are_one_entry_with_their_own_order_and_refusals() {
     for nodes in [1, 3] {
         founded(301, (nodes, |_| {}), |cluster| async move {
-            let busy = Busy::new(cluster, JOINED_LEVEL).await;
+            let busy = Busy::new(cluster, FEATURE_LEVEL).await;
             let before = busy.entries().await;
 
             let results = busy.publish(&["a", "b", "c"], Acknowledge::Synced).await;
@@ -96,7 +97,7 @@ fn publishes_of_a_turn_are_one_entry_with_their_own_order_and_refusals() {
 fn settlements_and_publishes_share_an_entry() {
     for nodes in [1, 3] {
         founded(302, (nodes, |_| {}), |cluster| async move {
-            let busy = Busy::new(cluster, JOINED_LEVEL).await;
+            let busy = Busy::new(cluster, FEATURE_LEVEL).await;
             busy.publish(&["a"], Acknowledge::Synced).await;
             let (broker, mut tags) = (busy.cluster.broker(busy.leader), Vec::new());
             for name in &busy.queues {
@@ -120,7 +121,7 @@ fn settlements_and_publishes_share_an_entry() {
 #[test]
 fn publishers_that_wait_for_memory_only_are_all_answered_before_the_sync() {
     founded(303, (3, |_| {}), |cluster| async move {
-        let mut busy = Busy::new(cluster, JOINED_LEVEL).await;
+        let mut busy = Busy::new(cluster, FEATURE_LEVEL).await;
         // A promise counts the messages ahead of it in all queues against the limit of its own.
         busy.queues.truncate(2);
 
