@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::lock::Mutex;
 use futures::stream::BoxStream;
-use millrace_node::Host;
+use millrace_host::Host;
 use millrace_storage::{FrameChunk, ShardOutline};
 use millrace_types::ShardId;
 

@@ -1,12 +1,10 @@
 //! What this crate asks of a [`Host`]: threads for hashing, time and chance.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures::channel::oneshot;
-use futures::future::{Either, select};
-use millrace_node::Host;
+use millrace_host::Host;
 use millrace_types::Wall;
 
 use crate::BackupError;
@@ -28,18 +26,6 @@ where
     async {
         let lost = |_| BackupError::Internal("the process is stopping".into());
         receiver.await.map_err(lost)?
-    }
-}
-
-/// The result of `work`; `None` if it takes longer than `limit`.
-pub(crate) async fn within<T>(
-    host: &Arc<dyn Host>,
-    limit: Duration,
-    work: impl Future<Output = T>,
-) -> Option<T> {
-    match select(pin!(work), host.sleep(limit)).await {
-        Either::Left((result, _)) => Some(result),
-        Either::Right(_) => None,
     }
 }
 

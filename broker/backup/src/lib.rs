@@ -47,7 +47,7 @@ pub use listing::{Listed, choose, clusters, is_unused, list};
 pub use manifest::{BACKUP_FORMAT, BackupManifest, ShardManifest};
 #[cfg(any(test, feature = "test-util"))]
 pub use memory_bucket::{BucketFate, BucketOperation, BucketTraffic, MemoryBucket};
-pub use millrace_node::{Host, SystemHost};
+pub use millrace_host::{Host, SystemHost};
 pub use name::BackupName;
 pub use object::ObjectFacts;
 pub use probe::probe;
@@ -58,5 +58,6 @@ pub use restore::{
     Expiring, RestoreError, RestoreForecast, RestoreOptions, RestoreProgress, catalogue_of,
     forecast, restore_into,
 };
-pub use take::{BACKUP_TIMEOUT_MAX, TakeOptions, Taken, take};
+pub use source::{ShardSource, Source};
+pub use take::{BACKUP_TIMEOUT_MAX, TakeOptions, Taken, Taking};
 pub use verify::{Verified, Verifier, verify};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::{FutureExt as _, StreamExt as _, stream};
-use millrace_node::Host;
+use millrace_host::Host;
 use millrace_types::FEATURE_LEVEL;
 
 use crate::layout::{Part, PartSizes};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_node::Host;
+use millrace_host::Host;
 
 use crate::hosted::{random, wall};
 use crate::marker::CLOCK_SKEW_MS_MAX;

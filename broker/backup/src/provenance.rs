@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_node::Broker;
-use millrace_types::{Founding, ShardId, Wall};
+use millrace_types::{ShardId, Wall};
 use serde::{Deserialize, Serialize};
 
 use crate::listing::Survey;
@@ -34,23 +33,6 @@ pub struct Provenance {
 }
 
 impl Provenance {
-    /// What the cluster knows about itself.
-    pub(crate) fn of(broker: &Broker, url: &str) -> Self {
-        let founding = broker.cluster().ok().and_then(|it| it.founding);
-        let founders = founding.iter().flat_map(Founding::founders);
-        let series = broker.backup_status().unwrap_or_default().series;
-        let successes = series.into_iter().filter_map(|it| it.last_success);
-        Self {
-            founding: Founding::cluster_id_of(founders.map(|it| it.node)),
-            restored_from: broker.restored_from().map(|it| it.backup),
-            series_here: successes
-                .filter(|it| it.url == url)
-                .map(|it| it.series)
-                .collect(),
-            ..Self::default()
-        }
-    }
-
     /// Adds the order's series, and what earlier backups of this founding have recorded. `known`
     /// are the backups that the catalogue remembers.
     pub(crate) fn complete(&mut self, options: &TakeOptions, survey: &Survey, known: &[String]) {

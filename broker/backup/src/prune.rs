@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
-use millrace_node::Host;
+use millrace_host::Host;
 use millrace_types::mutant;
 
 use crate::hosted::{off_thread, wall};

@@ -15,7 +15,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::future::join;
-use millrace_node::{Host, sole_member};
+use millrace_host::Host;
+use millrace_replica::Members;
 use millrace_storage::{
     BuildError, Covered, DataDir, FrameChunk, RestoreRecord, ShardBuilder, ShardOutline,
 };
@@ -196,7 +197,7 @@ fn begin(
 ) -> Result<(ShardBuilder, Covered, Bytes), RestoreError> {
     let shard = outline.shard;
     let state = renewal.renew(state, &mut outline)?;
-    let members = sole_member(renewal.replica(shard), dir.node());
+    let members = Members::sole_encoded(renewal.replica(shard), dir.node());
     let covered = Covered {
         index: outline.index,
         term: outline.term,

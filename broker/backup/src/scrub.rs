@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _, stream};
 
-use crate::hosted::{millis, wall, within};
+use crate::hosted::{millis, wall};
 use crate::layout::PackId;
 use crate::listing::SMALL_REQUESTS_IN_FLIGHT;
 use crate::pack_list::PackEntry;
@@ -65,7 +65,8 @@ impl Scrub {
         let due = share(list.bytes(), passed, millis(options.pack_age_max / ROUNDS));
         let due = due.max(PACKS_MIN * options.pack_bytes);
         let reading = scrub.read_back(base, packs, due, options);
-        within(&base.host, options.timeout / TIMEOUT_PARTS, reading)
+        base.host
+            .within(options.timeout / TIMEOUT_PARTS, reading)
             .await
             .transpose()?;
         if scrub.has_damage {

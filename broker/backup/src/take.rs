@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_node::{Broker, Host};
+use millrace_host::Host;
 use millrace_types::{ShardId, Wall};
 
-use crate::hosted::{millis, off_thread, random, wall, within};
+use crate::hosted::{millis, off_thread, random, wall};
 use crate::layout::{PackId, PackSizes, Part};
 use crate::listing::{Survey, read_manifest};
 use crate::marker::Marker;
@@ -22,13 +22,11 @@ use crate::scrub::Scrub;
 use crate::source::Source;
 use crate::upload::Upload;
 use crate::{BACKUP_FORMAT, Backup, BackupError, BackupManifest, BackupName, Bucket};
-use crate::{Progress, Provenance, Stage};
+use crate::{Progress, Stage};
 
 /// Upper bound of a timeout. A killed upload keeps its packs in the bucket for so long.
 pub const BACKUP_TIMEOUT_MAX: Duration = Duration::from_hours(30 * 24);
 
-/// How long the shards may try to agree on a moment.
-const CUT_WAIT_MAX: Duration = Duration::from_mins(5);
 /// How long a failed backup tries to delete what it has written. Pruning deletes the rest.
 const CLEANUP_WAIT_MAX: Duration = Duration::from_secs(5);
 const PACK_TARGET_MAX: u64 = 64 << 20;
@@ -89,34 +87,8 @@ pub struct Taken {
     pub missing: Option<String>,
 }
 
-/// Makes a backup of the broker's cluster. It builds on the latest backup in the bucket that the
-/// cluster knows as its own. [`Progress::cancel`] ends it. If the future is dropped instead,
-/// pruning removes what is left, an hour after the timeout.
-///
-/// # Errors
-/// If the bucket or the cluster fails, or the time is up. No earlier backup has changed. The new
-/// one does not exist, unless the answer to its last request was lost; then it is complete.
-pub async fn take(
-    broker: &Broker,
-    bucket: &Arc<dyn Bucket>,
-    options: TakeOptions,
-    progress: &Progress,
-) -> Result<Taken, BackupError> {
-    let host = broker.host();
-    let cluster = broker.cluster().map_err(BackupError::Cluster)?;
-    let known = broker.known_backups();
-    let cut_wait = options.timeout.min(CUT_WAIT_MAX);
-    let cut = async {
-        let deadline = host.now() + cut_wait;
-        let cut = broker.cut(deadline).await.map_err(BackupError::Cluster)?;
-        Ok(Source::new(cut, Provenance::of(broker, bucket.url())))
-    };
-    let taking = Taking::new(&host, bucket, &cluster.id, options, progress)?;
-    Box::pin(taking.run(&known, cut)).await
-}
-
 /// A backup before it has a name.
-pub(crate) struct Taking<'a> {
+pub struct Taking<'a> {
     host: &'a Arc<dyn Host>,
     bucket: &'a Arc<dyn Bucket>,
     cluster: ClusterDirectory,
@@ -125,7 +97,11 @@ pub(crate) struct Taking<'a> {
 }
 
 impl<'a> Taking<'a> {
-    pub(crate) fn new(
+    /// Brings the options within their bounds.
+    ///
+    /// # Errors
+    /// If the id of the cluster cannot name a directory.
+    pub fn new(
         host: &'a Arc<dyn Host>,
         bucket: &'a Arc<dyn Bucket>,
         cluster: &str,
@@ -145,8 +121,12 @@ impl<'a> Taking<'a> {
         })
     }
 
-    /// `known` are the names of the backups that may be the base.
-    pub(crate) async fn run(
+    /// Makes the backup. `known` are the names of the backups that may be the base. `cut` is
+    /// awaited only after the bucket has answered.
+    ///
+    /// # Errors
+    /// If the bucket or the source fails, or the time is up.
+    pub async fn run(
         self,
         known: &[String],
         cut: impl Future<Output = Result<Source, BackupError>>,
@@ -167,7 +147,7 @@ impl<'a> Taking<'a> {
             let markers = self.cluster.list_markers(&**self.bucket).await?;
             Ok((survey, base, scrub, markers, cut.await?))
         }));
-        let prepared = within(self.host, timeout, prepared).await;
+        let prepared = self.host.within(timeout, prepared).await;
         let (survey, base, scrub, markers, mut source) = prepared.ok_or_else(late)??;
         source.provenance.first_moment = source.moment;
         source.provenance.complete(&self.options, &survey, known);
@@ -188,7 +168,9 @@ impl<'a> Taking<'a> {
         let upload = self.upload(&marker);
         let shards: Vec<ShardId> = source.shards.iter().map(|it| it.outline().shard).collect();
         let written = Box::pin(write(&upload, &marker, base, &scrub, source));
-        let written = within(self.host, left(), self.progress.unless_cancelled(written));
+        let written = self
+            .host
+            .within(left(), self.progress.unless_cancelled(written));
         let manifest = match written.await.unwrap_or_else(|| Err(late())) {
             Ok(manifest) => manifest,
             Err(error) => {
@@ -401,5 +383,5 @@ async fn clean_up(upload: &Upload<'_>, marker: &Marker, shards: &[ShardId]) {
     keys.extend(upload.pack_keys());
     let deleted = delete_all(upload.bucket, keys);
     // The error that matters is the first one.
-    drop(within(upload.host, CLEANUP_WAIT_MAX, deleted).await);
+    drop(upload.host.within(CLEANUP_WAIT_MAX, deleted).await);
 }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::future::{Either, select, try_join};
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt as _, StreamExt as _};
-use millrace_node::Host;
+use millrace_host::Host;
 use millrace_storage::{FrameChunk, LogRange};
 use millrace_types::LogId;
 

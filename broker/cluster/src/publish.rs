@@ -38,7 +38,7 @@ layer! {
     PublishLayer(PublishParts) on CatalogueLayer {
         pub(crate) exchange_counts: routed_counts::ExchangeCounts,
         gathering: repeating::Gathering,
-        live_batches: std::sync::Mutex<live::batches::PassedBatches>,
+        live_batches: parking_lot::Mutex<live::batches::PassedBatches>,
         mailboxes: replies::Mailboxes,
     }
 }

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -22,6 +22,7 @@ use millrace_replica::{Lane, ShardMessage};
 use millrace_storage::records::push_record;
 use millrace_storage::{CountedDisk, DataDir, RealDisk};
 use millrace_types::{Address, Founder, Founding, FoundingDraft, NodeId};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -52,12 +53,12 @@ struct End(NodeId, Wires);
 
 impl Wires {
     fn broker(&self, node: NodeId) -> Option<Broker> {
-        let brokers = self.brokers.lock().unwrap_or_else(PoisonError::into_inner);
+        let brokers = self.brokers.lock();
         brokers.get(&node).cloned()
     }
 
     fn link(&self, from: NodeId, to: NodeId, lane: Lane) -> Link {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         let begin = || {
             let (link, mut bundles) = mpsc::unbounded_channel();
             let wires = self.clone();
@@ -142,7 +143,7 @@ async fn run(mib: u64, pace: Option<u64>, dir: &Path) -> Outcome<()> {
         let network = Arc::new(End(ids[node], wires.clone()));
         let host = Arc::new(SystemHost::current());
         let broker = Broker::start_on(disk, host, network, options)?;
-        let mut brokers = wires.brokers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut brokers = wires.brokers.lock();
         brokers.insert(ids[node], broker.clone());
         Ok(broker)
     };

@@ -15,7 +15,6 @@ mod vacant;
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
-use std::time::Duration;
 
 use millrace_engine::Needs;
 use millrace_types::{BACKUP_LEVEL, ErrorCode, NodeId, Refusal};
@@ -44,16 +43,6 @@ impl Node {
             Refusal::new(ErrorCode::Internal, text)
         })?;
         Ok(random.max(1))
-    }
-
-    /// The result of some work; `None` if it takes longer than `time`.
-    async fn within<T>(&self, time: Duration, work: impl Future<Output = T>) -> Option<T> {
-        let late = self.host.sleep(time);
-        tokio::select! {
-            biased;
-            result = work => Some(result),
-            () = late => None,
-        }
     }
 }
 

@@ -41,11 +41,12 @@ mod usage;
 pub(crate) mod work;
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 
 use millrace_storage::{CountedDisk, Disk, RealDisk, ScrubberHandle};
 use millrace_types::{Address, ErrorCode, Refusal};
+use parking_lot::Mutex;
 use tokio::sync::{OnceCell, watch};
 
 use crate::catalogue::placement::registering::LateFacts;
@@ -57,6 +58,7 @@ use crate::node::options::{
 use crate::node::start;
 use crate::node::{Node, Phase};
 use crate::peers::network::{Alone, Network};
+use crate::retry::{Drain, Retry, RetryPolicy};
 use crate::worker::input::Input;
 use crate::worker::reply::Reply;
 use facts::Admission;
@@ -109,7 +111,7 @@ impl Routines {
 }
 
 fn take(routines: &Mutex<Vec<Box<dyn Join>>>) -> Vec<Box<dyn Join>> {
-    std::mem::take(&mut *routines.lock().unwrap_or_else(PoisonError::into_inner))
+    std::mem::take(&mut *routines.lock())
 }
 
 fn wait_for(routines: Vec<Box<dyn Join>>) {
@@ -189,6 +191,12 @@ impl Broker {
     #[must_use]
     pub fn host(&self) -> Arc<dyn Host> {
         Arc::clone(&self.node.host)
+    }
+
+    /// The retries of one call, on the host's clock.
+    #[must_use]
+    pub fn retry<'a>(&'a self, policy: RetryPolicy, drain: &'a dyn Drain) -> Retry<'a> {
+        Retry::new(policy, &*self.node.host, drain)
     }
 
     /// A receiver of the catalogue, which also reports each change.

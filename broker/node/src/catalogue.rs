@@ -2,7 +2,6 @@
 //! changes the data shards have to apply.
 
 pub(crate) mod configuring;
-pub(crate) mod convert;
 pub(crate) mod leases;
 pub(crate) mod logs;
 pub(crate) mod placement;

@@ -35,13 +35,14 @@ pub(crate) mod session;
 mod subscribing;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::join_all;
 use millrace_engine::Needs;
 use millrace_engine::client_sessions::{ClientHost, Farewell};
 use millrace_types::{Address, LIVE_LEVEL, ShardId};
+use parking_lot::Mutex;
 
 use crate::node::Node;
 use crate::pumps::Pumps;
@@ -95,7 +96,7 @@ impl Node {
     /// The link to a home shard, which is made at its first use.
     fn home_link(self: &Arc<Self>, shard: ShardId) -> Arc<HomeLink> {
         let host = *self.sessions.host.get_or_init(|| self.client_host());
-        let mut links = lock(&self.sessions.links);
+        let mut links = self.sessions.links.lock();
         if let Some(link) = links.get(&shard) {
             return Arc::clone(link);
         }
@@ -120,7 +121,7 @@ impl Node {
             link.fetched_bytes
                 .load(std::sync::atomic::Ordering::Relaxed)
         };
-        lock(&self.sessions.links).values().map(of).sum()
+        self.sessions.links.lock().values().map(of).sum()
     }
 
     /// Names this start of the node. If the clock has gone back, the name is lower than that of an
@@ -136,7 +137,7 @@ impl Node {
     /// Ends the connections that are left when the node stops, and waits a moment until all changes
     /// of connections are committed.
     pub(crate) async fn flush_sessions(&self) {
-        let links: Vec<_> = lock(&self.sessions.links).values().cloned().collect();
+        let links: Vec<_> = self.sessions.links.lock().values().cloned().collect();
         if links.is_empty() {
             return;
         }
@@ -144,13 +145,12 @@ impl Node {
         links
             .iter()
             .for_each(|link| link.close_all(&end, Farewell::Drain));
-        tokio::select! {
-            biased;
-            _ = join_all(links.iter().map(|link| link.flushed())) => {}
-            () = self.host.sleep(FLUSH_WAIT_MAX) => {
-                tracing::warn!("the last changes of client sessions are not committed; messages \
-                                may be sent again, and wills are sent");
-            }
+        let flushed = join_all(links.iter().map(|link| link.flushed()));
+        if self.host.within(FLUSH_WAIT_MAX, flushed).await.is_none() {
+            tracing::warn!(
+                "the last changes of client sessions are not committed; messages may be sent \
+                 again, and wills are sent"
+            );
         }
     }
 }
@@ -167,11 +167,6 @@ fn home_among(data_shards: u32, exchange: &Address, client_id: &str) -> ShardId 
     let append = |hash, part: &&str| crc32c::crc32c_append(hash, part.as_bytes());
     let hash = parts.iter().fold(0, append);
     ShardId::new(1 + hash % data_shards.clamp(1, HOME_SHARDS_MAX))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No code panics while it holds one of these locks.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

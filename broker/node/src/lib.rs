@@ -25,7 +25,8 @@
 //! - `catalogue`: the node's view of the catalogue, and the placement of replicas
 //! - `peers`: calls to other nodes, leaders of shards, and snapshots in transit
 //! - `node`: the state that all of these share, the start of a node, its options and counters
-//! - `host`: time, random numbers, threads, and the shards' clocks
+//! - `retry`: which refusals are temporary, and how long calls are repeated
+//! - `host`: the shards' clocks
 
 mod activity;
 mod backups;
@@ -50,6 +51,7 @@ mod mirrors;
 mod node;
 mod peers;
 mod pumps;
+mod retry;
 mod selectable;
 mod shards;
 mod shared_groups;
@@ -92,7 +94,6 @@ pub use broker::{
     Broker, Compare, Deletion, Failure, Map, MapChanges, NodeFacts, NodePlace, NodeState, Peer,
     PublishFuture, Registered, Registration, Route, ShardLeader, TopologyDelta, Wanted,
 };
-pub use catalogue::convert::encoded_binding;
 pub use catalogue::placement::standing::{Blocker, BlockerReason, MemberStanding, ShardStanding};
 pub use catalogue::restored::cluster_held;
 pub use catalogue::routing::{MessageRoutes, asked_delay_ms, header_value};
@@ -109,7 +110,6 @@ pub use commits::copies::{CommitCopies, within as within_commit};
 pub use commits::{CommitCursors, Committed, PlannedCommit, WhenFull};
 pub use consumer::handover::Handover;
 pub use consumer::{Consumer, ConsumerEvent, ConsumerEvents, SettleResults};
-pub use disk::recovery::sole_member;
 pub use groups::beats::{
     BeatReply, FoundTopic, FoundTopics, MemberBeat, OwnedPartition, OwnedPartitions, Presence,
     TopicNames,
@@ -156,5 +156,6 @@ pub use peers::calls::usage::{ClientUsage, NodeUsage};
 pub use peers::network::{Alone, Network, Unreachable};
 pub use pumps::delayed::delayed_record;
 pub use pumps::has_header;
+pub use retry::{Drain, Obstacle, RETRY_PAUSE, Retry, RetryPolicy};
 pub use selectable::{Selectable, selects};
 pub use worker::bereft::{RecoveredShard, Recovery};

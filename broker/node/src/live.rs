@@ -24,10 +24,11 @@ pub(crate) mod watcher;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicIsize, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::Poll;
 
 use millrace_types::{Address, LiveSource};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -105,7 +106,7 @@ impl LiveState {
     }
 
     fn budget(&self, namespace: &str) -> Arc<BacklogBudget> {
-        let mut budgets = lock(&self.budgets);
+        let mut budgets = self.budgets.lock();
         if let Some(budget) = budgets.get(namespace) {
             return Arc::clone(budget);
         }
@@ -115,16 +116,12 @@ impl LiveState {
     }
 
     fn hubs(&self) -> Vec<Arc<ExchangeHub>> {
-        lock(&self.hubs)
+        self.hubs
+            .lock()
             .values()
             .filter_map(Weak::upgrade)
             .collect()
     }
-}
-
-/// No code of this module panics while it holds a lock.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Lets the other tasks of this thread run once.

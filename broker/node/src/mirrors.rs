@@ -134,11 +134,8 @@ impl Node {
         late: &str,
         work: impl Future<Output = Result<T, Refusal>>,
     ) -> Result<T, Refusal> {
-        tokio::select! {
-            biased;
-            done = work => done,
-            () = self.host.sleep(limit) => Err(not_yet(format!("{late} within {limit:?}"))),
-        }
+        let done = self.host.within(limit, work).await;
+        done.unwrap_or_else(|| Err(not_yet(format!("{late} within {limit:?}"))))
     }
 }
 

@@ -17,11 +17,12 @@ mod transactions;
 mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_engine::transaction::Ticket;
-use millrace_types::{Applied, ErrorCode, LogId, Refusal, ShardId};
+use millrace_types::{LogId, Refusal, ShardId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -31,9 +32,9 @@ use crate::catalogue::logs::BoundShard;
 use crate::node::Node;
 use crate::node::concurrency::PUMPS;
 use crate::node::options::NodeOptions;
+use crate::retry::RetryPolicy;
 
 pub use message::has_header;
-pub(crate) use message::timestamp;
 pub(super) use transfer::SKIPPED_MIN;
 
 /// Number of tables among which the shards are divided, so that workers rarely want the same lock.
@@ -123,17 +124,7 @@ impl PumpEnd {
     /// Decides what an unexpected refusal means for a pump. If the outcome of a command is unknown,
     /// the pump proposes it again and finds out.
     fn refused(refusal: &Refusal) -> Self {
-        let passes = match refusal.code {
-            ErrorCode::NotLeader
-            | ErrorCode::Draining
-            | ErrorCode::Overloaded
-            | ErrorCode::DiskFull => true,
-            // Refusals because of damage have no retry time: a damaged shard does not recover by
-            // itself.
-            ErrorCode::ShardUnavailable => refusal.retry_after_ms.is_some(),
-            _ => false,
-        };
-        if passes || refusal.applied == Applied::Unknown {
+        if RetryPolicy::PUMP.covers(refusal) {
             return Self::Away(refusal.to_string());
         }
         Self::Stuck(refusal.to_string())
@@ -397,15 +388,13 @@ impl Pumps {
 
     /// The table with the pumps of a shard.
     fn lock(&self, shard: ShardId) -> MutexGuard<'_, PumpTable> {
-        // No code panics while it holds the lock, so the state is valid even if the lock is
-        // poisoned.
         let table = &self.tables[shard.get() as usize % TABLES];
-        table.lock().unwrap_or_else(PoisonError::into_inner)
+        table.lock()
     }
 
     /// No table may be locked while this lock is held.
     fn waiting(&self) -> MutexGuard<'_, WaitingPumps> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 
     /// The token that stops a running pump.

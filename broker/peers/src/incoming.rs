@@ -7,11 +7,12 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 use millrace_replica::Lane;
 use millrace_types::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{Reason, Refusal};
@@ -161,8 +162,7 @@ impl Incoming {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, IncomingLane>> {
-        // The map is valid after each statement.
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
+        self.places.lock()
     }
 }
 

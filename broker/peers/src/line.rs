@@ -1,10 +1,10 @@
 //! One lane to one peer: its queue, and the state of its connection for the status.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use millrace_replica::Lane;
 use millrace_types::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::convert::Ping;
 use crate::error::LinkError;
@@ -133,7 +133,6 @@ impl Line {
     }
 
     fn lock(&self) -> MutexGuard<'_, LineState> {
-        // The state is only shown to people, and it is valid after each statement.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

@@ -1,11 +1,12 @@
 //! The handle to all streams of a node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_replica::{Lane, ShardMessage};
 use millrace_types::NodeId;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;

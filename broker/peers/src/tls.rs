@@ -14,10 +14,11 @@ mod tests;
 mod verifier;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use millrace_types::NodeId;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -68,17 +69,14 @@ impl NodeTls {
 
     /// Uses this certificate for all new connections, and replaces connections without TLS.
     pub fn install(&self, certificate: NodeCertificate) {
-        // The value is only replaced as a whole, so a panic cannot damage it.
-        let installed = self.0.certificate.write();
-        *installed.unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(certificate));
+        *self.0.certificate.write() = Some(Arc::new(certificate));
         self.0.changes.send_modify(|changes| *changes += 1);
     }
 
     /// The certificate in use; `None` if the node has none yet.
     #[must_use]
     pub fn certificate(&self) -> Option<Arc<NodeCertificate>> {
-        let installed = self.0.certificate.read();
-        installed.unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.certificate.read().clone()
     }
 
     /// Sets whether messages and calls need an encrypted connection. Connections that are open stay
@@ -116,8 +114,6 @@ impl NodeTls {
     }
 
     fn encrypting(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
-        // The set is valid after each statement.
-        let encrypting = self.0.encrypting.lock();
-        encrypting.unwrap_or_else(PoisonError::into_inner)
+        self.0.encrypting.lock()
     }
 }

@@ -6,6 +6,7 @@
 //! headers in their order. What a message cannot hold in its fields is kept in its `origin`.
 
 mod batch;
+mod binding;
 mod codec;
 mod error;
 mod message;
@@ -19,6 +20,7 @@ mod wire;
 mod writer;
 
 pub use batch::{KafkaBatch, Limits, ProducerSequence};
+pub use binding::{encoded_binding, encoded_time};
 pub use error::BatchError;
 pub use message::timestamp;
 pub use packed::{PackableBatch, PackedMessages, UNPACKED_BYTES_MAX, unpacked_bytes_max};

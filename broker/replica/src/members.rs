@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
 use millrace_types::{NodeId, ReplicaId};
 use raft::eraftpb::ConfState;
 use serde::{Deserialize, Serialize};
@@ -133,6 +134,13 @@ impl Members {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         postcard::to_allocvec(self).expect("members are plain data")
+    }
+
+    /// The members of a shard that begins with one replica, as a checkpoint stores them; `None` if
+    /// an id is 0.
+    #[must_use]
+    pub fn sole_encoded(replica: ReplicaId, node: NodeId) -> Option<Bytes> {
+        Some(Self::founders([(replica, node)]).ok()?.encode().into())
     }
 
     /// Reads the members from a checkpoint.

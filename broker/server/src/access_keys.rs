@@ -2,10 +2,10 @@
 //! without the operator. The file has no password, only keys that are derived from them.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::{fmt, fs, io};
 
 use millrace_access::{Access, AccountKey};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
@@ -55,8 +55,7 @@ impl AccessKeyStore {
     /// # Errors
     /// If the file cannot be written. The keys are in use nevertheless.
     pub(crate) fn replace(&self, keys: Vec<AccountKey>) -> io::Result<()> {
-        // The value is only replaced as a whole, so a panic cannot damage it.
-        let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut written = self.written.lock();
         if written.as_ref() == Some(&keys) {
             return Ok(());
         }

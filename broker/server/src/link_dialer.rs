@@ -6,12 +6,13 @@ use std::error::Error;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_proto::v1::LinkCredentials;
 use millrace_types::{ErrorCode, Refusal};
+use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_rustls::rustls::{self, CertificateError, InvalidMessage};
@@ -87,7 +88,7 @@ impl LinkDialer {
 
     /// Makes these the link's files. Writes only what differs, and waits for the disk.
     pub(crate) fn store(&self, link: &str, files: &HashMap<String, Bytes>) -> io::Result<()> {
-        let _alone = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.writing.lock();
         let directory = self.root.join(link);
         for name in LinkCredentials::FILES {
             let path = directory.join(name);

@@ -1,7 +1,7 @@
 //! Carries the calls of this node's links to their sources, over one connection for each link.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use millrace_node::{Broker, LinkEndpoint, LinkFrames, LinkTransport};
 use millrace_proto::v1::link_source_client::LinkSourceClient;
 use millrace_proto::v1::{LinkFrame, TopologyObject};
 use millrace_types::{Address, ErrorCode, Refusal};
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use tokio::sync::OnceCell;
 use tonic::Status;
@@ -56,7 +57,7 @@ pub(crate) fn start(broker: &Broker, services: &Services, config: &Config) {
 
 impl GrpcLinks {
     fn channels(&self) -> MutexGuard<'_, BTreeMap<LinkEndpoint, (Instant, SharedChannel)>> {
-        self.channels.lock().unwrap_or_else(PoisonError::into_inner)
+        self.channels.lock()
     }
 
     async fn client(&self, to: &LinkEndpoint) -> Result<LinkSourceClient<SourceChannel>, Refusal> {

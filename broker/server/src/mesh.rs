@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockWriteGuard, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -19,6 +19,7 @@ use millrace_peers::{
 use millrace_proto::peer::v1::PeerFrame;
 use millrace_proto::peer::v1::peer_server::Peer;
 use millrace_types::{FEATURE_LEVEL, Founding, Incarnation, NodeId, Wall};
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tonic::{Request, Response, Status, Streaming};
 use tracing::warn;
 
@@ -108,27 +109,23 @@ impl Mesh {
 
     /// Sets the reason for which this node is not connected yet.
     pub(crate) fn hinder(&self, why: String) {
-        let hindrance = self.0.hindrance.lock();
-        *hindrance.unwrap_or_else(PoisonError::into_inner) = why;
+        *self.0.hindrance.lock() = why;
     }
 
     /// Sets the reason why shards need a person to order a restore.
     pub(crate) fn await_order(&self, why: String) {
-        let awaited = self.0.awaited.lock();
-        *awaited.unwrap_or_else(PoisonError::into_inner) = why;
+        *self.0.awaited.lock() = why;
     }
 
     /// Why shards need a person to order a restore; empty if none does.
     pub(crate) fn awaited_order(&self) -> String {
-        let awaited = self.0.awaited.lock();
-        awaited.unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.awaited.lock().clone()
     }
 
     /// Reasons for which connections to other nodes are missing; empty if there are all.
     pub(crate) fn hindrance(&self) -> String {
         let Some(peers) = self.peers() else {
-            let hindrance = self.0.hindrance.lock();
-            return hindrance.unwrap_or_else(PoisonError::into_inner).clone();
+            return self.0.hindrance.lock().clone();
         };
         let lost = peers.status().into_iter().filter_map(|peer| {
             let address = peer.address?;
@@ -239,13 +236,11 @@ impl Mesh {
     }
 
     fn peers(&self) -> Option<Peers> {
-        let peers = self.0.peers.read();
-        peers.unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.peers.read().clone()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Option<Peers>> {
-        // The value is only replaced as a whole, so a panic cannot damage it.
-        self.0.peers.write().unwrap_or_else(PoisonError::into_inner)
+        self.0.peers.write()
     }
 
     fn service(&self) -> Result<Service, Status> {

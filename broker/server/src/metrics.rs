@@ -21,7 +21,7 @@ mod transactions;
 use std::collections::HashSet;
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use millrace_access::Access;
@@ -30,6 +30,7 @@ use millrace_front::Services;
 use millrace_peers::PeerStatus;
 use millrace_proto::v1::{BackupStatus, LinkStatus};
 use millrace_types::Address;
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
@@ -153,8 +154,7 @@ impl Metrics {
                 stats,
                 catalogue: &catalogue,
             };
-            // The set is only replaced as a whole, so a panic cannot damage it.
-            let mut counted = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut counted = self.counted.lock();
             let details = Details::of(sources, text.len(), &mut counted);
             drop(counted);
             write(&mut text, Registry::with_prefix(PREFIX), details)?;

@@ -7,12 +7,13 @@ mod handshakes;
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use millrace_access::{Access, ClientCertificate};
 use millrace_front::Encryption;
 use millrace_peers::{CertificateRefused, NodeCertificate, NodeTls};
+use parking_lot::Mutex;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls;
 use tokio_rustls::rustls::crypto::aws_lc_rs;
@@ -188,8 +189,7 @@ impl Encryption for Tls {
 impl SharedCertificate {
     fn handshakes(&self) -> Option<Handshakes> {
         let certificate = self.tls.certificate()?;
-        // The value is only replaced as a whole, so a panic cannot damage it.
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         let known = seen
             .as_ref()
             .filter(|(known, _)| Arc::ptr_eq(known, &certificate));
@@ -206,8 +206,7 @@ impl CertificateFiles {
     /// If the files have changed and are valid, uses the new certificate, otherwise the previous
     /// one.
     fn handshakes(&self) -> Handshakes {
-        // The value is only replaced as a whole, so a panic cannot damage it.
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         if seen.looked.elapsed() >= LOOK_EVERY {
             seen.looked = Instant::now();
             let is_same = identities(&self.files).is_ok_and(|now| now == seen.identity);

@@ -9,11 +9,12 @@ use std::fs;
 use std::hint::black_box;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millrace_peers::{Credential, NodeTls};
 use millrace_types::{ErrorCode, Refusal};
+use parking_lot::{Mutex, MutexGuard};
 use tracing::warn;
 
 use crate::file_identity::FileIdentity;
@@ -159,8 +160,7 @@ impl TokenFile {
     }
 
     fn lock(&self) -> MutexGuard<'_, LoadedToken> {
-        // The value is only replaced as a whole, so a panic cannot damage it.
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        self.seen.lock()
     }
 
     /// Reads the file again if it has changed. If that fails, the old token stays valid, so that a

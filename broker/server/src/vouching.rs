@@ -9,13 +9,14 @@ pub(crate) mod verdict;
 pub(crate) mod volume;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use millrace_node::Broker;
 use millrace_storage::{Claim, DiskFailure, OwnIncarnation, PeerIncarnations};
 use millrace_types::{ErrorCode, Founding, Incarnation, NodeId, Refusal};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info, warn};
 
@@ -95,21 +96,16 @@ impl Memory {
 
     /// Locks the records of other nodes. The lock must not be held during disk operations.
     pub(crate) fn peers(&self) -> MutexGuard<'_, PeerIncarnations> {
-        self.0.peers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.peers.lock()
     }
 
     /// The incarnation of this process, confirmed or not.
     fn current(&self) -> Option<Incarnation> {
-        *self
-            .0
-            .current
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        *self.0.current.lock()
     }
 
     fn set_current(&self, incarnation: Incarnation) {
-        let current = self.0.current.lock();
-        *current.unwrap_or_else(PoisonError::into_inner) = Some(incarnation);
+        *self.0.current.lock() = Some(incarnation);
     }
 
     /// Writes the records of other nodes to disk.

@@ -6,7 +6,8 @@ use crate::source::{code_lines, is_test_file};
 use crate::tree::{File, Tree};
 
 /// Sources that run in simulations.
-const SIMULATED: [&str; 3] = [
+const SIMULATED: [&str; 4] = [
+    "broker/host/src/",
     "broker/node/src/",
     "broker/replica/src/",
     "broker/storage/src/",
@@ -14,8 +15,8 @@ const SIMULATED: [&str; 3] = [
 
 /// Files that may use these things, because a simulation replaces them or does not use them.
 const GIVERS: [&str; 7] = [
-    "broker/node/src/host/one_thread.rs",
-    "broker/node/src/host/system.rs",
+    "broker/host/src/one_thread.rs",
+    "broker/host/src/system.rs",
     "broker/storage/src/disk/counted.rs",
     "broker/storage/src/disk/real.rs",
     "broker/storage/src/journal/appended.rs",
@@ -164,7 +165,7 @@ mod tests {
             assert_eq!(found(node, line), 1, "{line}");
             assert_eq!(found("broker/server/src/a.rs", line), 0);
             assert_eq!(found("broker/node/src/tests/a.rs", line), 0);
-            assert_eq!(found("broker/node/src/host/system.rs", line), 0);
+            assert_eq!(found("broker/host/src/system.rs", line), 0);
             let in_module = format!("//! A.\n#[cfg(test)]\nmod tests {{\n{line}\n}}\n");
             assert_eq!(found(node, &in_module), 0);
         }

@@ -8,13 +8,17 @@ use crate::targets::Target;
 
 /// Each crate of the workspace with the crates that it may depend on. Dependencies of tests are not
 /// restricted.
-const ALLOWED: [(&str, &[&str]); 31] = [
+const ALLOWED: [(&str, &[&str]); 33] = [
     ("millrace-types", &[]),
     ("millrace-engine", &["millrace-types"]),
     ("millrace-storage", &["millrace-types"]),
     ("millrace-replica", &["millrace-types"]),
     ("millrace-proto", &[]),
-    ("millrace-records", &["millrace-proto", "millrace-types"]),
+    ("millrace-host", &["millrace-storage"]),
+    (
+        "millrace-records",
+        &["millrace-engine", "millrace-proto", "millrace-types"],
+    ),
     ("millrace-crds", &["millrace-proto", "millrace-types"]),
     ("millrace-access", &["millrace-crds", "millrace-types"]),
     ("millrace-boxed", &[]),
@@ -28,6 +32,7 @@ const ALLOWED: [(&str, &[&str]); 31] = [
         "millrace-node",
         &[
             "millrace-engine",
+            "millrace-host",
             "millrace-proto",
             "millrace-records",
             "millrace-replica",
@@ -39,6 +44,16 @@ const ALLOWED: [(&str, &[&str]); 31] = [
         "millrace-backup",
         &[
             "millrace-engine",
+            "millrace-host",
+            "millrace-replica",
+            "millrace-storage",
+            "millrace-types",
+        ],
+    ),
+    (
+        "millrace-backup-source",
+        &[
+            "millrace-backup",
             "millrace-node",
             "millrace-storage",
             "millrace-types",
@@ -67,6 +82,7 @@ const ALLOWED: [(&str, &[&str]); 31] = [
         &[
             "millrace-access",
             "millrace-backup",
+            "millrace-backup-source",
             "millrace-bucket",
             "millrace-cluster",
             "millrace-crds",
@@ -87,7 +103,6 @@ const ALLOWED: [(&str, &[&str]); 31] = [
             "millrace-client",
             "millrace-crds",
             "millrace-engine",
-            "millrace-node",
             "millrace-proto",
             "millrace-records",
             "millrace-types",
@@ -160,6 +175,7 @@ const ALLOWED: [(&str, &[&str]); 31] = [
         "millrace-sim",
         &[
             "millrace-backup",
+            "millrace-backup-source",
             "millrace-engine",
             "millrace-node",
             "millrace-proto",
@@ -240,7 +256,7 @@ pub fn forbidden_edges(packages: &[Package]) -> Vec<String> {
     broken
 }
 
-/// The server, the cluster and the fronts, as far as building the package `name` compiles them.
+/// The server, the cluster, the node and the fronts, as far as building `name` compiles them.
 #[must_use]
 pub fn serving_crates_of(packages: &[Package], name: &str) -> Vec<String> {
     let (mut open, mut seen, mut found) = (vec![name], BTreeSet::new(), Vec::new());
@@ -250,7 +266,7 @@ pub fn serving_crates_of(packages: &[Package], name: &str) -> Vec<String> {
             continue;
         };
         let is_front = package.manifest_path.contains(FRONTS);
-        if is_front || ["millrace-server", "millrace-cluster"].contains(&name) {
+        if is_front || ["millrace-server", "millrace-cluster", "millrace-node"].contains(&name) {
             found.push(name.to_owned());
         }
         let edges = package.dependencies.iter();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use millrace_engine::{Catalogue, Shard};
-use millrace_node::Host;
+use millrace_host::Host;
 use millrace_storage::ShardOutline;
 use millrace_types::{Address, ShardId, Wall};
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 use futures::FutureExt as _;
 use futures::channel::oneshot;
 use futures::future::BoxFuture;
-use millrace_node::{Host, Join};
+use millrace_host::{Host, Join};
 use millrace_storage::Routine;
 
 /// 2026-03-01T04:00:00Z.

@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use millrace_backup::{Backup, RestoreError, catalogue_of};
 use millrace_crds::spec::resource_yaml;
 use millrace_engine::catalogue::{Object, Origin, Topology};
-use millrace_node::encoded_binding;
 use millrace_proto::v1;
+use millrace_records::encoded_binding;
 use millrace_types::{Address, ShardId};
 use prost::Message as _;
 

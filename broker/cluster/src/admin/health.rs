@@ -31,16 +31,17 @@ mod verdict;
 mod words;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_engine::spec::MetricsChoice;
 use millrace_proto::v1;
 use millrace_types::{Address, LogId, ShardId, Wall};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::admin::AdminLayer;
-use crate::base::system::{lock, wall_now};
+use crate::base::system::wall_now;
 use crate::base::tasks::Kind;
 use deleted::DeletionLosses;
 pub(crate) use elsewhere::ShareSample;
@@ -154,7 +155,7 @@ impl AdminLayer {
     #[must_use]
     pub fn metrics_choices(&self) -> Arc<BTreeMap<Address, v1::QueueMetrics>> {
         let view = self.broker().catalogue().borrow().clone();
-        let mut known = lock(&self.samples().choices);
+        let mut known = self.samples().choices.lock();
         if let Ok(topology) = view.topology()
             && known.0 != view.revision()
         {

@@ -21,7 +21,7 @@ mod sight;
 mod syncs;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use millrace_access::Mode;
@@ -29,6 +29,7 @@ use millrace_engine::Needs;
 use millrace_node::{List, check_level};
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, OPERATIONS_LEVEL, Refusal};
+use parking_lot::Mutex;
 use prost::Message as _;
 
 use crate::admin::AdminLayer;

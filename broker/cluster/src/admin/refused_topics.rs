@@ -4,15 +4,14 @@
 //! All nodes are told, since a client's next request can go to any. They keep the names in memory.
 
 use std::collections::VecDeque;
-use std::sync::Mutex;
 
 use millrace_types::{Address, Refusal};
+use parking_lot::Mutex;
 use prost::Message;
 
 use crate::admin::AdminLayer;
 use crate::admin::overview::Reporters;
 use crate::base::caller::Caller;
-use crate::base::system::lock;
 use crate::forward::operation::Operation;
 
 /// Upper bound for the names. The oldest one makes room.
@@ -38,7 +37,7 @@ impl Operation for NoteCreation {
     type Reply = ();
 
     async fn run(cluster: &AdminLayer, _: &Caller, note: Self) -> Result<(), Refusal> {
-        let mut names = lock(&cluster.refused_topics().0);
+        let mut names = cluster.refused_topics().0.lock();
         names.retain(|name| *name != note.address);
         if note.is_refused {
             names.truncate(NAMES_MAX - 1);
@@ -70,6 +69,9 @@ impl AdminLayer {
     /// True if the last attempt to create the topic with settings was refused.
     #[must_use]
     pub fn was_creation_refused(&self, address: &Address) -> bool {
-        lock(&self.refused_topics().0).contains(&address.to_string())
+        self.refused_topics()
+            .0
+            .lock()
+            .contains(&address.to_string())
     }
 }

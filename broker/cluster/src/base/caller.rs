@@ -48,7 +48,7 @@ pub struct Caller {
     /// What the call does, for the audit log.
     action: Option<&'static str>,
     trace: Trace,
-    until: Option<Instant>,
+    pub(super) until: Option<Instant>,
     retry_policy: Option<RetryPolicy>,
     /// Number of the client's connection at this node, if it may own queues.
     pub(crate) owner: Option<NonZeroU64>,

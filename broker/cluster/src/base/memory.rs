@@ -16,7 +16,9 @@ mod unread;
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 pub use account::{MemoryAccount, Tenant};
 pub use reservation::Reservation;

@@ -35,7 +35,7 @@ use crate::base::rules::{all_rules, check_kept, check_labels, check_lasting};
 
 pub(crate) use bindings::binding;
 use bindings::{bindings, to_exchanges};
-pub use millrace_node::encoded_binding;
+pub use millrace_records::encoded_binding;
 
 /// Upper bound for the failed deliveries that a queue may allow.
 const DELIVERIES_MAX: u32 = 1_000;

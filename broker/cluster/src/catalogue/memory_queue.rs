@@ -17,14 +17,15 @@ pub(crate) mod tag;
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use millrace_proto::v1;
 use millrace_types::{Address, NodeId, Refusal};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::base::caller::Caller;
 use crate::base::memory::{Budget, MemoryAccount, Reservation, Share, Tenant};
-use crate::base::system::{lock, random};
+use crate::base::system::random;
 use crate::base::topology;
 use crate::catalogue::CatalogueLayer;
 use crate::catalogue::lookup::QueueDeclaration;
@@ -199,7 +200,7 @@ impl QueueTable {
     }
 
     fn indexes(&self) -> MutexGuard<'_, QueueIndexes> {
-        lock(&self.0)
+        self.0.lock()
     }
 }
 

@@ -8,18 +8,17 @@ mod watch;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::num::NonZeroU64;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use millrace_engine::spec::ConnectionId;
 use millrace_node::CatalogueView;
 use millrace_types::{Address, ErrorCode, LogId, Refusal};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::time::sleep;
 
 use crate::base::caller::Caller;
-use crate::base::system::lock;
+use crate::base::retry::RetryPolicy;
 use crate::catalogue::CatalogueLayer;
 use ended::EndedConnections;
 
@@ -30,7 +29,6 @@ const FORGOTTEN_FROM: usize = 64;
 /// Time for which a deletion is repeated, which covers an election. A node that drains would
 /// otherwise make one attempt, just when leaders change, and the names would stay locked.
 const DELETE_WITHIN: Duration = Duration::from_secs(3);
-const DELETE_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 /// Stands for a connection that may own queues. Dropping it deletes them in the background.
 #[derive(Debug)]
@@ -68,7 +66,10 @@ impl CatalogueLayer {
     pub fn queue_owner(&self) -> QueueOwner {
         let before = self.owners().opened.fetch_add(1, Ordering::Relaxed);
         let number = NonZeroU64::MIN.saturating_add(before);
-        lock(&self.owners().open).insert(number.get(), BTreeSet::new());
+        self.owners()
+            .open
+            .lock()
+            .insert(number.get(), BTreeSet::new());
         let cluster = self.clone();
         QueueOwner { cluster, number }
     }
@@ -98,7 +99,7 @@ impl CatalogueLayer {
     pub(crate) fn claim_for(&self, number: NonZeroU64, queue: &Address) -> Option<ConnectionId> {
         let connection = self.connection(number);
         let view = self.broker().catalogue().borrow().clone();
-        let mut open = lock(&self.owners().open);
+        let mut open = self.owners().open.lock();
         let queues = open.get_mut(&connection.number)?;
         if queues.len() >= FORGOTTEN_FROM && queues.len().is_power_of_two() {
             queues.retain(|queue| owner_of(&view, queue) == Some(connection));
@@ -109,7 +110,7 @@ impl CatalogueLayer {
 
     /// True until the connection with this number has ended.
     pub(crate) fn is_open(&self, number: NonZeroU64) -> bool {
-        lock(&self.owners().open).contains_key(&number.get())
+        self.owners().open.lock().contains_key(&number.get())
     }
 
     /// Deletes a queue of the catalogue if it belongs to the connection with this number.
@@ -155,7 +156,7 @@ impl QueueOwner {
 
     /// Ends the connection, and returns its queues at the first call.
     fn end(&self) -> Vec<Address> {
-        let queues = lock(&self.cluster.owners().open).remove(&self.number.get());
+        let queues = self.cluster.owners().open.lock().remove(&self.number.get());
         self.cluster.memory_queues().forget(self.number.get());
         let view = self.cluster.broker().catalogue().borrow().clone();
         let connection = Some(self.cluster.connection(self.number));
@@ -176,13 +177,12 @@ impl Drop for QueueOwner {
 }
 
 async fn delete(cluster: &CatalogueLayer, queues: &[(Address, LogId)]) {
-    let until = Instant::now() + DELETE_WITHIN;
-    while let Err(refusal) = cluster.broker().delete_seen(queues).await {
-        if !refusal.code.is_retryable() || Instant::now() >= until {
-            tracing::debug!(%refusal, "the queues of an ended connection are not deleted yet");
-            return;
-        }
-        sleep(DELETE_AGAIN_AFTER).await;
+    let policy = RetryPolicy::DECISION.within(DELETE_WITHIN);
+    let retry = cluster
+        .retries(policy.while_draining(DELETE_WITHIN))
+        .started();
+    if let Err(refusal) = retry.run(|| cluster.broker().delete_seen(queues)).await {
+        tracing::debug!(%refusal, "the queues of an ended connection are not deleted yet");
     }
 }
 

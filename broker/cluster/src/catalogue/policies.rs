@@ -9,7 +9,7 @@ mod rollout;
 mod set;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use millrace_engine::catalogue::{Declared, Origin, Topology};
 use millrace_engine::spec::AlertRules;
@@ -17,9 +17,9 @@ use millrace_proto::v1;
 use millrace_proto::v1::queue_policy::Target;
 use millrace_proto::v1::topology_object::Spec;
 use millrace_types::{Address, Refusal};
+use parking_lot::Mutex;
 
 use crate::base::rules;
-use crate::base::system::lock;
 use crate::catalogue::CatalogueLayer;
 use set::PolicySet;
 
@@ -95,7 +95,9 @@ impl CatalogueLayer {
         let Some(stored) = topology.policies().get(namespace) else {
             return Ok(Arc::default());
         };
-        let known = lock(self.compiled_policies())
+        let known = self
+            .compiled_policies()
+            .lock()
             .get(namespace)
             .cloned()
             .unwrap_or_default();
@@ -103,7 +105,7 @@ impl CatalogueLayer {
             return Ok(known);
         }
         let set = Arc::new(PolicySet::new(stored, &known)?);
-        let mut compiled = lock(self.compiled_policies());
+        let mut compiled = self.compiled_policies().lock();
         compiled.retain(|namespace, _| topology.policies().contains_key(namespace));
         compiled.insert(namespace.to_owned(), Arc::clone(&set));
         Ok(set)

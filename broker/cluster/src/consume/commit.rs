@@ -17,7 +17,6 @@ use millrace_types::{Applied, Refusal};
 
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
-use crate::base::retry::Retry;
 use crate::base::system::random;
 use crate::catalogue::memory_queue::tag::MemoryTag;
 use crate::consume::ConsumeLayer;
@@ -144,7 +143,7 @@ impl ConsumeLayer {
             cursors,
             copies: CommitCopies::default(),
             when_full: commit.when_full,
-            patience: Retry::of(caller, self.tasks().stop()).left(),
+            patience: self.retries_of(caller).left(),
             arrival_wait: caller
                 .left()
                 .map_or(ARRIVAL_WAIT, |it| ARRIVAL_WAIT.min(it / 2)),

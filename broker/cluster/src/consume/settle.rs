@@ -6,7 +6,6 @@ use millrace_node::{SettleTag, TagGroup};
 use millrace_types::{Address, Applied, ErrorCode, Refusal};
 
 use crate::base::caller::Caller;
-use crate::base::retry::Retry;
 use crate::consume::ConsumeLayer;
 use crate::consume::receive::check_settle;
 
@@ -78,7 +77,7 @@ impl ConsumeLayer {
         if caller.retry_policy().is_none() {
             return self.broker().settle(address, tags).await;
         }
-        let mut retry = Retry::of(caller, self.tasks().stop());
+        let mut retry = self.retries_of(caller);
         let mut results = self.broker().settle(address, tags.clone()).await;
         loop {
             let refused = results.iter().enumerate();

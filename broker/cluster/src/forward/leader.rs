@@ -103,7 +103,7 @@ impl<'a> Attempts<'a> {
             cluster,
             caller,
             shard,
-            retry: Retry::of(caller, cluster.tasks().stop()),
+            retry: cluster.retries_of(caller),
             route: Route::Nobody,
         }
     }

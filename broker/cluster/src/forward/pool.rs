@@ -4,13 +4,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use millrace_node::{NodeFacts, Peer};
 use millrace_peers::{Connector, Credential, NodeTls};
 use millrace_types::{ErrorCode, NodeId, PEER_CALLS_LEVEL, Refusal};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tonic::Request;
@@ -19,7 +20,6 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::base::caller::headers::{self, Door, Token};
 use crate::base::caller::{Caller, Recipient};
-use crate::base::system::lock;
 use crate::forward::shared_stream::SharedSlot;
 
 /// Number of connections to one node. Calls are spread over them, so that a lost packet or a full
@@ -82,7 +82,7 @@ pub(crate) struct Line {
 impl Line {
     /// Lets another call take the place of this one.
     pub(crate) fn end_call(&self) {
-        *lock(&self.permit) = None;
+        *self.permit.lock() = None;
     }
 
     /// Builds a request on behalf of a caller.
@@ -148,7 +148,7 @@ impl Pool {
             Some(facts) => (&*facts.peer_address, Door::Peers(self.token())),
             None => (&*peer.client, Door::Clients),
         };
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         let known = entries.get(&peer.node);
         if known.is_none_or(|entry| entry.address != address || entry.is_outdated()) {
             let recipient = Recipient::new(&self.cluster_id, peer.node);
@@ -194,7 +194,7 @@ impl Pool {
 
     /// The cluster's token as the value of a header; `None` if the cluster has none.
     pub(crate) fn token(&self) -> Option<Token> {
-        let mut known = lock(&self.token);
+        let mut known = self.token.lock();
         if let Some((read, token)) = &*known
             && read.elapsed() < TOKEN_KEPT
         {
@@ -294,7 +294,7 @@ mod tests {
         };
         let address = |facts: Option<&NodeFacts>| {
             let door = pool.line(&peer, facts).unwrap().door;
-            let entries = pool.entries.lock().unwrap();
+            let entries = pool.entries.lock();
             (entries[&peer.node].address.clone(), door)
         };
         for old in [None, Some(&facts(PEER_CALLS_LEVEL - 1))] {

@@ -16,12 +16,13 @@ mod when_woken;
 use std::collections::HashMap;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use futures::stream::SelectAll;
 use futures::{Stream, StreamExt as _};
 use millrace_types::BATCH_BYTES_MAX;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -32,7 +33,6 @@ pub use parcel::Parcel;
 use parcel::{ParcelPiece, SubstreamOpen};
 use substream::{Side, Substream, SubstreamWriter};
 
-use crate::base::system::lock;
 pub use substream::{SubstreamMessage, SubstreamReader, SubstreamSource};
 
 /// The gRPC method of the shared stream, which has parcels in both directions.
@@ -84,7 +84,7 @@ impl SharedStream {
         open: SubstreamOpen,
         source: SubstreamSource,
     ) -> Result<SubstreamReader, (SubstreamOpen, SubstreamSource)> {
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         if table.is_closed {
             return Err((open, source));
         }
@@ -103,17 +103,17 @@ impl SharedStream {
         for mut piece in parcel.pieces {
             if let Some(open) = piece.open.take() {
                 let substream = Substream::new(piece.substream, Side::Callee);
-                let has_room = lock(&self.table).open.len() < SUBSTREAMS_MAX;
+                let has_room = self.table.lock().open.len() < SUBSTREAMS_MAX;
                 let accepted = match has_room {
                     true => accept(*open, substream.reader()),
                     false => Err(too_many()),
                 };
                 let refused = |status| futures::stream::iter([Err(status)]).boxed();
                 let source = accepted.unwrap_or_else(refused);
-                lock(&self.table).add(&substream, None, source);
+                self.table.lock().add(&substream, None, source);
             }
             // The pieces of a substream that has ended at this end are dropped.
-            let substream = lock(&self.table).open.get(&piece.substream).cloned();
+            let substream = self.table.lock().open.get(&piece.substream).cloned();
             if let Some(substream) = substream {
                 substream.receive(piece);
             }
@@ -121,14 +121,14 @@ impl SharedStream {
     }
 
     fn end_when_idle(&self) {
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         table.ends_when_idle = true;
         table.wake();
     }
 
     /// Ends the shared stream, and fails its substreams.
     fn fail(&self, status: &Status) {
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         table.is_closed = true;
         let (open, added) = (
             std::mem::take(&mut table.open),
@@ -171,7 +171,9 @@ impl Parcels {
             && let Poll::Ready(Some(written)) = self.writers.poll_next_unpin(context)
         {
             if written.is_last {
-                lock(&self.shared.table)
+                self.shared
+                    .table
+                    .lock()
                     .open
                     .remove(&written.piece.substream);
             }
@@ -189,7 +191,7 @@ impl Stream for Parcels {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Parcel>> {
         let this = self.get_mut();
-        let mut table = lock(&this.shared.table);
+        let mut table = this.shared.table.lock();
         if table.is_closed {
             drop(table);
             this.writers.clear();
@@ -202,7 +204,7 @@ impl Stream for Parcels {
         if !pieces.is_empty() {
             return Poll::Ready(Some(Parcel { pieces }));
         }
-        let mut table = lock(&this.shared.table);
+        let mut table = this.shared.table.lock();
         if !(table.ends_when_idle && table.open.is_empty()) {
             return Poll::Pending;
         }

@@ -283,6 +283,6 @@ impl PublishLayer {
     }
 
     pub(super) fn patiently(&self) -> Retry<'_> {
-        Retry::new(RetryPolicy::PATIENT, self.tasks().stop())
+        self.retries(RetryPolicy::PATIENT)
     }
 }

@@ -13,13 +13,14 @@ mod routing;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 
 use futures::future::{BoxFuture, join_all};
 use millrace_node::{Batch, Pipeline};
 use millrace_proto::v1;
 use millrace_types::{ErrorCode, NodeId, Refusal, ShardId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -27,7 +28,6 @@ use crate::auth::authorize::Lapse;
 use crate::auth::quotas::Payment;
 use crate::base::caller::Caller;
 use crate::base::retry::RetryPolicy;
-use crate::base::system::lock;
 use crate::forward::leader::{Attempts, Executor};
 use crate::forward::remote::Remote;
 use crate::publish::prepare::{Entrance, Prepared, PublishRights};
@@ -363,7 +363,7 @@ impl Publisher {
             .get(&shard)
             .is_none_or(|lane| lane.undecided <= 1);
         let links = &self.0.links;
-        let mut links = lock(links);
+        let mut links = links.lock();
         let node = remote.node();
         if let Some(link) = links.get(&node).filter(|link| link.is_open()) {
             return Some(link.clone());
@@ -377,7 +377,7 @@ impl Publisher {
     }
 
     fn shards(&self) -> MutexGuard<'_, BTreeMap<ShardId, Lane>> {
-        lock(&self.0.shards)
+        self.0.shards.lock()
     }
 }
 

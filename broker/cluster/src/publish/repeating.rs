@@ -20,17 +20,17 @@ mod to_memory;
 
 use std::fmt;
 use std::hash::{BuildHasher as _, RandomState};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use millrace_node::{CatalogueView, LiveConfirm};
 use millrace_proto::v1;
 use millrace_types::{Address, OPERATIONS_LEVEL, Refusal};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::auth::quotas::Payment;
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
-use crate::base::system::lock;
 use crate::catalogue::memory_queue::home_of;
 use crate::publish::PublishLayer;
 use crate::publish::prepare::{Entrance, Prepared, PublishRights};
@@ -166,7 +166,7 @@ impl RepeatingPublisher {
 
     /// Replaces the client's credentials. Messages that were taken before are not checked again.
     pub fn renew(&self, caller: &Caller) {
-        *lock(&self.0.rights) = Arc::new(PublishRights::new(caller.clone(), ADDRESSES_MAX));
+        *self.0.rights.lock() = Arc::new(PublishRights::new(caller.clone(), ADDRESSES_MAX));
     }
 
     /// Waits until shards have decided all messages that were sent to them before. Cancel-safe.
@@ -185,7 +185,7 @@ impl RepeatingPublisher {
         sending: Sending<'_>,
         payment: Payment,
     ) -> Result<Prepared<Destinations>, Refusal> {
-        let (cluster, rights) = (&self.0.cluster, Arc::clone(&lock(&self.0.rights)));
+        let (cluster, rights) = (&self.0.cluster, Arc::clone(&self.0.rights.lock()));
         let entrance = &mut match sending {
             Sending::Live(..) => Entrance::Live(&rights),
             Sending::Keys(_) | Sending::Rest(..) | Sending::Memory(_) => {

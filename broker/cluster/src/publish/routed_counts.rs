@@ -1,12 +1,11 @@
 //! Counts what the exchanges route on this node, for the samples of its health.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
 use millrace_node::{Counted, EventCounts};
 use millrace_types::Address;
+use parking_lot::Mutex;
 
-use crate::base::system::lock;
 use crate::publish::PublishLayer;
 
 /// What the exchanges have routed since the last sample.
@@ -25,7 +24,7 @@ pub(crate) struct RoutedCounts {
 impl PublishLayer {
     /// Counts messages that an exchange has taken, and those among them that have no route.
     pub(crate) fn count_routed(&self, exchange: &Address, routed: RoutedCounts) {
-        let mut all = lock(self.exchange_counts());
+        let mut all = self.exchange_counts().lock();
         let add = |counts: &mut EventCounts| {
             counts[Counted::Published] += routed.messages;
             counts[Counted::Unroutable] += routed.unroutable;

@@ -2,18 +2,18 @@
 //! socket, and the signals that end the connection.
 
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use millrace_cluster::{Caller, Cluster, Kind, QueueOwner, RepeatingPublisher, RetryPolicy};
 use millrace_front::{Link, ListenerSettings, Reservation};
 use millrace_types::{Address, ErrorCode, Refusal};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::Locks;
 use crate::fault::{Code, Fault};
-use crate::lock::lock;
 use crate::names;
 use crate::outbox::Outbox;
 use crate::pacer::Pacer;
@@ -137,7 +137,7 @@ impl Client {
     }
 
     pub(crate) fn block(self: &Arc<Self>, reason: &str) -> Block {
-        let mut blocks = lock(&self.alarms.blocks);
+        let mut blocks = self.alarms.blocks.lock();
         if *blocks == 0 && self.terms.takes_blocked {
             self.outbox.reply(0, Reply::Blocked(reason));
         }
@@ -205,7 +205,7 @@ impl Client {
 
 impl Drop for Block {
     fn drop(&mut self) {
-        let mut blocks = lock(&self.0.alarms.blocks);
+        let mut blocks = self.0.alarms.blocks.lock();
         *blocks -= 1;
         if *blocks == 0 && self.0.terms.takes_blocked {
             self.0.outbox.reply(0, Reply::Unblocked);

@@ -3,12 +3,11 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
+use parking_lot::Mutex;
 use tokio::task::coop;
-
-use crate::lock::lock;
 
 /// An inbox that waits keeps its buffer only if it has room for no more than this many bytes.
 const KEPT_BYTES_MAX: usize = 256;
@@ -41,7 +40,7 @@ pub(crate) fn inbox<T>() -> (InboxSender<T>, Inbox<T>) {
 impl<T> InboxSender<T> {
     /// Returns false, and drops the item, if the inbox is gone.
     pub(crate) fn send(&self, item: T) -> bool {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if state.is_dropped {
             return false;
         }
@@ -53,7 +52,7 @@ impl<T> InboxSender<T> {
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        lock(&self.0).is_dropped
+        self.0.lock().is_dropped
     }
 }
 
@@ -74,13 +73,13 @@ impl<T> Inbox<T> {
     }
 
     pub(crate) fn try_recv(&mut self) -> Option<T> {
-        lock(&self.0).items.pop_front()
+        self.0.lock().items.pop_front()
     }
 
     /// Calls `take` once there are items, or none can come.
     fn poll<R>(&self, context: &mut Context<'_>, take: impl Fn(&mut VecDeque<T>) -> R) -> Poll<R> {
         let turn = ready!(coop::poll_proceed(context));
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if !state.items.is_empty() || state.senders == 0 {
             turn.made_progress();
             return Poll::Ready(take(&mut state.items));
@@ -95,14 +94,14 @@ impl<T> Inbox<T> {
 
 impl<T> Clone for InboxSender<T> {
     fn clone(&self) -> Self {
-        lock(&self.0).senders += 1;
+        self.0.lock().senders += 1;
         Self(Arc::clone(&self.0))
     }
 }
 
 impl<T> Drop for InboxSender<T> {
     fn drop(&mut self) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.senders -= 1;
         let is_last = state.senders == 0;
         let receiver = state.receiver.take_if(|_| is_last);
@@ -113,7 +112,7 @@ impl<T> Drop for InboxSender<T> {
 
 impl<T> Drop for Inbox<T> {
     fn drop(&mut self) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.is_dropped = true;
         let items = std::mem::take(&mut state.items);
         drop((state, items));
@@ -135,7 +134,7 @@ mod tests {
         assert_eq!(inbox.recv_many(2).now_or_never(), Some(vec![0, 1]));
         assert_eq!(inbox.recv_many(1000).now_or_never().unwrap().len(), 98);
         assert_eq!(inbox.recv().now_or_never(), None);
-        assert_eq!(lock(&inbox.0).items.capacity(), 0);
+        assert_eq!(inbox.0.lock().items.capacity(), 0);
         drop(other);
         assert_eq!(inbox.recv().now_or_never(), Some(None));
     }

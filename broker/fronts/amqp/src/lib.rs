@@ -14,7 +14,6 @@ mod fault;
 #[doc(hidden)]
 pub mod fuzz;
 mod inbox;
-mod lock;
 mod message;
 mod names;
 mod outbox;

@@ -5,16 +5,16 @@
 
 use std::io;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use millrace_front::{Portion, Unread};
+use parking_lot::Mutex;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-use crate::lock::lock;
 use crate::wire::Reply;
 
 /// Consumers wait above this many unwritten bytes of deliveries, so that replies follow soon.
@@ -68,7 +68,7 @@ impl Outbox {
     /// Adds frames that stay together. Returns false, without a call of `frames`, if the connection
     /// has ended.
     pub(crate) fn put(&self, traffic: Traffic, frames: impl FnOnce(&mut BytesMut)) -> bool {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.is_sealed {
             return false;
         }
@@ -90,7 +90,7 @@ impl Outbox {
     /// Sends a heartbeat now, if the client takes any. A host that has forgotten the connection
     /// answers with a reset.
     pub(crate) fn probe(&self) {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let is_useful = state.silence_max.is_some() && state.bytes == [0, 0];
         let heartbeat = state.heartbeat;
         drop(state);
@@ -100,14 +100,14 @@ impl Outbox {
     }
 
     pub(crate) fn beat_after(&self, silence: Duration, heartbeat: &'static [u8]) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         (state.silence_max, state.heartbeat) = (Some(silence), heartbeat);
         self.filled.notify_one();
     }
 
     /// Takes no further frames after `last`. The writer ends when it has written all.
     pub(crate) fn seal(&self, last: impl FnOnce(&mut BytesMut)) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if !state.is_sealed {
             let before = state.frames.len();
             last(&mut state.frames);
@@ -121,7 +121,7 @@ impl Outbox {
     /// Reserves memory in `place` for deliveries of up to `bytes`, and returns its size; 0 if the
     /// client has to read first.
     pub(crate) fn reserve(&self, bytes: u64, place: &Mutex<Option<Portion>>) -> u64 {
-        let mut place = lock(place);
+        let mut place = place.lock();
         *place = None;
         if bytes == 0 || !self.has_room(Traffic::Deliveries) {
             return 0;
@@ -149,7 +149,7 @@ impl Outbox {
     }
 
     fn has_room(&self, traffic: Traffic) -> bool {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let bytes = state.bytes[traffic as usize];
         match traffic {
             Traffic::Replies if bytes < REPLY_BYTES_MIN => true,
@@ -166,7 +166,7 @@ impl Outbox {
         let mut silent_since = Instant::now();
         loop {
             let taken = {
-                let state = &mut *lock(&self.state);
+                let state = &mut *self.state.lock();
                 Unwritten {
                     frames: std::mem::take(&mut state.frames),
                     memory: std::mem::take(&mut state.memory),
@@ -176,7 +176,7 @@ impl Outbox {
             if !taken.frames.is_empty() {
                 socket.write_all(&taken.frames).await?;
                 socket.flush().await?;
-                let [replies, deliveries] = &mut lock(&self.state).bytes;
+                let [replies, deliveries] = &mut self.state.lock().bytes;
                 *replies -= taken.bytes[0];
                 *deliveries -= taken.bytes[1];
             } else if taken.is_sealed {

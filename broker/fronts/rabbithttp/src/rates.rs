@@ -2,10 +2,10 @@
 //! readings that requests have caused, and takes none by itself.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use millrace_types::Address;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -35,7 +35,7 @@ pub(crate) struct Samples(Mutex<HashMap<Address, [Reading; 2]>>);
 impl Samples {
     /// Records readings, and returns for each an earlier one that gives its rate.
     pub(crate) fn exchange(&self, readings: &[(&Address, Reading)]) -> Vec<Option<Reading>> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         if all.len() + readings.len() > QUEUES_MAX {
             all.retain(|_, kept| kept[0].at.elapsed() <= SPAN_MAX);
         }

@@ -2,10 +2,10 @@
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use millrace_cluster::OpenConnection;
+use parking_lot::Mutex;
 use tracing::{debug, info};
 
 /// After a burst, a listener logs one line in this time. The others are at the level `debug`.
@@ -44,7 +44,7 @@ impl CloseLog {
         let client = row.and_then(OpenConnection::client_name);
         let user = row.and_then(OpenConnection::user);
         let reason = || String::from_iter(reason.to_string().chars().take(REASON_CHARS_MAX));
-        let mut rate = self.rate.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rate = self.rate.lock();
         let admitted = rate.admit(Instant::now());
         drop(rate);
         let Some(skipped) = admitted else {

@@ -2,10 +2,11 @@
 //! connected to.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use millrace_types::ErrorCode;
+use parking_lot::Mutex;
 
 use crate::meter::{Meter, MeterReading};
 
@@ -101,14 +102,13 @@ impl Counters {
     /// Reads the counters of all protocols that have a listener, in the order of their names.
     #[must_use]
     pub fn counts(&self) -> Vec<ProtocolCounts> {
-        let protocols = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let protocols = self.0.lock();
         let all = protocols.iter();
         all.map(|(name, counters)| counters.read(name)).collect()
     }
 
     pub(crate) fn of(&self, protocol: &'static str) -> Arc<ProtocolCounters> {
-        // No code panics while it holds this lock.
-        let mut protocols = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut protocols = self.0.lock();
         Arc::clone(protocols.entry(protocol).or_default())
     }
 }

@@ -1,12 +1,13 @@
 //! Counts the messages that the clients of one protocol publish and get, and times their publishes.
 //! A message counts at the node that its client is connected to, whichever node stores it.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::UNIX_EPOCH;
 
 use millrace_cluster::{Delivered, Times, TimesSeen};
 use millrace_types::Address;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::waits::Waits;
@@ -64,8 +65,7 @@ impl Meter {
     }
 
     fn waits(&self) -> MutexGuard<'_, Waits> {
-        // No code panics while it holds this lock.
-        self.0.waits.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.waits.lock()
     }
 
     pub(crate) fn read(&self) -> MeterReading {

@@ -3,11 +3,12 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use millrace_proto::v1::ConsumerCount;
 use millrace_types::{Address, SessionId, Wall};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::consumer::connection::Connection;
 
@@ -232,8 +233,7 @@ impl Attendance {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Address, Attendees>> {
-        // No code panics while it holds the lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,11 +2,11 @@
 //! cost does not depend on the number of idle queues.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use millrace_engine::outcome::Delivery;
 use millrace_engine::{Exit, ExitCounts, Shard};
 use millrace_types::{Address, LogId, Wall};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::counts::{Counted, EventCounts};
 
@@ -143,8 +143,7 @@ impl<K: Ord> NewlyMissed<K> {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<K, u64>> {
-        // No code panics while it holds the lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

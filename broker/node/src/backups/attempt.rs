@@ -159,7 +159,7 @@ impl<'a> Attempt<'a> {
                 }
             }
         };
-        node.within(ANSWER_WITHIN, gather).await;
+        node.host.within(ANSWER_WITHIN, gather).await;
         let leaderless = missing(&survey);
         (survey, leaderless)
     }
@@ -214,7 +214,8 @@ impl<'a> Attempt<'a> {
         let terms = by_node(survey.values().map(|(at, it)| (*at, (it.shard, it.term))));
         let pause = |(leader, shards)| async move {
             let ends = node.call_for_cut::<Vec<LogEnd>>(leader, cut, CutCall::Pause(shards));
-            let ends = node.within(ANSWER_WITHIN, ends).await.ok_or_else(|| {
+            let ends = node.host.within(ANSWER_WITHIN, ends).await;
+            let ends = ends.ok_or_else(|| {
                 unavailable(format!(
                     "node {leader} has not paused within {ANSWER_WITHIN:?}"
                 ))

@@ -66,7 +66,7 @@ impl Broker {
                 true => Unreplicated::Await,
                 false => Unreplicated::LeaveOut,
             };
-            let cause = match node.within(left(), attempt.run(rule)).await {
+            let cause = match node.host.within(left(), attempt.run(rule)).await {
                 Some(Ok(cut)) => return Ok(cut),
                 Some(Err(cause)) => cause,
                 None => return Err(no_cut(attempts, &earlier.unwrap_or(attempt.unfinished()))),

@@ -2,12 +2,13 @@
 //! each of them; see `keeping.rs`.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use millrace_storage::{CutExport, CutRead, LogRange};
 use millrace_types::{ErrorCode, Refusal, ShardId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -120,8 +121,7 @@ impl Keeper {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<(ShardId, u64), Kept>> {
-        // No code panics while it holds this lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -137,7 +137,8 @@ impl Node {
             let exported = export.wait_for(Option::is_some).await;
             exported.map_or_else(|_| Some(Err(gone(shard))), |it| it.clone())
         };
-        let exported = self.within(AWAIT_MAX, ready).await.flatten().transpose()?;
+        let exported = self.host.within(AWAIT_MAX, ready).await;
+        let exported = exported.flatten().transpose()?;
         Ok(exported.map(|it| it.facts.clone()))
     }
 

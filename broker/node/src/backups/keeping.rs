@@ -134,7 +134,7 @@ impl KeptShardTask {
     /// Makes the shard readable. Returns only if that fails.
     async fn serve(&self, frozen: Pending<FrozenReplica>) -> Refusal {
         let (node, shard) = (&self.node, self.shard);
-        let mut frozen = match node.within(ENTRY_WITHIN, frozen.answer()).await {
+        let mut frozen = match node.host.within(ENTRY_WITHIN, frozen.answer()).await {
             Some(Ok(frozen)) => frozen,
             Some(Err(refusal)) => return refusal,
             None => {

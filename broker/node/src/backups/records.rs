@@ -8,12 +8,13 @@ use millrace_engine::catalogue::{
     BackupCommand, BackupOrder, BackupProgress, BackupRecords, BackupRun, BackupRunner,
     BackupSeries, CatalogueCommand,
 };
-use millrace_types::{Applied, ErrorCode, Refusal};
+use millrace_types::{ErrorCode, Refusal};
 
 use super::NEEDS;
 use crate::Broker;
 use crate::node::Node;
 use crate::node::options::RETRY_AFTER_MS;
+use crate::retry::{RETRY_PAUSE, RetryPolicy};
 
 /// How long a change of the records is tried: several elections.
 const CHANGE_WITHIN: Duration = Duration::from_secs(8);
@@ -193,11 +194,12 @@ impl Node {
         let changed = async {
             let revision = loop {
                 match self.order_catalogue(command.clone()).await {
-                    Err(refusal) if passes(&refusal) => cause = refusal.message,
+                    Err(refusal) if RetryPolicy::PATIENT.covers(&refusal) => {
+                        cause = refusal.message
+                    }
                     answer => break answer?,
                 }
-                let pause = Duration::from_millis(RETRY_AFTER_MS);
-                self.host.sleep(pause).await;
+                self.host.sleep(RETRY_PAUSE).await;
             };
             cause = "this node's catalogue is behind".into();
             let mut views = self.catalogue.view.subscribe();
@@ -205,7 +207,8 @@ impl Node {
             let view = view.await.expect("the node owns the sender");
             Ok(Arc::clone(view.backups()))
         };
-        self.within(CHANGE_WITHIN, changed)
+        self.host
+            .within(CHANGE_WITHIN, changed)
             .await
             .unwrap_or_else(|| {
                 let text = format!("the records of backups cannot be changed: {cause}");
@@ -213,11 +216,6 @@ impl Node {
                 Err(refusal.unknown().retry_after_millis(RETRY_AFTER_MS))
             })
     }
-}
-
-fn passes(refusal: &Refusal) -> bool {
-    refusal.applied == Applied::Unknown
-        || matches!(refusal.code, ErrorCode::NotLeader | ErrorCode::Overloaded)
 }
 
 fn checked(mut order: BackupOrder) -> Result<BackupOrder, Refusal> {

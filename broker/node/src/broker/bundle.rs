@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, ThreadId};
 
 use bytes::Bytes;
 use millrace_engine::command::{Command, PUBLISH_PARTS_MAX, PublishPart};
 use millrace_types::{BATCH_MESSAGES_MAX, EXCHANGES_LEVEL, ShardId};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Broker;
 use super::api::Acknowledge;
@@ -99,10 +99,7 @@ impl HeldPublishes {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<(ThreadId, Vec<Proposal>)>> {
-        // No code panics while it holds the lock.
-        self.by_thread
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.by_thread.lock()
     }
 }
 

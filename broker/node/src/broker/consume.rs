@@ -25,8 +25,9 @@ use crate::consumer::waiters::Waiter;
 use crate::consumer::{Consumer, ConsumerEvents, delivered, release};
 use crate::disk::bodies::Bodies;
 use crate::node::Node;
-use crate::node::leader_wait::{LeaderWait, is_elsewhere};
+use crate::node::leader_wait::is_elsewhere;
 use crate::node::options::{ANSWER_BYTES_MAX, CONSUMER_BYTES_MAX, MESSAGES_MAX, WAIT_MAX};
+use crate::retry::RetryPolicy;
 use crate::worker::input::{Caller, Proposal};
 use crate::worker::reply::Reply;
 
@@ -195,8 +196,8 @@ impl Broker {
         };
         let mut results = self.settle_once(only, &tags).await;
         let is_open = |result: &Result<(), Refusal>| result.as_ref().is_err_and(is_elsewhere);
-        let mut wait = LeaderWait::default();
-        while results.iter().any(is_open) && wait.pause(&self.node).await {
+        let mut retry = self.node.retry(RetryPolicy::ELECTION);
+        while results.iter().any(is_open) && retry.pause().await {
             let open = tags.iter().zip(&results).filter(|(_, it)| is_open(it));
             let open: Vec<SettleTag> = open.map(|(tag, _)| tag.clone()).collect();
             let later = self.settle_once(only, &open).await;

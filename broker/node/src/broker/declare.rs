@@ -23,6 +23,7 @@ use super::facts::Replay;
 use crate::catalogue::view::CatalogueView;
 use crate::node::Node;
 use crate::node::options::RETRY_AFTER_MS;
+use crate::retry::{Retry, RetryPolicy};
 
 /// How long a call goes on while the catalogue has no leader: several elections.
 const DECLARE_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -350,16 +351,16 @@ impl Broker {
                     addresses.all(|it| topology.lookup(it).is_none() || topology.is_applied(it))
                 })
         };
-        tokio::select! {
-            biased;
-            // The node owns the sender, so the channel is open.
-            _ = views.wait_for(is_applied) => Ok(()),
-            () = self.node.host.sleep(APPLY_WAIT_MAX) => {
-                let text = "the change is stored, but not all of its shards have applied it yet";
-                let refusal = Refusal::new(ErrorCode::ShardUnavailable, text).unknown();
-                Err(refusal.retry_after_millis(RETRY_AFTER_MS))
-            }
-        }
+        // The node owns the sender, so the channel is open.
+        let applied = self
+            .node
+            .host
+            .within(APPLY_WAIT_MAX, views.wait_for(is_applied));
+        applied.await.map(drop).ok_or_else(|| {
+            let text = "the change is stored, but not all of its shards have applied it yet";
+            let refusal = Refusal::new(ErrorCode::ShardUnavailable, text).unknown();
+            refusal.retry_after_millis(RETRY_AFTER_MS)
+        })
     }
 }
 
@@ -397,6 +398,8 @@ fn missing(view: &CatalogueView, wanted: &[Wanted]) -> Result<Vec<Declared>, Ref
 /// The attempts of one call to change the catalogue.
 struct Attempts<'a> {
     node: &'a Node,
+    retry: Retry<'a>,
+    /// The end of the attempts after conflicts, which also a node that stops makes.
     until: Instant,
 }
 
@@ -409,7 +412,9 @@ impl<'a> Attempts<'a> {
     /// A node that does not serve any more makes only one attempt.
     fn new(node: &'a Node) -> Self {
         let until = node.host.now() + DECLARE_WAIT_MAX;
-        Self { node, until }
+        let policy = RetryPolicy::DECISION.within(DECLARE_WAIT_MAX);
+        let retry = node.retry(policy).started();
+        Self { node, retry, until }
     }
 
     /// Proposes a change once. Returns the revision after it, or `None` if the caller has to read
@@ -453,20 +458,10 @@ impl<'a> Attempts<'a> {
     /// # Errors
     /// The refusal, if another attempt would not help, or the time limit is reached.
     async fn pause(&self, refusal: Refusal) -> Result<(), Refusal> {
-        let passes = [
-            ErrorCode::NotLeader,
-            ErrorCode::ShardUnavailable,
-            ErrorCode::Overloaded,
-            // The node that leads the catalogue is shutting down.
-            ErrorCode::Draining,
-        ];
-        if !passes.contains(&refusal.code) || self.node.check_serving().is_err() {
-            return Err(refusal);
+        match self.retry.clone().again(&refusal).await {
+            true => Ok(()),
+            false => Err(refusal),
         }
-        self.check_time(refusal)?;
-        let pause = Duration::from_millis(RETRY_AFTER_MS);
-        self.node.host.sleep(pause).await;
-        Ok(())
     }
 
     fn check_time(&self, refusal: Refusal) -> Result<(), Refusal> {

@@ -107,11 +107,7 @@ impl Node {
             refusal.is_none_or(|refusal| refusal.code != ErrorCode::NotLeader)
         };
         let known = async { views.wait_for(is_known).await.map(|view| view.clone()).ok() };
-        let known = tokio::select! {
-            biased;
-            known = known => known,
-            () = self.host.sleep(READ_WAIT_MAX) => None,
-        };
+        let known = self.host.within(READ_WAIT_MAX, known).await.flatten();
         known.unwrap_or_else(|| self.catalogue.view.borrow().clone())
     }
 
@@ -126,7 +122,6 @@ impl Node {
                 .with("limit", NAMES_SOUGHT_MAX.to_string())
                 .retry_after_millis(RETRY_AFTER_MS));
         };
-        let late = self.host.sleep(READ_WAIT_MAX);
         let seek = async {
             let revision = self.current_revision().await?;
             let mut views = self.catalogue.view.subscribe();
@@ -137,11 +132,8 @@ impl Node {
             // The sender lives as long as the node.
             come.map_err(|_| calls::unsure(ShardId::METADATA, READ_WAIT_MAX))
         };
-        tokio::select! {
-            biased;
-            view = seek => view,
-            () = late => Err(calls::unsure(ShardId::METADATA, READ_WAIT_MAX)),
-        }
+        let view = self.host.within(READ_WAIT_MAX, seek).await;
+        view.unwrap_or_else(|| Err(calls::unsure(ShardId::METADATA, READ_WAIT_MAX)))
     }
 
     /// The current revision of the topology. Retries until a leader of the catalogue answers.

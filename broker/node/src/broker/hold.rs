@@ -56,12 +56,9 @@ impl Broker {
         let mut views = self.catalogue();
         let is_applied = |view: &Arc<CatalogueView>| view.applied_revision() >= revision;
         let applied = async { views.wait_for(is_applied).await.is_ok() };
-        tokio::select! {
-            biased;
-            _ = join(applied, node.await_others(revision)) => {}
-            () = node.host.sleep(RESUMED_WITHIN) => {
-                tracing::warn!(revision, "not every shard has ended its hold yet");
-            }
+        let ended = join(applied, node.await_others(revision));
+        if node.host.within(RESUMED_WITHIN, ended).await.is_none() {
+            tracing::warn!(revision, "not every shard has ended its hold yet");
         }
         // A shard without a leader learns of the end of a hold later.
         if !view.is_held() {

@@ -179,12 +179,9 @@ impl Node {
         if self.hosts(shard) {
             return self.ask_current(shard, move |shard| of(shard, &logs)).await;
         }
-        let late = self.host.sleep(READ_WAIT_MAX);
-        let facts = tokio::select! {
-            biased;
-            facts = self.log_facts_there(shard, logs) => facts,
-            () = late => Err(nobody(shard, READ_WAIT_MAX)),
-        };
+        let facts = self.log_facts_there(shard, logs);
+        let facts = self.host.within(READ_WAIT_MAX, facts).await;
+        let facts = facts.unwrap_or_else(|| Err(nobody(shard, READ_WAIT_MAX)));
         let is_damaged = || self.slots.owned(shard).damage().is_some();
         match facts {
             Err(refusal) if refusal.code == ErrorCode::NotLeader && is_damaged() => Ok(Vec::new()),

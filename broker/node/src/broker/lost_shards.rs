@@ -7,8 +7,8 @@ use millrace_types::{ErrorCode, LogIndex, NodeId, Refusal, ShardId};
 
 use super::Broker;
 use crate::catalogue::placement::standing::{Blocker, BlockerReason};
-use crate::node::leader_wait::LeaderWait;
 use crate::peers::fence::LEASE_AWAITED;
+use crate::retry::RetryPolicy;
 use crate::worker::bereft::RecoveredShard;
 
 /// Upper bound of the names in a message, which has to fit into a condition of a resource.
@@ -51,8 +51,8 @@ impl Broker {
         self.node.awaiting_leader(order).await?;
         for shard in shards {
             // The worker replaces the replica later. Until then, clients hear of the old damage.
-            let mut wait = LeaderWait::default();
-            while !self.node.hosts(shard) && wait.pause(&self.node).await {}
+            let mut retry = self.node.retry(RetryPolicy::ELECTION);
+            while !self.node.hosts(shard) && retry.pause().await {}
             tracing::warn!(%shard, "the shard begins empty: its only replica is lost");
         }
         let mut holders = emptied.iter().flat_map(|it| &it.lost);

@@ -1,16 +1,18 @@
 //! Keeps the order of batches that a publisher sends without waiting for answers. If a batch is not
 //! stored and its publisher will send it again, all batches behind it are refused, too.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use millrace_engine::QUEUE_FULL_RETRY_MS;
 use millrace_engine::marks::StreamId;
 use millrace_types::{Applied, ErrorCode, Refusal, ShardId};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::deadline::Timer;
 use crate::node::options::RETRY_AFTER_MS;
+use crate::retry::{Obstacle, RetryPolicy};
 
 /// Tracks whether a publisher's stream of batches to one shard is broken. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -64,13 +66,11 @@ impl Pipeline {
 
     /// Leaves a timer for the next publish, or takes it.
     pub(super) fn swap_timer(&self, timer: Option<Timer>) -> Option<Timer> {
-        let spare = self.0.spare_timer.lock();
-        std::mem::replace(&mut spare.unwrap_or_else(PoisonError::into_inner), timer)
+        std::mem::replace(&mut self.0.spare_timer.lock(), timer)
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Stream>> {
-        // No code panics while it holds this lock.
-        self.0.stream.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.stream.lock()
     }
 
     /// Whether an earlier batch was refused and will be sent again, so that a new one would
@@ -84,14 +84,10 @@ impl Pipeline {
     /// temporary, or the outcome is unknown.
     #[must_use]
     pub fn is_broken_by(refusal: &Refusal) -> bool {
-        let passes = match refusal.code {
-            ErrorCode::NotLeader | ErrorCode::Draining | ErrorCode::Overloaded => true,
-            ErrorCode::ShardUnavailable | ErrorCode::QuotaExceeded => {
-                refusal.retry_after_ms.is_some()
-            }
-            _ => false,
-        };
-        passes || refusal.applied == Applied::Unknown
+        // Rights are decided before a batch takes its place in the stream.
+        let is_of_rights = Obstacle::of(refusal) == Some(Obstacle::Rights);
+        (RetryPolicy::PATIENT.covers(refusal) && !is_of_rights)
+            || refusal.applied == Applied::Unknown
     }
 
     /// The refusal for a batch that would overtake an earlier one.
@@ -144,9 +140,11 @@ mod tests {
             ErrorCode::QueueFull,
             ErrorCode::QuotaExceeded,
             ErrorCode::DiskFull,
+            ErrorCode::AuthorizationUnavailable,
         ] {
             assert!(!breaks(refused(code)), "{code:?}");
         }
         assert!(breaks(refused(ErrorCode::QueueFull).unknown()));
+        assert!(breaks(refused(ErrorCode::RetryTooLate).unknown()));
     }
 }

@@ -4,10 +4,10 @@
 //! queue is shown does not depend on its name.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use millrace_types::Address;
+use parking_lot::{Mutex, MutexGuard};
 
 /// How long a time series stays after its object was busy. Alerts cannot use series that appear and
 /// disappear with each message.
@@ -68,8 +68,7 @@ impl Shown {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Address, Instant>> {
-        // The map is consistent after each statement, even if another thread panicked.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

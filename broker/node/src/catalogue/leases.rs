@@ -6,10 +6,10 @@
 //! Nodes ask only while they route.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use millrace_types::{NodeId, Term};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 /// How long a node routes after it has asked.
@@ -103,8 +103,7 @@ impl ViewLeases {
     }
 
     fn lock(&self) -> MutexGuard<'_, LeaseState> {
-        // No code panics while it holds the lock.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

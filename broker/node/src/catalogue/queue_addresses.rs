@@ -1,9 +1,10 @@
 //! Finds the address of a queue by its log id.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use millrace_types::{Address, LogId};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::view::CatalogueView;
 
@@ -17,8 +18,7 @@ pub(crate) struct QueueAddresses(Mutex<BTreeMap<LogId, Arc<Address>>>);
 
 impl QueueAddresses {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<LogId, Arc<Address>>> {
-        // Each change is a single step, so a panic cannot leave half of one.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The address of a queue, if it is remembered.

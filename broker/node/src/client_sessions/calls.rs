@@ -275,14 +275,9 @@ impl Node {
         };
         if !poll.opens
             && let PollResult::Nothing(news) = &mut collected
+            && let Some(Ok(_)) = self.host.within(POLL_WAIT, news).await
         {
-            tokio::select! {
-                biased;
-                news = news => if news.is_ok() {
-                    collected = self.ask(shard, collect()).await??;
-                },
-                () = self.host.sleep(POLL_WAIT) => {}
-            }
+            collected = self.ask(shard, collect()).await??;
         }
         let (mut answer, uses) = match collected {
             PollResult::News(answer, uses) => (*answer, uses),

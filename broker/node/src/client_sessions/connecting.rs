@@ -110,13 +110,9 @@ impl Broker {
         node.awaiting_leader(|| self.find_watchable(&connect.exchange))
             .await?;
         let link = node.home_link(node.home_shard(&connect.exchange, &connect.client_id));
-        tokio::select! {
-            biased;
-            session = open(node, &link, user, connect) => session,
-            () = node.host.sleep(CONNECT_WAIT_MAX) => {
-                Err(link.refusal(&SessionEnd::CutOff).unknown())
-            }
-        }
+        let session = open(node, &link, user, connect);
+        let session = node.host.within(CONNECT_WAIT_MAX, session).await;
+        session.unwrap_or_else(|| Err(link.refusal(&SessionEnd::CutOff).unknown()))
     }
 }
 

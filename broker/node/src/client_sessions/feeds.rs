@@ -5,17 +5,17 @@
 //! they begin new ones. It also counts their silence from the beginning.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millrace_engine::client_sessions::{
     ClientHost, ClientNews, ClientTable, ConnectionEnd, HostView, InboxEntry, StoredSession,
 };
 use millrace_types::{NodeId, Offset, Refusal, ShardId};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::calls::{FeedAnswer, FeedPoll, Fetch, POLL_WAIT, StoredSubscriptions};
-use super::lock;
 use crate::node::not_leader;
 
 /// After this time without a word from a node, the shard ends its connections.
@@ -75,11 +75,11 @@ struct AnswerDraft {
 
 impl Feeds {
     pub(crate) fn lead(&self, shard: ShardId) {
-        lock(&self.0).insert(shard, Arc::default());
+        self.0.lock().insert(shard, Arc::default());
     }
 
     pub(crate) fn follow(&self, shard: ShardId) {
-        lock(&self.0).remove(&shard);
+        self.0.lock().remove(&shard);
     }
 
     /// Passes on what an entry has done to connections. Runs on the shard's worker, as `collect`
@@ -195,8 +195,8 @@ impl Feeds {
 
     /// `None` if this node does not lead the shard.
     fn with<T>(&self, shard: ShardId, act: impl FnOnce(&mut ShardFeeds) -> T) -> Option<T> {
-        let feeds = Arc::clone(lock(&self.0).get(&shard)?);
-        Some(act(&mut lock(&feeds)))
+        let feeds = Arc::clone(self.0.lock().get(&shard)?);
+        Some(act(&mut feeds.lock()))
     }
 }
 

@@ -2,17 +2,17 @@
 //! the shard, and what they wait for. The tasks in `sending` and `polling` do the talking.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use millrace_engine::client_sessions::{ClientChange, ClientHost, Farewell};
 use millrace_types::{ErrorCode, Refusal, ShardId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::api::{Confirmed, SessionEnd};
 use super::calls::Fetch;
-use super::lock;
 use super::mailbox::Mailbox;
 use super::order::{OrderQueue, OrderReply, SessionOrder};
 use crate::node::Node;
@@ -88,7 +88,7 @@ impl HomeLink {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, LinkState> {
-        lock(&self.state)
+        self.state.lock()
     }
 
     /// Waits until there is memory for an order with a record of this size.

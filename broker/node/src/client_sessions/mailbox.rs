@@ -4,15 +4,15 @@
 //! a cache: they can be evicted, and are then fetched again.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use millrace_engine::client_sessions::InboxEntry;
+use parking_lot::Mutex;
 
 use super::api::SessionEnd;
 use super::calls::{Fetch, StoredSubscriptions};
-use super::lock;
 use crate::live::message::LiveMessage;
 
 /// Shared by a connection and the task that polls its home shard.
@@ -99,22 +99,22 @@ impl Mailbox {
     }
 
     pub(super) fn fetch(&self) -> Fetch {
-        lock(&self.state).fetch
+        self.state.lock().fetch
     }
 
     pub(super) fn taken_end(&self) -> u64 {
-        lock(&self.state).taken_end
+        self.state.lock().taken_end
     }
 
     pub(super) fn ended(&self) -> Option<SessionEnd> {
         if !self.has_ended.load(Ordering::Acquire) {
             return None;
         }
-        lock(&self.state).end.as_deref().cloned()
+        self.state.lock().end.as_deref().cloned()
     }
 
     pub(super) fn poll_end(&self, context: &Context<'_>) -> Poll<SessionEnd> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.wait(context);
         let end = state.end.as_deref().cloned();
         end.map_or(Poll::Pending, Poll::Ready)
@@ -125,7 +125,7 @@ impl Mailbox {
         &self,
         context: &Context<'_>,
     ) -> Poll<Result<StoredSubscriptions, SessionEnd>> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.wait(context);
         match (state.subscriptions.take(), &state.end) {
             (_, Some(end)) => Poll::Ready(Err(SessionEnd::clone(end))),
@@ -136,7 +136,7 @@ impl Mailbox {
 
     /// Takes the next message. If there is none, the context is woken when there is.
     pub(super) fn take(&self, context: &Context<'_>) -> Taking {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let message = state.messages.pop_front();
         match &message {
             Some(message) => state.taken_end = message.entry.number + 1,
@@ -181,20 +181,20 @@ impl Mailbox {
 
     /// The number of the answer whose messages wait here; `None` if none do.
     pub(super) fn filled(&self) -> Option<u64> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         (!state.messages.is_empty()).then_some(state.filled)
     }
 
     /// Forgets the waiting messages. They are fetched again when the connection wants one.
     pub(super) fn evict(&self) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if let Some(first) = std::mem::take(&mut state.messages).front() {
             state.fetched_end = first.entry.number;
         }
     }
 
     fn change(&self, change: impl FnOnce(&mut MailboxState)) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         change(&mut state);
         let waker = state.waker.take();
         drop(state);

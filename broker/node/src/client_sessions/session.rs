@@ -206,13 +206,9 @@ impl ClientSession {
         };
         let Attachment { node, link, .. } = &self.attachment;
         link.close(self.attachment.epoch, leaving);
-        let late = node.host.sleep(DISCONNECT_WAIT_MAX);
+        let committed = node.host.within(DISCONNECT_WAIT_MAX, committed);
         drop(self);
-        tokio::select! {
-            biased;
-            _ = committed => {}
-            () = late => {}
-        }
+        committed.await;
     }
 
     fn confirm(&self, change: ClientChange) -> ClientConfirm {

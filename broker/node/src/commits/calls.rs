@@ -1,7 +1,5 @@
 //! The questions of a commit to the leaders of its shards. None changes anything.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use millrace_engine::Shard;
 use millrace_engine::commit::{AttemptId, CommitReceipt, CommitStep, TargetDemand};
@@ -87,18 +85,5 @@ impl Node {
             Outcome::Committed(_) => CommitStep::Finish(vec![attempt]),
             _ => CommitStep::Release(attempt),
         })
-    }
-
-    /// The output of a future; `None` if it takes longer than `limit`.
-    pub(super) async fn unless_late<T>(
-        &self,
-        limit: Duration,
-        work: impl Future<Output = T>,
-    ) -> Option<T> {
-        tokio::select! {
-            biased;
-            done = work => Some(done),
-            () = self.host.sleep(limit) => None,
-        }
     }
 }

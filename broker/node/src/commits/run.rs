@@ -17,9 +17,8 @@ use super::calls::CommitCall;
 use super::{Committed, PlannedCommit, ShardInputs, WhenFull};
 use crate::node::Node;
 use crate::peers::leaders::Led;
+use crate::retry::{RETRY_PAUSE, Retry, RetryPolicy};
 
-/// Pause between two tries of a step.
-const PAUSE: Duration = Duration::from_millis(50);
 /// A target that does not answer in this time counts as having room. Its copies can wait for it.
 const TARGET_WAIT: Duration = Duration::from_secs(1);
 
@@ -27,6 +26,8 @@ pub(super) struct CommitRun<'a> {
     node: &'a Node,
     commit: &'a PlannedCommit,
     began: Instant,
+    /// All steps share its time.
+    retry: Retry<'a>,
     /// True if a decision was proposed whose outcome is unknown, also by an earlier call.
     is_doubtful: bool,
     /// The shards that may have pinned leases for this run.
@@ -35,10 +36,12 @@ pub(super) struct CommitRun<'a> {
 
 impl<'a> CommitRun<'a> {
     pub(super) fn new(node: &'a Node, commit: &'a PlannedCommit) -> Self {
+        let policy = RetryPolicy::DECISION.within(commit.patience);
         Self {
             node,
             commit,
             began: node.host.now(),
+            retry: node.retry(policy).started(),
             is_doubtful: commit.id.age_ms.is_some(),
             pinned: None,
         }
@@ -101,7 +104,7 @@ impl<'a> CommitRun<'a> {
             }
         };
         let both = Box::pin(join(self.unpin(decided.as_ref().ok()), arrival));
-        self.node.unless_late(self.commit.arrival_wait, both).await;
+        self.node.host.within(self.commit.arrival_wait, both).await;
         Ok(Committed {
             is_duplicate: decided?.is_duplicate,
             has_arrived,
@@ -166,7 +169,7 @@ impl<'a> CommitRun<'a> {
         let mut asked = Vec::new();
         for (shard, demands) in by_shard {
             let call = node.call_for_commit(shard, CommitCall::Targets(demands));
-            asked.push(node.unless_late(TARGET_WAIT, call));
+            asked.push(node.host.within(TARGET_WAIT, call));
         }
         let answers = join_all(asked).await.into_iter().flatten();
         let mut refusals = answers.filter_map(Result::err);
@@ -244,7 +247,7 @@ impl<'a> CommitRun<'a> {
         loop {
             let call = CommitCall::Arrival(receipt.clone());
             match self.node.call_for_commit(self.commit.home, call).await {
-                Err(it) if is_temporary(&it) => self.node.host.sleep(PAUSE).await,
+                Err(it) if is_temporary(&it) => self.node.host.sleep(RETRY_PAUSE).await,
                 arrived => return arrived.is_ok(),
             }
         }
@@ -287,12 +290,7 @@ impl<'a> CommitRun<'a> {
 
     /// Returns true when it is time to repeat a step with this refusal.
     async fn again(&self, refusal: &Refusal) -> bool {
-        let has_time = self.age() < self.commit.patience && self.node.check_serving().is_ok();
-        let is_repeated = has_time && is_temporary(refusal);
-        if is_repeated {
-            self.node.host.sleep(PAUSE).await;
-        }
-        is_repeated
+        self.retry.clone().again(refusal).await
     }
 
     fn id(&self) -> CommitId {
@@ -310,12 +308,8 @@ impl<'a> CommitRun<'a> {
 }
 
 /// True if a refusal says nothing about the commit itself.
-const fn is_temporary(refusal: &Refusal) -> bool {
-    use ErrorCode::{Draining, NotLeader, Overloaded, ShardUnavailable};
-    matches!(
-        refusal.code,
-        NotLeader | ShardUnavailable | Overloaded | Draining
-    )
+fn is_temporary(refusal: &Refusal) -> bool {
+    RetryPolicy::DECISION.covers(refusal)
 }
 
 /// A step before the decision commits nothing, whatever its own outcome is.

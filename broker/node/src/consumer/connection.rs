@@ -17,13 +17,13 @@ mod verdicts;
 mod window;
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use millrace_engine::command::{Blame, LeaseId, Window};
 use millrace_engine::outcome::{Delivery, DueLease};
 use millrace_engine::{FailurePolicy, Gone};
 use millrace_types::{Count, Expression, LogId, Refusal, SessionId, ShardId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::SettleResults;
@@ -499,9 +499,7 @@ impl Connection {
     }
 
     fn lock(&self) -> MutexGuard<'_, ConnectionState> {
-        // No code panics while it holds the lock, so the state is valid even if the lock is
-        // poisoned.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

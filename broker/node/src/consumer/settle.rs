@@ -2,7 +2,7 @@
 //! command for each group, and returns the results in the order of the tags.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use millrace_engine::Needs;
 use millrace_engine::command::{Command, Settle, Settlement};
 use millrace_engine::outcome::Outcome;
 use millrace_types::{DELAY_MS_MAX, ErrorCode, LogId, RULES_LEVEL, Refusal, ShardId};
+use parking_lot::Mutex;
 
 use super::tag::{self, Tag};
 use crate::broker::api::SettleTag;
@@ -158,7 +159,7 @@ fn collect<F: FnOnce(TagResults)>(
     positions: &[usize],
     outcome: Result<Outcome, Refusal>,
 ) {
-    let mut state = collected.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut state = collected.lock();
     match outcome {
         Ok(Outcome::Settled(results)) if results.len() == positions.len() => {
             for (position, result) in positions.iter().zip(results) {
@@ -291,7 +292,7 @@ mod tests {
         let given = Arc::new(Mutex::new(Vec::new()));
         let done = {
             let given = Arc::clone(&given);
-            move |results: TagResults| given.lock().unwrap().push(results)
+            move |results: TagResults| given.lock().push(results)
         };
         let collected = Mutex::new(Collected {
             results: vec![Ok(()); 3],
@@ -301,10 +302,10 @@ mod tests {
         let stale = Refusal::new(ErrorCode::StaleDelivery, "over");
         let first = Outcome::Settled(vec![Err(stale.clone()), Ok(())]);
         collect(&collected, &[2, 0], Ok(first));
-        assert!(given.lock().unwrap().is_empty());
+        assert!(given.lock().is_empty());
         let gone = Refusal::new(ErrorCode::NoSuchQueue, "gone");
         collect(&collected, &[1], Err(gone));
-        let given = given.lock().unwrap();
+        let given = given.lock();
         assert_eq!(given.len(), 1);
         assert_eq!(given[0][0], Ok(()));
         assert_eq!(

@@ -150,7 +150,6 @@ impl Bodies {
         &self,
         read: impl FnOnce(&Store) -> T + Send + 'static,
     ) -> Result<T, ReadError> {
-        let late = self.host.sleep(DISK_READ_WAIT_MAX);
         let reading = async {
             let permit = Arc::clone(&self.readers.places).acquire_owned().await;
             let store = Arc::clone(&self.store);
@@ -160,15 +159,14 @@ impl Bodies {
             });
             reading.await
         };
-        tokio::select! {
-            biased;
-            found = reading => match found {
-                Some(records) => Ok(records),
-                // Only a stopped host or a panic in the store leads here. The node cannot continue
-                // then.
-                None => std::panic::resume_unwind(Box::new("a read of stored messages has ended")),
-            },
-            () = late => Err(ReadError::Io {
+        match self.host.within(DISK_READ_WAIT_MAX, reading).await {
+            Some(Some(records)) => Ok(records),
+            // Only a stopped host or a panic in the store leads here. The node cannot continue
+            // then.
+            Some(None) => {
+                std::panic::resume_unwind(Box::new("a read of stored messages has ended"))
+            }
+            None => Err(ReadError::Io {
                 path: format!("shards/{}/segments", self.store.shard()).into(),
                 action: Action::Read,
                 source: io::ErrorKind::TimedOut.into(),

@@ -5,9 +5,10 @@
 //! gone.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::node::Node;
 use crate::node::options::CHECKPOINT_MEMORY_PARTS;
@@ -57,7 +58,7 @@ impl Node {
 
 impl BufferPool {
     fn lock(&self) -> MutexGuard<'_, PoolState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn copy(&self, batch: &[u8], spare_bytes_max: usize) -> Bytes {

@@ -3,12 +3,13 @@
 //! Small batches are unpacked by the caller. Large ones take turns on a blocking thread, so that
 //! the node has one buffer at a time that no store counts yet.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_engine::SelectorScan;
 use millrace_records::{BatchError, KafkaBatch, UNPACKED_BYTES_MAX};
 use millrace_storage::Store;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 
 use super::unpacked::{BatchKey, UnpackedCache};
@@ -108,7 +109,6 @@ impl Readers {
     }
 
     fn cache(&self) -> MutexGuard<'_, UnpackedCache> {
-        // No code panics while it holds this lock.
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock()
     }
 }

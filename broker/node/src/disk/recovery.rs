@@ -9,7 +9,6 @@ use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use millrace_engine::catalogue::{Catalogue, CatalogueEntry};
 use millrace_engine::command::Entry as Command;
 use millrace_engine::{DecodeError, Shard};
@@ -21,7 +20,7 @@ use millrace_storage::{
     Checkpoint, Cleanup, Corruption, DataDir, JournalRecord, OpenError, ShardRecovery, Store,
     complete_install,
 };
-use millrace_types::{Elapsed, LogIndex, NodeId, ReplicaId, ShardId, Wall};
+use millrace_types::{Elapsed, LogIndex, ShardId, Wall};
 
 use super::checkpoint_plan::{CheckpointPlan, Thresholds};
 use super::records::{self, RaftRecord};
@@ -448,14 +447,6 @@ fn point(
     Ok(Point { mark, members })
 }
 
-/// The members of a shard that begins with one replica, as a checkpoint stores them; `None` if an
-/// id is 0.
-#[must_use]
-pub fn sole_member(replica: ReplicaId, node: NodeId) -> Option<Bytes> {
-    let members = Members::founders([(replica, node)]).ok()?;
-    Some(members.encode().into())
-}
-
 /// Checks the shard's part of the journal for damage, and completes the installation of a snapshot
 /// that a crash has interrupted.
 fn check(dir: &DataDir, shard: ShardId, recovery: &ShardRecovery) -> Result<(), Unusable> {
@@ -482,8 +473,10 @@ fn bad_snapshot(error: DecodeError) -> Unusable {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use millrace_storage::RecordKind;
     use millrace_types::Term;
+    use millrace_types::{NodeId, ReplicaId};
 
     use super::*;
 

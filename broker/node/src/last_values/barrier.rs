@@ -3,10 +3,11 @@
 //! thousand subscribers cost a few round trips, and do not fill the shard's queue of questions.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use millrace_engine::Shard;
 use millrace_types::{LogIndex, Refusal, ShardId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::node::{Node, draining};
@@ -32,7 +33,7 @@ struct Rounds {
 
 impl ReadBarriers {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<ShardId, WaitingReads>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 }
 

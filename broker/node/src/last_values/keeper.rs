@@ -4,7 +4,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -12,6 +12,7 @@ use futures::FutureExt as _;
 use millrace_engine::Needs;
 use millrace_engine::last_values::ExchangeLife;
 use millrace_types::{Address, Applied, ErrorCode, LIVE_LEVEL, LiveSource, Refusal, ShardId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
@@ -86,7 +87,7 @@ impl Default for ValueKeeper {
 
 impl ValueKeeper {
     fn lock(&self) -> MutexGuard<'_, KeeperState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

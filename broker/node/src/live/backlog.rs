@@ -5,15 +5,15 @@
 //! rate; if the backlog still reaches its limit, the watcher ends.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use millrace_types::{ErrorCode, Qos, Refusal};
+use parking_lot::Mutex;
 
 use super::delivery::LiveDelivery;
-use super::lock;
 use super::message::LiveMessage;
 use crate::host::Host;
 
@@ -163,7 +163,7 @@ impl Backlog {
         budget: &Arc<BacklogBudget>,
         host: &dyn Host,
     ) -> Appended {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if state.end.is_some() {
             return Appended::Closed;
         }
@@ -197,7 +197,7 @@ impl Backlog {
 
     /// Takes the next message. If there is none, `waker` is woken by the next one.
     pub(super) fn take(&self, waker: Option<&Waker>) -> Result<Option<LiveDelivery>, Refusal> {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if let Some(end) = &state.end {
             return Err(Refusal::clone(end));
         }
@@ -209,7 +209,7 @@ impl Backlog {
     }
 
     pub(super) fn poll_end(&self, context: &Context<'_>) -> Poll<Refusal> {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if let Some(end) = &state.end {
             return Poll::Ready(Refusal::clone(end));
         }
@@ -219,7 +219,7 @@ impl Backlog {
 
     /// Ends the watcher and frees its messages. Returns false if it had ended before.
     pub(super) fn end(&self, refusal: Refusal) -> bool {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if state.end.is_some() {
             return false;
         }
@@ -238,11 +238,11 @@ impl Backlog {
     }
 
     pub(super) fn check_open(&self) -> Result<(), Refusal> {
-        lock(&self.0).end.as_deref().cloned().map_or(Ok(()), Err)
+        self.0.lock().end.as_deref().cloned().map_or(Ok(()), Err)
     }
 
     pub(super) fn dropped(&self) -> u64 {
-        lock(&self.0).dropped
+        self.0.lock().dropped
     }
 }
 

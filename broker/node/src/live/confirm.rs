@@ -2,17 +2,17 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_types::Refusal;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::hub::LiveOutcome;
-use super::lock;
 use crate::host::Host;
 use crate::node::unanswered;
 
@@ -75,7 +75,7 @@ impl Future for LiveConfirm {
         match &mut self.0 {
             ConfirmState::Decided(is_hit) => Poll::Ready(Ok(*is_hit)),
             ConfirmState::Open(result) => {
-                let result = result.get_mut().unwrap_or_else(PoisonError::into_inner);
+                let result = result.get_mut();
                 result.poll_unpin(context)
             }
         }
@@ -130,12 +130,12 @@ impl LiveReceipt {
 
     /// A reference for one who has to call `answer` or `refuse`.
     pub(super) fn expect_answer(self: &Arc<Self>) -> Arc<Self> {
-        lock(&self.answers).missing += 1;
+        self.answers.lock().missing += 1;
         Arc::clone(self)
     }
 
     pub(super) fn answer(&self, reach: LiveOutcome, now: Instant) {
-        let mut answers = lock(&self.answers);
+        let mut answers = self.answers.lock();
         answers.missing -= 1;
         answers.is_hit |= reach.is_hit;
         if reach.pause_ms > 0 {
@@ -145,7 +145,7 @@ impl LiveReceipt {
     }
 
     pub(super) fn refuse(&self, refusal: &Refusal) {
-        let mut answers = lock(&self.answers);
+        let mut answers = self.answers.lock();
         answers
             .refusal
             .get_or_insert_with(|| Box::new(refusal.clone()));
@@ -156,7 +156,7 @@ impl Drop for LiveReceipt {
     fn drop(&mut self) {
         if let Some(sender) = self.sender.take() {
             // The publisher may not want a confirm.
-            sender.send(std::mem::take(&mut *lock(&self.answers))).ok();
+            sender.send(std::mem::take(&mut *self.answers.lock())).ok();
         }
     }
 }

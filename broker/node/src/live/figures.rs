@@ -2,7 +2,6 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::lock;
 use crate::broker::Broker;
 
 /// The watchers of one node. The counters begin at its start.
@@ -47,7 +46,9 @@ impl Broker {
         let mut figures = LiveFigures {
             watchers: 0,
             subscriptions: 0,
-            backlog_bytes: lock(&live.budgets)
+            backlog_bytes: live
+                .budgets
+                .lock()
                 .values()
                 .map(|it| it.used() as u64)
                 .sum(),

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use millrace_types::{Address, ErrorCode, LiveSource, NodeId, Refusal};
 use serde::{Deserialize, Serialize};
 
+use super::give_way;
 use super::hub::{ExchangeHub, LiveOutcome, LocalReach};
 use super::message::LiveMessage;
-use super::{give_way, lock};
 use crate::node::Node;
 use crate::peers::calls::Question;
 
@@ -82,7 +82,7 @@ impl ExchangeHub {
         message: &Arc<LiveMessage>,
     ) -> LocalReach {
         // The lock keeps the order if a batch and its repetition are received at the same time.
-        let mut passed = lock(&self.passed);
+        let mut passed = self.passed.lock();
         match passed.get_mut(&source) {
             Some(last) if number <= *last => {
                 let mut local = LocalReach::default();

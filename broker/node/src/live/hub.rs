@@ -2,9 +2,10 @@
 //! task uses it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
+use std::sync::{Arc, Weak};
 
 use millrace_types::{Address, LiveSource, NodeId};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 
@@ -12,7 +13,6 @@ use super::backlog::{Appended, BacklogBudget};
 use super::figures::count;
 use super::index::WatcherIndex;
 use super::lanes::LiveLanes;
-use super::lock;
 use super::message::LiveMessage;
 use super::registration::ListenerState;
 use crate::node::Node;
@@ -54,7 +54,7 @@ pub(super) struct LocalReach {
 
 impl ExchangeHub {
     pub(super) fn of(node: &Arc<Node>, exchange: &Address) -> Arc<Self> {
-        let mut hubs = lock(&node.live.hubs);
+        let mut hubs = node.live.hubs.lock();
         if let Some(hub) = hubs.get(exchange).and_then(Weak::upgrade) {
             return hub;
         }
@@ -75,13 +75,11 @@ impl ExchangeHub {
     }
 
     pub(super) fn watchers(&self) -> RwLockReadGuard<'_, WatcherIndex> {
-        self.watchers.read().unwrap_or_else(PoisonError::into_inner)
+        self.watchers.read()
     }
 
     pub(super) fn watchers_mut(&self) -> RwLockWriteGuard<'_, WatcherIndex> {
-        self.watchers
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.watchers.write()
     }
 
     /// Appends a message to the backlog of each watcher on this node that takes it.
@@ -111,7 +109,7 @@ impl ExchangeHub {
 
 impl Drop for ExchangeHub {
     fn drop(&mut self) {
-        let mut hubs = lock(&self.node.live.hubs);
+        let mut hubs = self.node.live.hubs.lock();
         // A successor may have taken the entry already.
         if hubs
             .get(&self.exchange)

@@ -13,7 +13,6 @@ use super::backlog::weight;
 use super::confirm::LiveReceipt;
 use super::figures::count;
 use super::hub::{ExchangeHub, LiveOutcome};
-use super::lock;
 use super::message::LiveMessage;
 
 /// A lane with this much is full, and publishers wait.
@@ -126,7 +125,7 @@ impl ExchangeHub {
 
     /// The first messages of a lane, which stay in it. If there are none, the lane is removed.
     pub(super) fn next_batch(&self, id: LaneId) -> Option<NumberedBatch> {
-        let mut lanes = lock(&self.lanes);
+        let mut lanes = self.lanes.lock();
         let (mut batch, mut bytes) = (NumberedBatch::new(), 0);
         for entry in lanes.get(&id)?.waiting.iter().take(BATCH_MESSAGES_MAX) {
             bytes += entry.message.size();
@@ -148,7 +147,7 @@ impl ExchangeHub {
 
     /// True if somebody waits for a message of the lane.
     pub(super) fn is_awaited(&self, id: LaneId) -> bool {
-        let lanes = lock(&self.lanes);
+        let lanes = self.lanes.lock();
         let mut waiting = lanes.get(&id).into_iter().flat_map(|lane| &lane.waiting);
         waiting.any(|entry| entry.receipt.is_some())
     }
@@ -156,7 +155,7 @@ impl ExchangeHub {
     /// True if the lanes of a source have passed a number, apart from those that are stalled.
     pub(super) fn has_sent(&self, source: LiveSource, number: u64) -> bool {
         let now = self.node.host.now();
-        lock(&self.lanes).iter().all(|(id, lane)| {
+        self.lanes.lock().iter().all(|(id, lane)| {
             id.source != source
                 || now >= lane.moved_at + STALLED_AFTER
                 || lane.waiting.front().is_none_or(|it| it.number > number)
@@ -166,7 +165,7 @@ impl ExchangeHub {
     /// Removes the first messages of a lane, one for each answer.
     pub(super) fn settle(&self, id: LaneId, answers: &[LiveOutcome]) {
         let now = self.node.host.now();
-        let mut lanes = lock(&self.lanes);
+        let mut lanes = self.lanes.lock();
         let Some(lane) = lanes.get_mut(&id) else {
             return;
         };
@@ -184,7 +183,7 @@ impl ExchangeHub {
     /// Refuses all messages of a lane. If later ones arrived, the target would skip the refused
     /// ones when an outbox repeats them.
     pub(super) fn close_lane(&self, id: LaneId, refusal: &Refusal) {
-        let Some(lane) = lock(&self.lanes).remove(&id) else {
+        let Some(lane) = self.lanes.lock().remove(&id) else {
             return;
         };
         self.free(lane.bytes);

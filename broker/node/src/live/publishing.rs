@@ -11,10 +11,10 @@ use millrace_types::{Address, LiveSource, Qos, Refusal, Wall};
 
 use super::confirm::{LiveConfirm, LiveReceipt};
 use super::figures::count;
+use super::give_way;
 use super::hub::ExchangeHub;
 use super::lanes::{LaneEntry, LaneId, LaneRoom, NumberedBatch, STALLED_AFTER};
 use super::message::LiveMessage;
-use super::{give_way, lock};
 use crate::broker::Broker;
 use crate::catalogue::view::CatalogueView;
 use crate::node::Node;
@@ -156,7 +156,7 @@ impl ExchangeHub {
     ) -> bool {
         let source = self.node.live_source();
         let ids = || (self.targets(topology, message.qos)).map(|target| LaneId { source, target });
-        let mut lanes = lock(&self.lanes);
+        let mut lanes = self.lanes.lock();
         let has_to_wait = |id| match self.room(&lanes, id) {
             LaneRoom::Free => false,
             LaneRoom::Full => true,
@@ -186,7 +186,7 @@ impl ExchangeHub {
         receipt: &Arc<LiveReceipt>,
     ) -> bool {
         let ids = |qos| (self.targets(topology, qos)).map(|target| LaneId { source, target });
-        let mut lanes = lock(&self.lanes);
+        let mut lanes = self.lanes.lock();
         if ids(Qos::ExactlyOnce).any(|id| self.room(&lanes, id) != LaneRoom::Free) {
             return false;
         }
@@ -210,11 +210,7 @@ impl ExchangeHub {
             if attempt() {
                 return;
             }
-            tokio::select! {
-                biased;
-                () = moved => {}
-                () = self.node.host.sleep(STALLED_AFTER) => {}
-            }
+            self.node.host.within(STALLED_AFTER, moved).await;
         }
     }
 }

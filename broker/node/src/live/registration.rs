@@ -12,7 +12,6 @@ use millrace_types::{Address, ErrorCode, NodeId, Refusal};
 
 use super::figures::count;
 use super::hub::ExchangeHub;
-use super::lock;
 use crate::broker::Broker;
 use crate::catalogue::view::CatalogueView;
 use crate::node::options::RETRY_AFTER_MS;
@@ -133,10 +132,9 @@ impl ExchangeHub {
             topology.and_then(|it| it.watched_since(&self.exchange, self.own)) != Some(since)
         };
         loop {
-            tokio::select! {
-                biased;
-                _ = views.wait_for(is_gone) => break,
-                () = self.node.host.sleep(IDLE_LOOK) => {}
+            let gone = self.node.host.within(IDLE_LOOK, views.wait_for(is_gone));
+            if gone.await.is_some() {
+                break;
             }
             if self.set_if_unused(ListenerState::Changing) {
                 return;
@@ -191,7 +189,7 @@ impl Broker {
 impl Node {
     /// As `Broker::note_sessions`.
     pub(crate) async fn note_sessions(&self, exchange: &Address) -> Result<(), Refusal> {
-        let is_noted = || lock(&self.live.noted).contains(exchange);
+        let is_noted = || self.live.noted.lock().contains(exchange);
         if is_noted() {
             return Ok(());
         }
@@ -202,15 +200,12 @@ impl Node {
                     exchange: exchange.clone(),
                 };
                 self.add_listener(change).await?;
-                lock(&self.live.noted).insert(exchange.clone());
+                self.live.noted.lock().insert(exchange.clone());
             }
             Ok(())
         };
-        tokio::select! {
-            biased;
-            noted = Box::pin(note) => noted,
-            () = self.host.sleep(NOTE_WAIT_MAX) => Err(unanswered()),
-        }
+        let noted = self.host.within(NOTE_WAIT_MAX, Box::pin(note)).await;
+        noted.unwrap_or_else(|| Err(unanswered()))
     }
 
     async fn find_watchable(&self, exchange: &Address) -> Result<(), Refusal> {
@@ -226,12 +221,9 @@ impl Node {
         let is_watching = self.live.hubs().iter().any(|hub| hub.is_registered());
         self.live.stop();
         if is_watching {
-            tokio::select! {
-                biased;
-                // After a failure, the first publisher that misses this node removes it.
-                _ = self.unwatch_own(None) => {}
-                () = self.host.sleep(LEAVE_WAIT_MAX) => {}
-            }
+            // After a failure, the first publisher that misses this node removes it.
+            let left = self.unwatch_own(None);
+            self.host.within(LEAVE_WAIT_MAX, left).await;
         }
     }
 

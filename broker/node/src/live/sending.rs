@@ -9,7 +9,6 @@ use tokio::sync::Semaphore;
 
 use super::hub::{ExchangeHub, LiveOutcome};
 use super::lanes::{LaneId, LaneTarget, NumberedBatch};
-use super::lock;
 use crate::broker::pipeline::Pipeline;
 use crate::catalogue::view::CatalogueView;
 use crate::node::{draining, unanswered};
@@ -43,11 +42,8 @@ impl ExchangeHub {
 
     async fn empty_lane(&self, id: LaneId) -> Result<(), Refusal> {
         while let Some(batch) = self.next_batch(id) {
-            let answers = tokio::select! {
-                biased;
-                answers = self.send_batch(id, &batch) => answers?,
-                () = self.node.host.sleep(PATIENCE) => return Err(unanswered()),
-            };
+            let answers = self.node.host.within(PATIENCE, self.send_batch(id, &batch));
+            let answers = answers.await.ok_or_else(unanswered)??;
             drop(batch);
             self.settle(id, &answers);
         }
@@ -127,20 +123,19 @@ impl ExchangeHub {
         loop {
             let mut views = self.node.catalogue.view.subscribe();
             let is_gone = |view: &Arc<CatalogueView>| !self.lists(view, node);
-            tokio::select! {
-                biased;
-                _ = views.wait_for(is_gone) => return,
-                () = self.node.host.sleep(SILENCE) => {}
+            let gone = self.node.host.within(SILENCE, views.wait_for(is_gone));
+            if gone.await.is_some() {
+                return;
             }
             // A node that is cut off itself must not remove the others when it returns.
             let Ok(view) = self.node.current_view().await else {
                 continue;
             };
-            let is_answered = tokio::select! {
-                biased;
-                answer = self.call_watchers(node, id.source, &[]) => answer.is_some(),
-                () = self.node.host.sleep(PROBE_WAIT) => false,
-            };
+            let probe = self.call_watchers(node, id.source, &[]);
+            let is_answered = matches!(
+                self.node.host.within(PROBE_WAIT, probe).await,
+                Some(Some(_))
+            );
             failed_probes = if is_answered { 0 } else { failed_probes + 1 };
             if !is_answered && (failed_probes >= IDLE_PROBES || self.is_awaited(id)) {
                 tracing::warn!(%node, "a node with watchers does not answer, and is skipped");
@@ -162,7 +157,7 @@ impl ExchangeHub {
     }
 
     fn calls(&self, target: LaneTarget) -> Arc<Semaphore> {
-        let mut calls = lock(&self.node.live.calls);
+        let mut calls = self.node.live.calls.lock();
         let new = || Arc::new(Semaphore::new(CALLS_MAX));
         Arc::clone(calls.entry(target).or_insert_with(new))
     }

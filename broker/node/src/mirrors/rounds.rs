@@ -228,10 +228,9 @@ impl LinkDriver {
                 while left.pop_if(is_done).is_some() {}
                 left.is_empty()
             };
-            tokio::select! {
-                biased;
-                () = self.await_book(has_all) => break,
-                () = self.node.host.sleep(MEASURE_EVERY) => {}
+            let (host, arrived) = (&self.node.host, self.await_book(has_all));
+            if host.within(MEASURE_EVERY, arrived).await.is_some() {
+                break;
             }
             let (now, mut why) = (self.measure(&pairs).await?, None);
             for LogPair { address, there, .. } in &left {

@@ -11,6 +11,7 @@ use millrace_engine::mirror::{MirrorFault, Promotion};
 use millrace_proto::v1;
 use millrace_proto::v1::link_status::Stage;
 use millrace_proto::v1::linked_object::State;
+use millrace_records::encoded_time;
 use millrace_types::{Address, ErrorCode, Refusal, ShardId};
 use prost::Message as _;
 
@@ -19,7 +20,6 @@ use super::not_yet;
 use super::wire::ShardCall;
 use crate::Broker;
 use crate::node::Node;
-use crate::pumps::timestamp;
 
 const OBJECTS_SHOWN_MAX: usize = 1_000;
 const STATUS_WITHIN: Duration = Duration::from_secs(2);
@@ -173,7 +173,7 @@ pub(super) fn status(
             .fold(0, u64::saturating_add),
         lag: age(book.synced),
         progress_lag: age(book.progressed),
-        last_contact: book.contact.map(timestamp),
+        last_contact: book.contact.map(encoded_time),
         objects,
         object_count,
         missed_messages: book

@@ -70,12 +70,9 @@ impl Node {
         wait: Duration,
         answer: impl Future<Output = Result<T, Refusal>>,
     ) -> Result<T, Refusal> {
-        let late = self.host.sleep(wait.saturating_add(ANSWER_WAIT_MAX));
-        tokio::select! {
-            biased;
-            answer = answer => answer,
-            () = late => Err(unanswered()),
-        }
+        let limit = wait.saturating_add(ANSWER_WAIT_MAX);
+        let answer = self.host.within(limit, answer).await;
+        answer.unwrap_or_else(|| Err(unanswered()))
     }
 
     /// Asks a data shard a question. The question runs on the shard's worker, so it must be short.
@@ -115,11 +112,7 @@ impl Node {
         shard: ShardId,
         answer: impl Future<Output = Result<T, Refusal>>,
     ) -> Result<T, Refusal> {
-        let late = self.host.sleep(ASK_WAIT_MAX);
-        tokio::select! {
-            biased;
-            answer = answer => answer,
-            () = late => Err(calls::unsure(shard, ASK_WAIT_MAX)),
-        }
+        let answer = self.host.within(ASK_WAIT_MAX, answer).await;
+        answer.unwrap_or_else(|| Err(calls::unsure(shard, ASK_WAIT_MAX)))
     }
 }

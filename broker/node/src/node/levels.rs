@@ -33,11 +33,8 @@ impl Node {
     pub(crate) async fn await_level(&self, needs: Option<Needs>) -> Result<(), Refusal> {
         if needs.is_some() {
             let mut views = self.catalogue.view.subscribe();
-            tokio::select! {
-                biased;
-                _ = views.wait_for(|view| view.roster().feature_level() > 0) => {}
-                () = self.host.sleep(ASK_WAIT_MAX) => {}
-            }
+            let known = views.wait_for(|view| view.roster().feature_level() > 0);
+            self.host.within(ASK_WAIT_MAX, known).await;
         }
         self.check_level(needs)
     }

@@ -8,12 +8,13 @@
 //!   remaining nodes goes on until it does.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use millrace_engine::catalogue::{Assigned, Role, Roster};
 use millrace_types::{NodeId, Refusal, ReplicaId, ShardId};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::leaders::Led;
 use crate::catalogue::placement::learning::{others, take};
@@ -61,8 +62,7 @@ impl Fence {
     }
 
     fn lock(&self) -> MutexGuard<'_, Limits> {
-        // No code panics while it holds the lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -152,7 +152,8 @@ async fn renew(node: &Node, leased_until: &mut Instant) -> Duration {
     let is_sole = |(shard, replica)| is_sole_voter(&roster, shard, replica);
     let sole = BTreeSet::from_iter(held(node, &roster).filter(|it| is_sole(*it)));
     if !sole.is_empty() {
-        match within(node, LEASE / 2, ask_leader(node)).await {
+        let renewed = node.host.within(LEASE / 2, ask_leader(node)).await;
+        match renewed.flatten() {
             Some(()) => *leased_until = asked + LEASE,
             None => pause = RETRY_AFTER,
         }
@@ -190,7 +191,8 @@ fn is_sole_voter(roster: &Roster, shard: ShardId, replica: ReplicaId) -> bool {
 async fn ask_all(node: &Node, silent: &mut BTreeSet<NodeId>) -> bool {
     let known = node.roster().revision();
     let asked = silent.iter().copied().map(|other| async move {
-        let answer = within(node, SILENCE_MAX, node.probe_roster(other, known)).await?;
+        let probe = node.probe_roster(other, known);
+        let answer = node.host.within(SILENCE_MAX, probe).await??;
         answer.into_iter().flatten().for_each(|it| take(node, it));
         Some(other)
     });
@@ -210,16 +212,4 @@ async fn ask_leader(node: &Node) -> Option<()> {
         take(node, later);
     }
     Some(())
-}
-
-async fn within<T>(
-    node: &Node,
-    limit: Duration,
-    answer: impl Future<Output = Option<T>>,
-) -> Option<T> {
-    tokio::select! {
-        biased;
-        answer = answer => answer,
-        () = node.host.sleep(limit) => None,
-    }
 }

@@ -6,10 +6,10 @@
 //! leader of the catalogue before it reports that a queue does not exist.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use millrace_types::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 
 /// How long calls do not wait for a node after it did not answer: longer than most restarts take.
 const LEFT_OUT: Duration = Duration::from_secs(5);
@@ -50,8 +50,7 @@ impl Informed {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Knowledge>> {
-        // No code panics while it holds the lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

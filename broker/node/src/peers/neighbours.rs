@@ -7,11 +7,12 @@
 //! decide what is trimmed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use millrace_types::{LogId, Offset, ShardId};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::node::Node;
 use crate::pumps::{Job, Pumps};
@@ -216,8 +217,7 @@ impl Neighbours {
     }
 
     fn lock(&self) -> MutexGuard<'_, NeighbourState> {
-        // No code panics while it holds the lock.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -10,11 +10,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use millrace_engine::catalogue::Roster;
 use millrace_types::{ErrorCode, NodeId, Refusal, ShardId};
+use parking_lot::{Mutex, MutexGuard};
 
 /// Interval at which a node repeats its report that it is short of disk space.
 pub(crate) const TOLD_EVERY: Duration = Duration::from_secs(1);
@@ -112,8 +112,7 @@ impl Shortages {
     }
 
     fn state(&self) -> MutexGuard<'_, ShortageState> {
-        // The state is valid after each statement, so a poisoned lock does no harm.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

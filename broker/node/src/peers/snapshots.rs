@@ -17,10 +17,11 @@ mod sending;
 mod window;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use millrace_replica::{Next, SnapshotAck};
 use millrace_types::{NodeId, ReplicaId, ShardId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -142,8 +143,6 @@ impl Snapshots {
     }
 
     fn lock(&self) -> MutexGuard<'_, Transfers> {
-        // No code panics while it holds the lock, so the state is valid even if the lock is
-        // poisoned.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

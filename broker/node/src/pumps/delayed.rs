@@ -7,11 +7,11 @@ use millrace_engine::command::{Dedup, DedupId};
 use millrace_engine::outbox::{DelayedBatch, OutboxChange};
 use millrace_engine::outcome::Outcome;
 use millrace_proto::v1;
+use millrace_records::encoded_time;
 use millrace_storage::records::{self, RECORD_BYTES_MAX, push_record};
 use millrace_types::{Address, DEDUP_MS_DEFAULT, ErrorCode, Qos, Refusal, ShardId, Wall};
 use prost::Message as _;
 
-use super::timestamp;
 use crate::node::Node;
 use crate::worker::reply::Pending;
 use crate::{LiveMessage, asked_delay_ms};
@@ -41,7 +41,7 @@ pub fn delayed_record(message: &v1::Message, more_keys: &[String]) -> Bytes {
 pub(super) fn wake(stored: &mut LiveMessage, now: Wall) -> Result<Vec<String>, Refusal> {
     let more = MoreKeys::decode(stored.record.clone()).unwrap_or_default();
     let mut message = stored.message()?;
-    message.deliver_at = Some(timestamp(stored.published_at.min(now)));
+    message.deliver_at = Some(encoded_time(stored.published_at.min(now)));
     *stored = LiveMessage::new(&message, Qos::AtLeastOnce, false, None, now);
     Ok(more.keys)
 }

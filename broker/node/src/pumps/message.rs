@@ -6,6 +6,7 @@ use millrace_engine::catalogue::DeadRoute;
 use millrace_engine::outcome::{DeadLetter, DeathCause};
 use millrace_engine::routing::{Matcher, TopicIndex};
 use millrace_proto::v1::{self, Death, Header, death, header};
+use millrace_records::encoded_time;
 use millrace_storage::StoredRecord;
 use millrace_storage::records::framed_bytes;
 use millrace_types::{Address, BATCH_BYTES_MAX, LogId, Wall};
@@ -170,7 +171,7 @@ fn add_death(
         reason: reason.into(),
         note: dead.note.clone(),
         attempts: dead.attempts,
-        died_at: Some(timestamp(dead.died_at)),
+        died_at: Some(encoded_time(dead.died_at)),
         count: count.saturating_add(1),
         ..past
     };
@@ -191,18 +192,10 @@ fn past(stored_at: Wall, dead: &DeadLetter, before: Option<&Death>) -> Death {
     let delivered = before.and_then(|before| before.first_delivered_at);
     let deliveries = before.map_or(0, |before| before.deliveries);
     Death {
-        first_stored_at: stored.or(Some(timestamp(stored_at))),
-        first_delivered_at: delivered.or(dead.first_delivered.map(timestamp)),
+        first_stored_at: stored.or(Some(encoded_time(stored_at))),
+        first_delivered_at: delivered.or(dead.first_delivered.map(encoded_time)),
         deliveries: deliveries.saturating_add(dead.acquired),
         ..Death::default()
-    }
-}
-
-pub(crate) fn timestamp(at: Wall) -> prost_types::Timestamp {
-    let millis = at.as_millis();
-    prost_types::Timestamp {
-        seconds: i64::try_from(millis / 1000).unwrap_or(i64::MAX),
-        nanos: i32::try_from(millis % 1000).unwrap_or(0) * 1_000_000,
     }
 }
 
@@ -293,7 +286,7 @@ mod tests {
                 death.deliveries,
             )
         };
-        let at = |millis| Some(timestamp(Wall::from_millis(millis)));
+        let at = |millis| Some(encoded_time(Wall::from_millis(millis)));
         let second = die(&die(&[], 10, 2), 20, 3);
         assert_eq!(past(&second), (at(10), at(11), 5));
         let redriven = revive(&second.into()).unwrap();

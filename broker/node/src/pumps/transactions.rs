@@ -2,7 +2,6 @@
 //! its coordinator does not know. The sweep starts both jobs again while there is work for them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +9,7 @@ use futures::future::join_all;
 use millrace_engine::Shard;
 use millrace_engine::transaction::{Decision, Ticket, TransactionChange, TransactionStage};
 use millrace_types::{DedupKey, ShardId, mutant};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 
 use super::PumpEnd;
@@ -55,8 +55,7 @@ impl FinishWaiters {
     }
 
     fn lock(&self) -> MutexGuard<'_, WaitersByKey> {
-        // No code panics while it holds the lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -64,11 +63,7 @@ impl FinishWatch<'_> {
     /// Waits until all participants have finished a transaction, but not beyond `limit`.
     pub(crate) async fn wait(&mut self, node: &Node, ticket: Ticket, limit: Duration) {
         let finished = async { while self.finished.recv().await.is_some_and(|it| it != ticket) {} };
-        tokio::select! {
-            biased;
-            () = finished => {}
-            () = node.host.sleep(limit) => {}
-        }
+        node.host.within(limit, finished).await;
     }
 }
 
@@ -107,13 +102,13 @@ async fn finish_in(node: &Node, shard: ShardId, ticket: Ticket, decision: Decisi
     let (mut patience, mut pause) = (REPLY_WAIT, Duration::from_millis(RETRY_AFTER_MS));
     loop {
         let command = TransactionChange::Finish(ticket, decision).into();
-        tokio::select! {
-            biased;
-            reply = node.order(shard, command, Bytes::new()) => match reply {
-                Ok(_) => return,
-                Err(refusal) => tracing::debug!(%ticket, %shard, %refusal, "a finish is repeated"),
-            },
-            () = node.host.sleep(patience) => patience = ANSWER_WAIT_MAX.min(2 * patience),
+        let finish = node.order(shard, command, Bytes::new());
+        match node.host.within(patience, finish).await {
+            Some(Ok(_)) => return,
+            Some(Err(refusal)) => {
+                tracing::debug!(%ticket, %shard, %refusal, "a finish is repeated")
+            }
+            None => patience = ANSWER_WAIT_MAX.min(2 * patience),
         }
         node.host.sleep(pause).await;
         pause = PAUSE_MAX.min(2 * pause);

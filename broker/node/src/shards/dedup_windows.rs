@@ -3,10 +3,10 @@
 //! warning comes earlier, in the log and as a problem of the object.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use millrace_engine::{DEDUP_IDS_MAX, DedupReach};
 use millrace_types::{Address, LogId};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::broker::facts::Problem;
 
@@ -63,8 +63,7 @@ impl DedupWindows {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<LogId, Problem>> {
-        // No code panics while holding the lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,10 +2,10 @@
 //! appear in metrics by queue, and in the log at most once a minute for each queue.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use millrace_types::Address;
+use parking_lot::{Mutex, MutexGuard};
 use tracing::warn;
 
 /// Upper bound of queues with their own count. For others, each loss is logged and counts only in
@@ -60,8 +60,7 @@ impl Missed {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Address, Count>> {
-        // No code panics while holding the lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

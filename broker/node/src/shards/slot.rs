@@ -5,10 +5,11 @@
 //! Guarantees: reads continue on a store that is being replaced. Damage of the old store does not
 //! affect the new one.
 
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, OnceLock};
 
 use millrace_storage::Store;
 use millrace_types::{ErrorCode, Refusal, ShardId};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::broker::gate::Gate;
 use crate::node::figures::Counter;
@@ -154,14 +155,12 @@ impl Slot {
         }
     }
 
-    // No code panics while holding the lock, so the content is consistent even if it is poisoned.
-
     fn read(&self) -> RwLockReadGuard<'_, Content> {
-        self.content.read().unwrap_or_else(PoisonError::into_inner)
+        self.content.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Content> {
-        self.content.write().unwrap_or_else(PoisonError::into_inner)
+        self.content.write()
     }
 }
 

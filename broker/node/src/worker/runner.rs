@@ -6,10 +6,11 @@
 //! thread, so a busy runtime delays no heartbeat. No turn waits for the journal.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millrace_storage::{Next, Routine};
+use parking_lot::Mutex;
 
 use super::Worker;
 use super::inbox::{AfterTurn, Inbox};
@@ -69,8 +70,7 @@ impl Runner {
 
 impl Routine for Runner {
     fn step(&mut self, now: Instant) -> Next {
-        let state = self.shared.state.lock();
-        let mut state = state.unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.shared.state.lock();
         let Some(mut worker) = state.worker.take() else {
             return Next::Ended;
         };
@@ -96,8 +96,7 @@ impl Routine for Runner {
 impl Drop for Runner {
     /// The task may live on for a moment, and must not keep the shards and their files.
     fn drop(&mut self) {
-        let state = self.shared.state.lock();
-        let worker = state.unwrap_or_else(PoisonError::into_inner).worker.take();
+        let worker = self.shared.state.lock().worker.take();
         drop(worker);
     }
 }
@@ -116,7 +115,7 @@ impl SharedWorker {
     /// run another one.
     fn take_turn(&self) -> bool {
         // Only the thread can have the lock, and it takes all inputs before it lets go.
-        let Ok(mut state) = self.state.try_lock() else {
+        let Some(mut state) = self.state.try_lock() else {
             return false;
         };
         let Some((inputs, called_at)) = self.inbox.take_for_task() else {

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use futures::future::{FusedFuture as _, FutureExt as _};
 use millrace_backup::{
-    Bucket, Progress, PruneMode, PruneOptions, PruneScope, Stage, TakeOptions, Taken, prune, take,
+    Bucket, Progress, PruneMode, PruneOptions, PruneScope, Stage, TakeOptions, Taken, prune,
 };
+use millrace_backup_source::take;
 use millrace_cluster::Stop;
 use millrace_node::{BackupPhase, BackupProgress, BackupRun, BackupVerdict, Broker};
 use tokio::time::{Instant, sleep, timeout};

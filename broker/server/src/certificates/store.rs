@@ -6,12 +6,12 @@
 //! gets a new one.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{fmt, fs, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use millrace_peers::{CertificateRefused, NodeCertificate, NodeName, NodeTls};
+use parking_lot::{Mutex, MutexGuard};
 use rcgen::{CertificateParams, DistinguishedName, KeyPair, PKCS_ECDSA_P256_SHA256};
 use serde::{Deserialize, Serialize};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
@@ -212,8 +212,7 @@ impl CertificateStore {
     }
 
     fn lock(&self) -> MutexGuard<'_, KeptCertificate> {
-        // The value is only replaced as a whole, so a panic cannot damage it.
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.kept.lock()
     }
 }
 

@@ -9,7 +9,7 @@ pub(crate) mod preview;
 use std::convert::Infallible;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_backup::{
@@ -19,6 +19,7 @@ use millrace_backup::{
 use millrace_bucket::BucketSettings;
 use millrace_node::{Host, SystemHost};
 use millrace_storage::DataDir;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
@@ -308,8 +309,6 @@ impl Restorer {
     }
 
     fn attempt(&self) -> MutexGuard<'_, Attempt> {
-        // The value is valid after each statement, so a poisoned lock does no harm.
-        let attempt = self.0.attempt.lock();
-        attempt.unwrap_or_else(PoisonError::into_inner)
+        self.0.attempt.lock()
     }
 }

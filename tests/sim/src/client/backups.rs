@@ -8,8 +8,9 @@ use futures::FutureExt as _;
 use futures::future::{Either, select};
 use millrace_backup::{
     Bucket, BucketFate, BucketOperation, Progress, PruneMode, PruneOptions, PruneScope,
-    TakeOptions, prune, take,
+    TakeOptions, prune,
 };
+use millrace_backup_source::take;
 use millrace_node::{BackupBegun, BackupOrder, BackupProgress, Host};
 
 use super::Client;

@@ -5,10 +5,11 @@
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_types::{ErrorCode, Refusal, ShardId};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -16,7 +17,6 @@ use super::AdmittedTrigger;
 use super::measure::MeasuredWork;
 use crate::admin::AdminLayer;
 use crate::base::caller::Caller;
-use crate::base::system::lock;
 use crate::base::tasks::{Kind, draining};
 
 /// Pause between two polls of a shard, and so about the longest time until a message is noticed.
@@ -59,7 +59,7 @@ impl DemandPolls {
     /// Adds the new waiters of a shard to `waiting`. Returns false if its task has to end.
     fn take(&self, shard: ShardId, waiting: &mut Vec<DemandWaiter>) -> bool {
         waiting.retain(|waiter| !waiter.reply.is_closed());
-        let mut table = lock(&self.0);
+        let mut table = self.0.lock();
         waiting.append(table.arrived.entry(shard).or_default());
         if waiting.is_empty() {
             table.arrived.remove(&shard);
@@ -69,7 +69,7 @@ impl DemandPolls {
 
     /// Returns true if the shard has no task.
     fn add(&self, waiter: DemandWaiter) -> bool {
-        let (mut table, shard) = (lock(&self.0), waiter.trigger.shard);
+        let (mut table, shard) = (self.0.lock(), waiter.trigger.shard);
         let is_first = !table.arrived.contains_key(&shard);
         table.arrived.entry(shard).or_default().push(waiter);
         is_first
@@ -81,7 +81,7 @@ impl AdminLayer {
     /// `OVERLOADED` if the node or the caller's connection has too many streams.
     pub(super) fn count_demand_stream(&self, caller: &Caller) -> Result<CountedStream, Refusal> {
         let client = caller.source().address;
-        let mut table = lock(&self.demand_polls().0);
+        let mut table = self.demand_polls().0.lock();
         let own = table.by_client.get(&client).copied().unwrap_or(0);
         for (open, limit, place) in [
             (own, CONNECTION_STREAMS_MAX, "connection"),
@@ -158,7 +158,7 @@ impl AdminLayer {
 
 impl Drop for CountedStream {
     fn drop(&mut self) {
-        let mut table = lock(&self.cluster.demand_polls().0);
+        let mut table = self.cluster.demand_polls().0.lock();
         table.streams -= 1;
         if let Some(own) = table.by_client.remove(&self.client).filter(|own| *own > 1) {
             table.by_client.insert(self.client, own - 1);

@@ -15,7 +15,7 @@ use super::timing::Timing;
 use crate::admin::AdminLayer;
 use crate::admin::overview::Reporters;
 use crate::base::caller::Caller;
-use crate::base::system::{lock, wall_now};
+use crate::base::system::wall_now;
 use crate::forward::operation::Operation;
 
 /// Upper bound of the exchanges, and of the queues, that a node reports.
@@ -108,7 +108,7 @@ async fn collect(cluster: &AdminLayer, timing: Timing) {
     }
     let reporters = Reporters::new(cluster);
     let mut replies = reporters.ask_all::<ShareSample>(()).await;
-    let (mut losses, now) = (lock(&cluster.samples().losses), wall_now());
+    let (mut losses, now) = (cluster.samples().losses.lock(), wall_now());
     let reported = replies.values().flatten().flat_map(|it| &it.losses);
     losses.extend(reported.map(|(log, it)| (LogId::new(*log), it.clone())));
     let last = |it: &ReportedLosses| Some(Wall::from_millis(it.last_ms));
@@ -126,5 +126,5 @@ async fn collect(cluster: &AdminLayer, timing: Timing) {
             sum.unrouted += more.unrouted;
         }
     }
-    *lock(&cluster.samples().elsewhere) = all;
+    *cluster.samples().elsewhere.lock() = all;
 }

@@ -23,7 +23,6 @@ use super::shard::ShardTrackers;
 use super::timing::{HOUR_MS, Timing};
 use super::{WatchedShard, earlier, wall_now, words};
 use crate::admin::AdminLayer;
-use crate::base::system::lock;
 
 /// The lag in a partition is unknown if its shard does not answer within this time.
 const MEASURE_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -182,7 +181,7 @@ impl LedShard {
         for (exchange, totals) in totals {
             let [full, expired] = increase(known, exchange.clone(), totals);
             if (full > 0 || expired > 0) && (self.knows_dropped || !self.trackers.is_new()) {
-                let mut all = lock(round.cluster.exchange_counts());
+                let mut all = round.cluster.exchange_counts().lock();
                 let counts = all.entry(exchange).or_default();
                 counts[Counted::InboxFull] += full;
                 counts[Counted::InboxExpired] += expired;
@@ -261,7 +260,7 @@ impl LedShard {
             let mut seen = found.observation(&round.view);
             seen.dropped = if is_known { dropped } else { [0; 3] };
             if self.trackers.is_new() {
-                seen.earlier_losses = lock(&round.cluster.samples().losses).get(&log).cloned();
+                seen.earlier_losses = round.cluster.samples().losses.lock().get(&log).cloned();
             }
             (self.trackers).observe(WatchedName::Address(address), seen, time);
             pause(at).await;

@@ -20,7 +20,6 @@ use super::timing::Timing;
 use super::unrouted::Routing;
 use super::{Watched, WatchedShard, earlier, wall_now};
 use crate::admin::AdminLayer;
-use crate::base::system::lock;
 
 /// Upper bound of the time until a new leader takes its first sample.
 const TICK_MAX: Duration = Duration::from_millis(500);
@@ -149,13 +148,13 @@ impl NodeSampler {
     }
 
     fn sample_exchanges(&mut self, round: &SampleRound<'_>, now: Wall) -> WatchedShard {
-        let mut routed = std::mem::take(&mut *lock(self.cluster.exchange_counts()));
+        let mut routed = std::mem::take(&mut *self.cluster.exchange_counts().lock());
         for (exchange, messages) in round.broker.take_due_unroutable() {
             routed.entry(exchange).or_default()[Counted::DueUnroutable] += messages;
         }
         let trackers = &mut self.exchanges;
         let time = trackers.time(self.timing, now);
-        let elsewhere = std::mem::take(&mut *lock(&self.cluster.samples().elsewhere));
+        let elsewhere = std::mem::take(&mut *self.cluster.samples().elsewhere.lock());
         let shared = &mut self.watched.shared.exchanges;
         shared.clear();
         for exchange in (trackers.due(now).1.into_iter()).chain(elsewhere.keys().cloned()) {

@@ -14,7 +14,6 @@ use super::{everything_in, hurried, undecided_rights};
 use crate::admin::AdminLayer;
 use crate::auth::connections::ConnectionSearch;
 use crate::base::caller::Caller;
-use crate::base::system::lock;
 use crate::base::wire;
 use crate::catalogue::layout::broker_name;
 use crate::forward::operation::Operation;
@@ -80,7 +79,10 @@ impl Operation for ReportVitals {
             disk_size_bytes: broker.disk_size_bytes(),
             disk_free_bytes: disk.free_bytes,
             disk_reserve_bytes: disk.reserve_bytes,
-            sync_p99: lock(&cluster.overviews().syncs)
+            sync_p99: cluster
+                .overviews()
+                .syncs
+                .lock()
                 .p99(&syncs)
                 .map(wire::duration),
             connections: connections.values().sum(),
@@ -155,7 +157,7 @@ impl AdminLayer {
     /// Moves the window of `sync_p99` on. It has to be called at least once a minute.
     pub(crate) fn note_syncs(&self) {
         let syncs = self.broker().journal_facts().syncs;
-        lock(&self.overviews().syncs).note(syncs, Instant::now());
+        self.overviews().syncs.lock().note(syncs, Instant::now());
     }
 
     /// Asks all nodes, unless another call has just done so.

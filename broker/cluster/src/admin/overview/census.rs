@@ -1,7 +1,7 @@
 //! Counts the declared queues and topics by namespace, once for each revision of the catalogue.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use millrace_access::Resource;
 use millrace_engine::catalogue::Topology;
@@ -102,13 +102,12 @@ impl AdminLayer {
         let view = self.broker().catalogue().borrow().clone();
         let topology = view.topology()?;
         let kept = &self.overviews().census;
-        let lock = || kept.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = lock().clone();
+        let known = kept.lock().clone();
         if let Some(known) = known.filter(|it| it.revision == topology.revision()) {
             return Ok(known);
         }
         let census = Arc::new(Census::of(topology));
-        *lock() = Some(Arc::clone(&census));
+        *kept.lock() = Some(Arc::clone(&census));
         Ok(census)
     }
 }

@@ -1,19 +1,19 @@
 //! Which replicas are in sync, and how large they are: what Kafka's consoles and monitors show.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use millrace_node::ShardStanding;
 use millrace_types::{Address, LogId, NodeId, Refusal, ShardId};
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::hurried;
 use super::shared::SharedResults;
 use crate::admin::AdminLayer;
 use crate::base::caller::Caller;
-use crate::base::system::lock;
 
 /// Time that a leader has for its report. Clients wait for it to learn where leaders are.
 const REPORT_WITHIN: Duration = Duration::from_millis(100);
@@ -70,7 +70,7 @@ impl AdminLayer {
             }
             let reports = join_all(asked).await;
             let view = broker.catalogue().borrow().clone();
-            let mut by_shard = lock(&lags.by_shard);
+            let mut by_shard = lags.by_shard.lock();
             for report in reports.into_iter().flatten().flatten() {
                 if report.leader == leaders.get(&report.shard).map(|it| it.node) {
                     let known = by_shard.entry(report.shard).or_default();

@@ -2,15 +2,14 @@
 //! is not asked again, so a frozen node delays the call once.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 use std::time::Duration;
 
 use millrace_types::{NodeId, ShardId};
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::admin::AdminLayer;
 use crate::base::caller::Caller;
-use crate::base::system::lock;
 use crate::forward::operation::{Operation, Place, operate};
 
 const REPLY_WITHIN: Duration = Duration::from_millis(800);
@@ -83,7 +82,7 @@ impl<'a> Reporters<'a> {
     }
 
     pub(super) fn give_up(&self, node: NodeId) {
-        lock(&self.silent).insert(node);
+        self.silent.lock().insert(node);
     }
 
     /// The data shards that a node leads.
@@ -105,6 +104,6 @@ impl<'a> Reporters<'a> {
     }
 
     fn is_silent(&self, node: NodeId) -> bool {
-        lock(&self.silent).contains(&node)
+        self.silent.lock().contains(&node)
     }
 }

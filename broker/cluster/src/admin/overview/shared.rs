@@ -1,13 +1,12 @@
 //! Shares the result of a computation among equal calls, while it runs and for a second afterwards.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
-
-use crate::base::system::lock;
 
 const SHARED_FOR: Duration = Duration::from_secs(1);
 /// Upper bound for the results that are kept. Further calls compute their own.
@@ -38,7 +37,7 @@ impl<T: Clone> SharedResults<T> {
     }
 
     fn cell(&self, key: Vec<u8>) -> SharedCell<T> {
-        let mut cells = lock(&self.0);
+        let mut cells = self.0.lock();
         cells.retain(|_, cell| match cell.get() {
             Some((at, _)) => at.elapsed() < SHARED_FOR,
             None => Arc::strong_count(cell) > 1,

@@ -22,6 +22,7 @@ use crate::auth::authorize::SENDING;
 use crate::base::argument;
 use crate::base::caller::Caller;
 use crate::base::failed::error;
+use crate::base::retry::RetryPolicy;
 use crate::base::tasks::Kind;
 use crate::forward::operation::{Operation as _, Place, operate};
 
@@ -29,10 +30,6 @@ use crate::forward::operation::{Operation as _, Place, operate};
 const STEPS_IN_SECOND: u64 = 10;
 /// Upper bound for the targets of a task, which its report lists.
 const TARGETS_MAX: usize = 1000;
-/// How long a step is repeated after temporary refusals: longer than a broker needs to restart.
-const REPEAT_FOR: Duration = Duration::from_secs(60);
-/// Pause between two attempts of a step.
-const REPEAT_EVERY: Duration = Duration::from_millis(200);
 
 /// A running task.
 pub(super) struct Run {
@@ -183,17 +180,17 @@ impl Run {
     where
         F: Future<Output = Result<T, Refusal>>,
     {
-        let until = Instant::now() + REPEAT_FOR;
+        let mut retry = self.cluster.retries(RetryPolicy::REDRIVE).started();
         loop {
             let refusal = match step().await {
                 Ok(done) => return Ok(done),
                 Err(refusal) => refusal,
             };
-            if !refusal.code.is_retryable() || Instant::now() >= until {
-                return Err(refusal);
-            }
-            self.pause(Instant::now() + REPEAT_EVERY).await;
-            if self.task.cancelled.is_cancelled() {
+            let again = self
+                .task
+                .cancelled
+                .run_until_cancelled(retry.again(&refusal));
+            if again.await != Some(true) {
                 return Err(refusal);
             }
         }

@@ -1,15 +1,15 @@
 //! The redrives that one node runs, and the last ones that have ended.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use millrace_proto::v1;
 use millrace_proto::v1::redrive::State;
 use millrace_types::{Address, ErrorCode, Refusal};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::base::caller::Caller;
-use crate::base::system::lock;
 
 /// Upper bound for the tasks of one queue, running or ended. SQS remembers as many.
 pub(super) const PER_QUEUE_MAX: usize = 10;
@@ -53,7 +53,7 @@ impl Redrives {
         report: v1::Redrive,
         owner: Caller,
     ) -> Result<Arc<Task>, Refusal> {
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         if !all.contains_key(source) && all.len() >= QUEUES_MAX {
             all.retain(|_, tasks| tasks.iter().any(|task| task.is_running()));
             if all.len() >= QUEUES_MAX {
@@ -83,7 +83,7 @@ impl Redrives {
 
     /// The tasks of a queue, or the one with an id, or the one with both. None without either.
     pub(super) fn find(&self, source: Option<&Address>, id: &str) -> Vec<Arc<Task>> {
-        let all = lock(&self.0);
+        let all = self.0.lock();
         let Some(source) = source else {
             let tasks = all.values().flatten();
             return tasks.filter(|task| task.id == id).cloned().collect();
@@ -96,25 +96,25 @@ impl Redrives {
 
 impl Task {
     pub(super) fn report(&self) -> v1::Redrive {
-        lock(&self.report).clone()
+        self.report.lock().clone()
     }
 
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut v1::Redrive) -> T) -> T {
-        change(&mut lock(&self.report))
+        change(&mut self.report.lock())
     }
 
     fn is_running(&self) -> bool {
-        is_running(&lock(&self.report))
+        is_running(&self.report.lock())
     }
 
     /// The owner without earlier decisions, so that credential and rights are checked again.
     pub(super) fn owner(&self) -> Caller {
-        lock(&self.owner).clone().undecided()
+        self.owner.lock().clone().undecided()
     }
 
     /// Goes on with the credential of a caller, if that is the owner and its own client.
     pub(super) fn renew(&self, caller: &Caller) {
-        let mut owner = lock(&self.owner);
+        let mut owner = self.owner.lock();
         let users = owner.principal().zip(caller.principal());
         let is_owner = users.is_some_and(|(owner, caller)| owner.subject == caller.subject);
         if is_owner && !caller.is_vouched_for() {
@@ -124,7 +124,7 @@ impl Task {
 
     /// Tells the task to stop; `None` if it has ended.
     pub(super) fn cancel(&self) -> Option<v1::Redrive> {
-        let mut report = lock(&self.report);
+        let mut report = self.report.lock();
         is_running(&report).then(|| {
             report.set_state(State::Cancelling);
             self.cancelled.cancel();
@@ -134,8 +134,8 @@ impl Task {
 
     /// Records the end of the task, and drops the credential of its owner.
     pub(super) fn end(&self, error: Option<v1::Error>) {
-        *lock(&self.owner) = Caller::anyone();
-        let mut report = lock(&self.report);
+        *self.owner.lock() = Caller::anyone();
+        let mut report = self.report.lock();
         let has_skipped = report.targets.iter().any(|it| it.error.is_some());
         let state = match report.state() {
             State::Cancelling => State::Cancelled,

@@ -1,11 +1,11 @@
 //! Keeps searches from slowing a node: few run at a time, together they read at a limited rate, and
 //! each stops at a bound.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use millrace_node::{Browser, PageSize, Peeked};
 use millrace_types::{ErrorCode, Refusal};
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -13,7 +13,6 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::half_of;
 use super::tally::SharedTallies;
 use crate::base::caller::Caller;
-use crate::base::system::lock;
 
 /// Upper bound for the scans that run on a node. Each holds a page and its findings.
 const RUNNING_MAX: usize = 4;
@@ -130,7 +129,7 @@ impl SearchLimits {
         let cost = Duration::from_micros(cost.saturating_mul(1_000_000) / BYTES_PER_SECOND);
         let now = Instant::now();
         let paid = {
-            let mut paid = lock(&self.paid);
+            let mut paid = self.paid.lock();
             *paid = (*paid).max(now.checked_sub(BURST).unwrap_or(now)) + cost;
             *paid
         };

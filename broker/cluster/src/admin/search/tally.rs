@@ -4,15 +4,15 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use millrace_node::{LogContent, Peeked};
 use millrace_proto::v1;
 use millrace_types::{Address, LogId, Offset, Term};
+use parking_lot::Mutex;
 use prost::Message;
 
 use crate::admin::redrive::is_movable;
-use crate::base::system::lock;
 
 /// A count ends when it has met this many causes, as it does if each note names its message.
 const DISTINCT_MAX: usize = 5_000;
@@ -50,7 +50,7 @@ struct DeathField {
 
 impl SharedTallies {
     pub(super) fn of(&self, queue: &Address) -> SharedTally {
-        let mut kept = lock(&self.0);
+        let mut kept = self.0.lock();
         let known = kept.iter().position(|(address, _)| address == queue);
         let known = known.and_then(|at| kept.remove(at));
         let tally = known.map(|(_, tally)| tally).unwrap_or_default();

@@ -7,14 +7,14 @@
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use millrace_access::Principal;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::occupancy::{Occupancy, SMALL_BYTES_MAX, allowance, tenant_bytes_max};
 use super::{Budget, ByShare, Share};
-use crate::base::system::lock;
 
 /// The owner of memory.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -86,7 +86,7 @@ impl Budget {
     }
 
     fn tenant(&self, name: Tenant) -> Arc<TenantMemory> {
-        let mut tenants = lock(&self.0.tenants);
+        let mut tenants = self.0.tenants.lock();
         if let Some(tenant) = tenants.get(&name).and_then(Weak::upgrade) {
             return tenant;
         }
@@ -111,20 +111,20 @@ impl MemoryAccount {
     /// The tenant at present.
     #[must_use]
     pub fn tenant(&self) -> Tenant {
-        lock(&self.0.state).tenant.name.clone()
+        self.0.state.lock().tenant.name.clone()
     }
 
     /// An empty account of the same tenant.
     #[must_use]
     pub fn sibling(&self) -> Self {
-        let state = lock(&self.0.state);
+        let state = self.0.state.lock();
         (self.0.budget).open(Arc::clone(&state.tenant), state.known_by)
     }
 
     /// Bytes that this account holds.
     #[must_use]
     pub fn held(&self, share: Share) -> u64 {
-        lock(&self.0.state).held[share as usize]
+        self.0.state.lock().held[share as usize]
     }
 
     /// Notes a namespace in which the client has a right. The first one counts.
@@ -140,7 +140,7 @@ impl MemoryAccount {
     }
 
     fn assign(&self, known_by: KnownBy, kind: fn(String) -> Tenant, name: &str) {
-        let mut state = lock(&self.0.state);
+        let mut state = self.0.state.lock();
         if state.known_by >= known_by {
             return;
         }
@@ -154,7 +154,7 @@ impl MemoryAccount {
         for (share, _) in Share::ALL {
             let bytes = state.held[share as usize];
             if bytes > 0 {
-                let _changing = lock(&self.0.budget.0.totals[share as usize].changing);
+                let _changing = self.0.budget.0.totals[share as usize].changing.lock();
                 state.tenant.change(share, |held| held - bytes);
                 tenant.change(share, |held| held + bytes);
                 state.tenant.freed[share as usize].notify_waiters();
@@ -164,7 +164,7 @@ impl MemoryAccount {
     }
 
     pub(super) fn occupancy(&self, share: Share) -> Occupancy {
-        lock(&self.0.state).occupancy(share)
+        self.0.state.lock().occupancy(share)
     }
 
     /// Takes `bytes` if `admits` agrees.
@@ -174,8 +174,8 @@ impl MemoryAccount {
         bytes: u64,
         admits: &dyn Fn(Occupancy) -> bool,
     ) -> bool {
-        let mut state = lock(&self.0.state);
-        let _changing = lock(&self.0.budget.0.totals[share as usize].changing);
+        let mut state = self.0.state.lock();
+        let _changing = self.0.budget.0.totals[share as usize].changing.lock();
         let is_admitted = admits(state.occupancy(share));
         if is_admitted {
             state.held[share as usize] += bytes;
@@ -188,9 +188,9 @@ impl MemoryAccount {
         if bytes == 0 {
             return;
         }
-        let mut state = lock(&self.0.state);
+        let mut state = self.0.state.lock();
         state.held[share as usize] -= bytes;
-        let changing = lock(&self.0.budget.0.totals[share as usize].changing);
+        let changing = self.0.budget.0.totals[share as usize].changing.lock();
         state.tenant.change(share, |held| held - bytes);
         drop(changing);
         match share {
@@ -200,7 +200,7 @@ impl MemoryAccount {
     }
 
     pub(super) fn tenant_memory(&self) -> Arc<TenantMemory> {
-        Arc::clone(&lock(&self.0.state).tenant)
+        Arc::clone(&self.0.state.lock().tenant)
     }
 
     pub(super) fn read(&self) -> &Notify {
@@ -278,7 +278,7 @@ impl TenantMemory {
 
 impl Drop for TenantMemory {
     fn drop(&mut self) {
-        let mut tenants = lock(&self.budget.0.tenants);
+        let mut tenants = self.budget.0.tenants.lock();
         // A successor may have taken the entry already.
         if (tenants.get(&self.name)).is_some_and(|it| it.strong_count() == 0) {
             tenants.remove(&self.name);

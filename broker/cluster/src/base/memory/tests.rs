@@ -7,7 +7,6 @@ use futures::FutureExt as _;
 use millrace_access::{Principal, Proof};
 
 use super::*;
-use crate::base::system::lock;
 
 const MIB: u64 = 1 << 20;
 
@@ -58,7 +57,7 @@ fn a_namespace_leaves_memory_to_others_however_many_connections_it_has() {
         assert_eq!(take(&client(&budget, "b"), MIB).unwrap().bytes(), MIB);
         drop(held);
         assert_eq!(budget.taken(share), 0);
-        assert!(lock(&budget.0.tenants).is_empty());
+        assert!(budget.0.tenants.lock().is_empty());
     }
 }
 

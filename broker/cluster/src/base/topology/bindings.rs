@@ -121,7 +121,7 @@ fn header(field: &str, condition: &v1::HeaderMatch) -> Result<HeaderCondition, R
 
 #[cfg(test)]
 mod tests {
-    use millrace_node::encoded_binding;
+    use millrace_records::encoded_binding;
 
     use super::*;
 

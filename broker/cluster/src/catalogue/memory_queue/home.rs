@@ -2,14 +2,13 @@
 //! gone with its queues, as for ordinary exclusive queues, unless this node is the one cut off.
 
 use std::collections::HashMap;
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use millrace_types::{ErrorCode, NodeId, Refusal};
+use parking_lot::Mutex;
 
-use super::lock;
 use crate::base::caller::Caller;
-use crate::base::retry::{Retry, RetryPolicy};
+use crate::base::retry::RetryPolicy;
 use crate::catalogue::CatalogueLayer;
 use crate::forward::operation::{Operation, Place, operate};
 
@@ -37,14 +36,14 @@ impl CatalogueLayer {
         request: O::Request,
     ) -> Result<Option<O::Reply>, Refusal> {
         let silent = &self.memory_queues().silent;
-        let mut retry = Retry::new(RetryPolicy::PATIENT, self.tasks().stop()).started();
+        let mut retry = self.retries(RetryPolicy::PATIENT).started();
         let mut is_connected = false;
         // A node that was found gone is asked, too: it may be back, with new queues.
         loop {
             let (caller, place) = (Caller::anyone().within(REPLY_WITHIN), Place::Node(node));
             let refusal = match operate::<O>(self, &caller, place, request.clone()).await {
                 Ok(reply) => {
-                    lock(&silent.0).remove(&node);
+                    silent.0.lock().remove(&node);
                     return Ok(Some(reply));
                 }
                 Err(refusal) => refusal,
@@ -80,7 +79,7 @@ impl CatalogueLayer {
 impl SilentNodes {
     /// Notes a failed call, and returns for how long the node has been silent.
     fn has_failed(&self, node: NodeId) -> Duration {
-        let (mut all, now) = (lock(&self.0), Instant::now());
+        let (mut all, now) = (self.0.lock(), Instant::now());
         all.retain(|_, silence| now - silence.last_failure < FORGOTTEN_AFTER);
         let silence = all.entry(node).or_insert(Silence {
             since: now,

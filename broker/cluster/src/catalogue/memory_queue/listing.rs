@@ -19,7 +19,7 @@ use super::home_of;
 use super::queue::MemoryQueue;
 use super::state::{MemoryState, Phase};
 use crate::base::caller::Caller;
-use crate::base::retry::{Obstacle, Retry, RetryPolicy};
+use crate::base::retry::{Obstacle, RetryPolicy};
 use crate::base::tasks::{Kind, draining};
 use crate::base::{argument, failed};
 use crate::catalogue::CatalogueLayer;
@@ -99,7 +99,7 @@ impl CatalogueLayer {
             compare: Arc::new(compare),
         }];
         self.claim_for(queue.owner, queue.address());
-        let mut retry = Retry::new(UNTIL_KNOWN, self.tasks().stop());
+        let mut retry = self.retries(UNTIL_KNOWN);
         loop {
             let Err(refusal) = self.broker().declare(&wanted, &quotas).await else {
                 return Ok(());

@@ -2,20 +2,21 @@
 
 use std::convert::Infallible;
 use std::num::NonZeroU64;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use millrace_engine::catalogue::Declared;
 use millrace_proto::v1;
 use millrace_proto::v1::topology_object::Spec;
 use millrace_types::{Address, ErrorCode, Refusal};
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use super::QueueTable;
 use super::state::MemoryState;
-use super::{QueueTable, lock};
 use crate::base::memory::Reservation;
 use crate::base::tasks::{Kind, Tasks};
 use crate::catalogue::CatalogueLayer;
@@ -80,7 +81,7 @@ impl MemoryQueue {
 
     /// The state, for what concerns no other task.
     pub(crate) fn state(&self) -> MutexGuard<'_, MemoryState> {
-        lock(&self.state)
+        self.state.lock()
     }
 
     /// Changes the state, and wakes the consumers. A queue that is spent leaves the table.

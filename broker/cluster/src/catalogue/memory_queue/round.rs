@@ -2,14 +2,13 @@
 //! remembers the results of each publisher's last round, so a round can be repeated.
 
 use std::collections::HashMap;
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use millrace_types::{Address, Refusal};
+use parking_lot::Mutex;
 use prost::{Enumeration, Message};
 
-use super::lock;
 use crate::base::caller::Caller;
 use crate::catalogue::CatalogueLayer;
 use crate::forward::operation::Operation;
@@ -84,7 +83,7 @@ impl LastRounds {
         round: MemoryRound,
         place: impl Fn(&MemoryLetter) -> Placement,
     ) -> RoundPlacements {
-        let rounds = &mut *lock(&self.0);
+        let rounds = &mut *self.0.lock();
         let known = rounds.newer.get(&round.publisher);
         let known = known.or_else(|| rounds.older.get(&round.publisher));
         // No call waits for the results of a round before the last one.

@@ -2,14 +2,13 @@
 //! deletion was under way share the next, so thousands of lost clients cost a few revisions.
 
 use std::convert::Infallible;
-use std::sync::Mutex;
 
 use millrace_engine::spec::ConnectionId;
 use millrace_types::Address;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::{delete, owner_of, with_log};
-use crate::base::system::lock;
 use crate::base::tasks::Kind;
 use crate::catalogue::CatalogueLayer;
 
@@ -28,7 +27,7 @@ struct EndedConnection {
 impl EndedConnections {
     /// Returns true if a task has to be started.
     fn push(&self, connection: EndedConnection) -> bool {
-        let mut waiting = lock(&self.0);
+        let mut waiting = self.0.lock();
         let is_idle = waiting.is_none();
         waiting.get_or_insert_default().push(connection);
         is_idle
@@ -36,7 +35,7 @@ impl EndedConnections {
 
     /// Takes all that wait. If there are none, the task has to end.
     fn take(&self) -> Option<Vec<EndedConnection>> {
-        let mut waiting = lock(&self.0);
+        let mut waiting = self.0.lock();
         let taken = waiting.take().filter(|all| !all.is_empty())?;
         *waiting = Some(Vec::new());
         Some(taken)

@@ -16,7 +16,6 @@ use tokio::time::sleep;
 
 use super::{delete, owner_of, with_log};
 use crate::base::caller::Caller;
-use crate::base::system::lock;
 use crate::base::tasks::{Kind, draining};
 use crate::catalogue::CatalogueLayer;
 use crate::forward::operation::{Operation, Place, operate};
@@ -218,7 +217,7 @@ impl Operation for FindEnded {
         _: &Caller,
         asked: AskedOwners,
     ) -> Result<EndedOwners, Refusal> {
-        let (own_start, open) = (cluster.owners().start, lock(&cluster.owners().open));
+        let (own_start, open) = (cluster.owners().start, cluster.owners().open.lock());
         let connections = asked.starts.into_iter().zip(asked.numbers);
         let has_ended = |(start, number)| start != own_start || !open.contains_key(&number);
         Ok(EndedOwners {

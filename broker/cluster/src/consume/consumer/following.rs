@@ -19,7 +19,7 @@ use super::contact::Contact;
 use super::ledger::Ledger;
 use super::{Opened, expired};
 use crate::base::caller::Caller;
-use crate::base::retry::{Retry, RetryPolicy};
+use crate::base::retry::RetryPolicy;
 use crate::consume::ConsumeLayer;
 use crate::consume::receive::SETTLE_TAGS_MAX;
 
@@ -309,7 +309,7 @@ impl Following {
         let (cluster, caller) = (self.cluster.clone(), self.caller.clone());
         let policy = RetryPolicy::PATIENT.within(self.search_max);
         self.attaching = Some(Box::pin(async move {
-            let retry = Retry::new(policy, cluster.tasks().stop()).started();
+            let retry = cluster.retries(policy).started();
             Ok(retry.run(|| cluster.attach(&caller, &open)).await?.0)
         }));
     }
@@ -340,7 +340,7 @@ async fn settle(
     limit: Duration,
 ) -> Vec<(Bytes, Result<(), Refusal>)> {
     let policy = RetryPolicy::PATIENT.within(limit).while_draining(limit);
-    let mut retry = Retry::new(policy, cluster.tasks().stop()).started();
+    let mut retry = cluster.retries(policy).started();
     let mut decided = Vec::with_capacity(tags.len());
     loop {
         let results = match cluster.settle(caller, Some(queue), tags.clone()).await {

@@ -2,16 +2,16 @@
 //! only settlements take memory, and their sender limits how many are undecided.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{Stream, stream};
 use millrace_node::{Credit, SettleTag};
 use millrace_proto::v1;
 use millrace_proto::v1::consume_frame::Frame;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::base::system::lock;
 use crate::base::wire;
 use crate::consume::receive::SETTLE_TAGS_MAX;
 
@@ -84,7 +84,7 @@ impl Frames {
         stream::unfold(self, |frames| async move {
             loop {
                 let (frame, ended) = {
-                    let mut said = lock(&frames.said);
+                    let mut said = frames.said.lock();
                     (said.next_frame(), said.ended)
                 };
                 match frame {
@@ -105,7 +105,7 @@ impl Frames {
 
     /// Notes that the leader has used credit for this many messages.
     pub(super) fn delivered(&self, messages: usize) {
-        let mut said = lock(&self.said);
+        let mut said = self.said.lock();
         said.at_leader = said.at_leader.saturating_sub(messages as u64);
         if said.due_credit().messages > 0 {
             self.more.notify_one();
@@ -179,7 +179,7 @@ impl Frames {
     }
 
     fn say(&self, change: impl FnOnce(&mut Said)) {
-        change(&mut lock(&self.said));
+        change(&mut self.said.lock());
         self.more.notify_one();
     }
 }

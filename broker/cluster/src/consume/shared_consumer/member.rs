@@ -2,7 +2,7 @@
 //! its session is lost.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use millrace_engine::command::Settle;
 use millrace_node::{ConsumerEvent, Credit, Delivered, SettleTag};
 use millrace_proto::v1;
 use millrace_types::Refusal;
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
@@ -17,7 +18,6 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use super::joining::{Joining, SESSION_TTL, SharedGroup};
 use super::{Prefetched, SHARED_WINDOW_MAX, SharedDelivery, SharedTag};
 use crate::base::memory::Unread;
-use crate::base::system::lock;
 use crate::base::tasks::draining;
 use crate::consume::consumer::Consumer;
 
@@ -121,7 +121,7 @@ impl Member {
             let Some(unread) = &unread else {
                 return bytes;
             };
-            let mut reading = lock(&reading);
+            let mut reading = reading.lock();
             *reading = None;
             *reading = unread.try_take(bytes);
             if reading.is_none() && bytes > 0 {

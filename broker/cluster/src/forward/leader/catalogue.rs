@@ -7,7 +7,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{sleep, timeout};
 
 use crate::base::caller::Caller;
-use crate::base::retry::{PAUSE, Retry};
+use crate::base::retry::PAUSE;
 use crate::forward::ForwardLayer;
 
 /// Upper bound for the calls that try again at once after the catalogue was overloaded. It is half
@@ -38,7 +38,7 @@ impl ForwardLayer {
     where
         F: Future<Output = Result<T, Refusal>>,
     {
-        let (mut retry, mut turn) = (Retry::of(caller, self.tasks().stop()), None);
+        let (mut retry, mut turn) = (self.retries_of(caller), None);
         loop {
             let refusal = match call().await {
                 Ok(answer) => return Ok(answer),
@@ -47,7 +47,7 @@ impl ForwardLayer {
             };
             // The next attempt finds the change, and waits again until the shards have applied it.
             let is_unconfirmed =
-                refusal.code == ErrorCode::ShardUnavailable && retry.policy.repeats_unknown;
+                refusal.code == ErrorCode::ShardUnavailable && retry.policy.repeats_unknown();
             let is_repeated = match retry.queues_for(&refusal) {
                 true => Box::pin(self.await_turn(&mut turn, retry.left())).await,
                 false if is_unconfirmed => retry.pause().await,

@@ -3,10 +3,11 @@
 
 use std::convert::Infallible;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use tonic::client::Grpc;
 use tonic::codegen::http::HeaderMap;
@@ -21,7 +22,6 @@ use super::{
     SubstreamReader, SubstreamSource, ended,
 };
 use crate::base::caller::{Caller, headers};
-use crate::base::system::lock;
 use crate::base::tasks::{Kind, Tasks};
 use crate::forward::ForwardLayer;
 use crate::forward::pool::Line;
@@ -78,7 +78,7 @@ impl Line {
         source: SubstreamSource,
         tasks: &Tasks,
     ) -> Result<SubstreamReader, Status> {
-        let mut slot = lock(&self.shared.0);
+        let mut slot = self.shared.0.lock();
         let opened = match slot.upgrade() {
             Some(shared) => shared.open(open, source),
             None => Err((open, source)),

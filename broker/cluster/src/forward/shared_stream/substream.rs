@@ -7,16 +7,16 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
+use parking_lot::Mutex;
 use tonic::Status;
 
 use super::parcel::{ParcelPiece, SubstreamEnd, SubstreamOpen};
-use crate::base::system::lock;
 
 /// A writer waits while the reader has not reported this many bytes. One message may exceed it.
 pub(super) const WINDOW_BYTES: u64 = 2 << 20;
@@ -127,7 +127,7 @@ impl Substream {
     }
 
     pub(super) fn receive(&self, piece: ParcelPiece) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         if let Some(message) = piece.message.filter(|_| !state.has_lost_reader) {
             state.received.push_back(message.into());
             wake(&mut state.reader);
@@ -149,7 +149,7 @@ impl Substream {
     }
 
     pub(super) fn fail(&self, status: &Status) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         state.end.get_or_insert_with(|| Err(status.clone()));
         state.is_over = true;
         wake(&mut state.reader);
@@ -160,7 +160,7 @@ impl Substream {
 impl SubstreamReader {
     /// Polls until the other end has sent or ended anything. Fails if that is only an error.
     pub(super) fn poll_begun(&self, context: &Context<'_>) -> Poll<Result<(), Status>> {
-        let state = &mut *lock(&self.0.state);
+        let state = &mut *self.0.state.lock();
         match &state.end {
             _ if !state.received.is_empty() => Poll::Ready(Ok(())),
             Some(end) => Poll::Ready(end.clone()),
@@ -176,7 +176,7 @@ impl Stream for SubstreamReader {
     type Item = Result<Bytes, Status>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let state = &mut *lock(&self.0.state);
+        let state = &mut *self.0.state.lock();
         if let Some(message) = state.received.pop_front() {
             state.taken += cost(message.len());
             if state.taken >= REPORT_BYTES {
@@ -196,7 +196,7 @@ impl Stream for SubstreamReader {
 
 impl Drop for SubstreamReader {
     fn drop(&mut self) {
-        let state = &mut *lock(&self.0.state);
+        let state = &mut *self.0.state.lock();
         state.has_lost_reader = true;
         state.received.clear();
         wake(&mut state.writer);
@@ -208,7 +208,7 @@ impl SubstreamWriter {
     fn write(&mut self, piece: &mut ParcelPiece, context: &mut Context<'_>) -> bool {
         let side = self.substream.side;
         let (credited, has_lost_reader) = {
-            let state = &mut *lock(&self.substream.state);
+            let state = &mut *self.substream.state.lock();
             if state.is_over {
                 return true;
             }

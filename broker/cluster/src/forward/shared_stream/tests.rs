@@ -94,7 +94,7 @@ fn a_substream_that_is_not_read_gets_one_window_and_stops_no_other() {
     drop(slow);
     ends.carry();
     assert_eq!(Arc::strong_count(&of_slow), 1);
-    assert_eq!(lock(&ends.shared[1].table).open.len(), 1);
+    assert_eq!(ends.shared[1].table.lock().open.len(), 1);
 }
 
 #[test]

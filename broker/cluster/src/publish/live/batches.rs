@@ -4,15 +4,14 @@
 //! subscribers have it.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::MutexGuard;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use millrace_node::CatalogueView;
 use millrace_proto::v1;
 use millrace_types::{Address, Refusal};
+use parking_lot::MutexGuard;
 
-use crate::base::system::lock;
 use crate::publish::PublishLayer;
 
 /// Upper bound of the batches that a node remembers; each takes about 300 bytes.
@@ -136,6 +135,6 @@ impl PublishLayer {
     }
 
     fn passed_batches(&self) -> MutexGuard<'_, PassedBatches> {
-        lock(self.live_batches())
+        self.live_batches().lock()
     }
 }

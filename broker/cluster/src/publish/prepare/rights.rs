@@ -2,18 +2,18 @@
 //! until rights change or the credential expires, and for a minute at most.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Instant;
 
 use millrace_access::Verb;
 use millrace_node::CatalogueView;
 use millrace_types::{Address, Refusal};
+use parking_lot::Mutex;
 
 use crate::auth::AuthLayer;
 use crate::auth::authorize::next_look;
 use crate::auth::authorize::subjects::SubjectScope;
 use crate::base::caller::Caller;
-use crate::base::system::lock;
 
 pub(crate) struct PublishRights {
     client: Caller,
@@ -46,7 +46,7 @@ impl PublishRights {
     /// True if the client may publish to the address without a new decision.
     pub(super) fn knows(&self, auth: &AuthLayer, address: &Address) -> bool {
         self.client.was_decided(auth.access().mode())
-            || lock(&self.granted).get(address).is_some_and(|grant| {
+            || self.granted.lock().get(address).is_some_and(|grant| {
                 grant.revision == auth.access().revision() && Instant::now() < grant.until
             })
     }
@@ -59,7 +59,7 @@ impl PublishRights {
             until: Instant::now() + next_look(&admitted),
             scope: None,
         };
-        let mut granted = lock(&self.granted);
+        let mut granted = self.granted.lock();
         if granted.len() >= self.addresses_max {
             granted.clear();
         }
@@ -75,14 +75,14 @@ impl PublishRights {
         exchange: &Address,
     ) -> Result<Arc<SubjectScope>, Refusal> {
         let rights = auth.access().revision();
-        if let Some(grant) = lock(&self.granted).get(exchange)
+        if let Some(grant) = self.granted.lock().get(exchange)
             && let Some((catalogue, scope)) = &grant.scope
             && (grant.revision, *catalogue) == (rights, view.revision())
         {
             return Ok(Arc::clone(scope));
         }
         let scope = Arc::new(Box::pin(auth.subject_scope(&self.client, view, exchange)).await?);
-        if let Some(grant) = lock(&self.granted).get_mut(exchange)
+        if let Some(grant) = self.granted.lock().get_mut(exchange)
             && grant.revision == rights
         {
             grant.scope = Some((view.revision(), Arc::clone(&scope)));

@@ -2,11 +2,12 @@
 //! to different addresses do not wait for each other.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::{Decided, Decision, Publisher};
 use crate::base::reply_address::AnswerAddress;
-use crate::base::system::lock;
 use crate::publish::Entries;
 
 /// Number of addresses from which on those without a publish under way are forgotten.
@@ -18,7 +19,7 @@ pub(super) struct Turns(Mutex<HashMap<AnswerAddress, Arc<tokio::sync::Mutex<()>>
 
 impl Turns {
     fn of(&self, address: AnswerAddress) -> Arc<tokio::sync::Mutex<()>> {
-        let mut turns = lock(&self.0);
+        let mut turns = self.0.lock();
         if turns.len() >= FORGOTTEN_FROM {
             turns.retain(|_, turn| Arc::strong_count(turn) > 1);
         }

@@ -1,12 +1,13 @@
 //! The result of one message, which is known when all its copies are decided.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures::FutureExt as _;
 use millrace_node::LiveConfirm;
 use millrace_types::Refusal;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::shortfall::{CopyCount, Shortfall};
@@ -122,8 +123,7 @@ impl Receipt {
 
     /// Records the result of one copy: how many targets have stored it, which is 0 or 1.
     pub(super) fn decide(&self, result: CopyCount) {
-        // No code panics while it holds this lock.
-        let mut tally = self.tally.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tally = self.tally.lock();
         tally.undecided = tally.undecided.saturating_sub(1);
         tally.result = Shortfall::sum(std::mem::replace(&mut tally.result, Ok(0)), result);
     }
@@ -131,7 +131,7 @@ impl Receipt {
 
 impl Drop for Receipt {
     fn drop(&mut self) {
-        let tally = self.tally.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let tally = self.tally.get_mut();
         let result = match tally.undecided {
             0 => std::mem::replace(&mut tally.result, Ok(0)),
             _ => Err(unanswered().into()),

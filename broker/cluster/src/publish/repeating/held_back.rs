@@ -7,13 +7,14 @@
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use millrace_node::{LastValueConfirm, LiveConfirm};
 use millrace_types::Refusal;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-use super::{Allowance, Confirmation, Destinations, PUBLISHER_BYTES_MAX, RepeatingPublisher, lock};
+use super::{Allowance, Confirmation, Destinations, PUBLISHER_BYTES_MAX, RepeatingPublisher};
 use crate::base::tasks::{Kind, draining};
 use crate::publish::unanswered;
 
@@ -51,7 +52,7 @@ impl RepeatingPublisher {
             kept = Some(cluster.broker().keep_last_value(exchange, value).await);
         }
         let (routed, confirm) = oneshot::channel();
-        let mut waiting = lock(&held_back.waiting);
+        let mut waiting = held_back.waiting.lock();
         if waiting.is_none() {
             let task = self.clone().release_all();
             cluster
@@ -106,7 +107,7 @@ impl RepeatingPublisher {
 
     /// The next message; after `None`, the task has to end.
     fn next_held(&self) -> Option<HeldMessage> {
-        let mut waiting = lock(&self.0.held_back.get()?.waiting);
+        let mut waiting = self.0.held_back.get()?.waiting.lock();
         let next = waiting.as_mut()?.pop_front();
         if next.is_none() {
             *waiting = None;

@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_types::{Applied, ErrorCode, Refusal, ShardId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::lane::{Gathered, ShardLane, TargetLog, WaitingCopy};
@@ -16,8 +17,7 @@ use super::random_id;
 use super::round::{PublishRound, Round, RoundBatch};
 use crate::base::caller::Caller;
 use crate::base::failed;
-use crate::base::retry::{Retry, RetryPolicy, after_unknown};
-use crate::base::system::lock;
+use crate::base::retry::{RetryPolicy, after_unknown};
 use crate::base::tasks::{Kind, draining};
 use crate::forward::operation::{Place, operate};
 use crate::forward::remote::not_applied;
@@ -82,7 +82,7 @@ impl PublishLayer {
 
     async fn finish_round(&self, shard: ShardId, mut round: Vec<Numbered>) {
         let stop = self.tasks().stop();
-        let mut retry = Retry::new(ROUNDS, stop).started();
+        let mut retry = self.retries(ROUNDS).started();
         let refusal = loop {
             let attempted = Instant::now();
             let results = tokio::select! {
@@ -160,7 +160,7 @@ impl PublishLayer {
     }
 
     fn lanes(&self) -> MutexGuard<'_, BTreeMap<ShardId, ShardLane>> {
-        lock(&self.node_lanes().lanes)
+        self.node_lanes().lanes.lock()
     }
 }
 

@@ -3,19 +3,19 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use millrace_node::CatalogueView;
 use millrace_proto::v1;
 use millrace_types::{Address, MESSAGE_BYTES_MAX, NodeId, Refusal};
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
     Allowance, Confirmation, PUBLISHER_BYTES_MAX, Payment, RepeatingPublisher, Sending,
-    ShardCopies, StoredSender, lock, random_id,
+    ShardCopies, StoredSender, random_id,
 };
 use crate::base::content::{self, Rules};
 use crate::base::system::millis;
@@ -114,7 +114,7 @@ impl RepeatingPublisher {
             copy,
             result,
         };
-        let mut waiting = lock(&lanes.waiting);
+        let mut waiting = lanes.waiting.lock();
         let is_running = waiting.contains_key(&node);
         waiting.entry(node).or_default().push(travelling);
         drop(waiting);
@@ -124,7 +124,7 @@ impl RepeatingPublisher {
                 let stop = this.0.cluster.tasks().stop();
                 tokio::select! {
                     biased;
-                    () = stop.ended() => drop(lock(&this.lanes().waiting).remove(&node)),
+                    () = stop.ended() => drop(this.lanes().waiting.lock().remove(&node)),
                     () = Box::pin(this.carry(node)) => {}
                 }
                 Ok::<(), Infallible>(())
@@ -155,7 +155,7 @@ impl RepeatingPublisher {
     }
 
     fn next_round(&self, node: NodeId) -> Option<Vec<Travelling>> {
-        let mut waiting = lock(&self.lanes().waiting);
+        let mut waiting = self.lanes().waiting.lock();
         let round = std::mem::take(waiting.get_mut(&node)?);
         if round.is_empty() {
             waiting.remove(&node);

@@ -5,16 +5,16 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use millrace_types::{ErrorCode, Refusal};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::patience::Patience;
 use crate::base::memory::Tenant;
-use crate::base::system::lock;
 
 /// Upper bound for the addresses of a node. A client needs only one for all its requests.
 const ADDRESSES_MAX: usize = 200_000;
@@ -94,7 +94,7 @@ impl Mailboxes {
         secret: u128,
         owner: Option<Tenant>,
     ) -> Result<MailboxKey, Refusal> {
-        let mut shelf = lock(&self.0);
+        let mut shelf = self.0.lock();
         if shelf.mailboxes.len() >= ADDRESSES_MAX {
             let text = format!("this node has {ADDRESSES_MAX} reply inboxes, and no more");
             return Err(Refusal::new(ErrorCode::LimitReached, text)
@@ -127,7 +127,7 @@ impl Mailboxes {
 
     /// Gives the answers of a mailbox to another stream. `None` if there is no such mailbox.
     pub(super) fn resume(&self, token: u128, secret: u128) -> Option<MailboxKey> {
-        let mut shelf = lock(&self.0);
+        let mut shelf = self.0.lock();
         let mailbox = shelf.mailboxes.get_mut(&token);
         let mailbox = mailbox.filter(|mailbox| mailbox.secret == secret)?;
         mailbox.reader += 1;
@@ -141,14 +141,14 @@ impl Mailboxes {
     /// `QUEUE_FULL`, `OVERLOADED`; the error is `None` if there is no such mailbox.
     pub(super) fn put(&self, token: u128, answers: Vec<Bytes>) -> Result<(), Option<Refusal>> {
         self.add(token, answers).map_err(|refusal| {
-            let mut shelf = lock(&self.0);
+            let mut shelf = self.0.lock();
             let patience = &mut shelf.mailboxes.get_mut(&token)?.patience;
             Some(patience.refuse(refusal?, Instant::now()))
         })
     }
 
     fn add(&self, token: u128, answers: Vec<Bytes>) -> Result<(), Option<Refusal>> {
-        let mut shelf = lock(&self.0);
+        let mut shelf = self.0.lock();
         let Shelf {
             mailboxes,
             bytes,
@@ -184,7 +184,7 @@ impl Mailboxes {
 
     /// Takes the next answer out.
     pub(super) fn take(&self, key: &MailboxKey) -> NextAnswer {
-        let mut shelf = lock(&self.0);
+        let mut shelf = self.0.lock();
         let Shelf {
             mailboxes,
             bytes,
@@ -208,7 +208,7 @@ impl Mailboxes {
 
     /// Removes a mailbox, unless another stream gets its answers.
     pub(super) fn remove(&self, key: &MailboxKey) {
-        let mut shelf = lock(&self.0);
+        let mut shelf = self.0.lock();
         let mailbox = shelf.mailboxes.get(&key.token);
         if mailbox.is_some_and(|mailbox| mailbox.reader == key.reader)
             && let Some(mailbox) = shelf.mailboxes.remove(&key.token)
@@ -344,6 +344,6 @@ mod tests {
         mailboxes.take(&keys[0]);
         mailboxes.put(keys[0].token, large()).unwrap();
         keys.iter().for_each(|key| mailboxes.remove(key));
-        assert_eq!(lock(&mailboxes.0).shares.len(), 1);
+        assert_eq!(mailboxes.0.lock().shares.len(), 1);
     }
 }

@@ -5,12 +5,13 @@
 //! lost by then.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_cluster::{Delivered, Settle, SettleTag};
 use millrace_proto::v1;
 use millrace_types::{ErrorCode, Refusal};
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -19,7 +20,6 @@ use tokio_util::task::TaskTracker;
 use crate::client::Client;
 use crate::fault::{Code, Fault};
 use crate::inbox::{Inbox, InboxSender, inbox};
-use crate::lock::lock;
 use crate::message::Outbound;
 use crate::outbox::Traffic;
 use crate::wire::{Envelope, Reply, Verdict};
@@ -154,7 +154,7 @@ impl Holders {
 
     /// Takes the deliveries that an ack or nack names.
     pub(super) fn take(&self, tag: u64, multiple: bool) -> Result<BTreeMap<u64, Unacked>, Fault> {
-        let unacked = &mut lock(&self.outlet.tags).unacked;
+        let unacked = &mut self.outlet.tags.lock().unacked;
         if multiple && tag == 0 {
             return Ok(std::mem::take(unacked));
         }
@@ -174,7 +174,7 @@ impl Holders {
 
     /// Undoes [`Holders::take`].
     pub(super) fn put_back(&self, taken: BTreeMap<u64, Unacked>) {
-        lock(&self.outlet.tags).unacked.extend(taken);
+        self.outlet.tags.lock().unacked.extend(taken);
     }
 
     pub(super) fn settle(&mut self, taken: BTreeMap<u64, Unacked>, verdict: Verdict) {
@@ -208,7 +208,7 @@ impl Holders {
     }
 
     fn settle_all(&mut self, settlement: impl Fn(Bytes) -> SettleTag) {
-        let all = std::mem::take(&mut lock(&self.outlet.tags).unacked);
+        let all = std::mem::take(&mut self.outlet.tags.lock().unacked);
         for one in all.into_values() {
             self.order(one.holder, Order::Settle(settlement(one.lease)));
         }
@@ -271,7 +271,7 @@ impl Outlet {
         method: impl Fn(Envelope<'a>) -> Reply<'a>,
     ) -> bool {
         self.client.link.count_delivered(deliveries.len());
-        let (tags, since) = (&mut *lock(&self.tags), Instant::now());
+        let (tags, since) = (&mut *self.tags.lock(), Instant::now());
         self.client.outbox.put(Traffic::Deliveries, |out| {
             for one in deliveries {
                 tags.last += 1;
@@ -294,7 +294,7 @@ impl Outlet {
 
     /// The time of a holder's oldest delivery that is not settled.
     pub(super) fn oldest(&self, holder: HolderId) -> Option<Instant> {
-        let tags = lock(&self.tags);
+        let tags = self.tags.lock();
         let first = tags.unacked.values().find(|one| one.holder == holder);
         first.map(|one| one.since)
     }

@@ -1,13 +1,12 @@
 //! The task of a consumer of a stream. Its deliveries have empty leases: an ack or nack only makes
 //! room for the next message, and the client has to remember its own offset.
 
-use std::sync::Mutex;
-
 use bytes::Bytes;
 use millrace_cluster::{
     ANSWER_BYTES_MAX, Caller, MESSAGES_MAX, PartitionRecords, Position, Subscribe, Subscription,
 };
 use millrace_types::{Address, ErrorCode, Refusal};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::holder::{Delivery, HolderId, Notice, Order, Outlet, Post};

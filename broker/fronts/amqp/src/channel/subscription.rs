@@ -1,6 +1,6 @@
 //! The task of one consumer: it writes the deliveries of a session, and settles them in batches.
 
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use millrace_cluster::{
@@ -8,6 +8,7 @@ use millrace_cluster::{
     SettleResults, SettleTag,
 };
 use millrace_types::{ErrorCode, Refusal};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, timeout};
 

@@ -4,11 +4,11 @@
 //! queue locked. The old connection is probed then, so that it ends at once if it is dead.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use millrace_types::Address;
+use parking_lot::Mutex;
 
-use crate::lock::lock;
 use crate::outbox::Outbox;
 
 /// Cheap to clone.
@@ -25,14 +25,14 @@ struct LockTable {
 impl Locks {
     pub(crate) fn note(&self, queue: &Address, owner: &Arc<Outbox>) {
         self.release(queue);
-        let table = &mut *lock(&self.0);
+        let table = &mut *self.0.lock();
         table.owners.insert(queue.clone(), Arc::clone(owner));
         let queues = table.queues.entry(key(owner)).or_default();
         queues.insert(queue.clone());
     }
 
     pub(crate) fn release(&self, queue: &Address) {
-        let table = &mut *lock(&self.0);
+        let table = &mut *self.0.lock();
         let owner = table.owners.remove(queue);
         if let Some(queues) = owner.and_then(|owner| table.queues.get_mut(&key(&owner))) {
             queues.remove(queue);
@@ -41,14 +41,14 @@ impl Locks {
 
     /// Releases all queues of a connection.
     pub(crate) fn forget(&self, owner: &Arc<Outbox>) {
-        let table = &mut *lock(&self.0);
+        let table = &mut *self.0.lock();
         for queue in table.queues.remove(&key(owner)).into_iter().flatten() {
             table.owners.remove(&queue);
         }
     }
 
     pub(crate) fn probe(&self, queue: &Address) {
-        let owner = lock(&self.0).owners.get(queue).cloned();
+        let owner = self.0.lock().owners.get(queue).cloned();
         if let Some(owner) = owner {
             owner.probe();
         }

@@ -1,10 +1,11 @@
 //! A link that shows the waiting messages of a queue, oldest first, and takes none.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_cluster::{MESSAGES_MAX, Peek, PeekAnswer, PeekedState, selects};
 use millrace_types::{Address, Expression, Offset};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use super::message::{Attempt, outbound};

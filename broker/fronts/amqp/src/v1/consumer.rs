@@ -5,7 +5,7 @@
 //! a lost connection each counts as failed.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use millrace_cluster::{
     LeaderChange, OpenConsumer, SETTLE_TAGS_MAX, Settle, SettleResults, SettleTag, Window,
 };
 use millrace_types::{Address, ErrorCode, IN_FLIGHT_MAX, Refusal, TEXT_BYTES_MAX};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 

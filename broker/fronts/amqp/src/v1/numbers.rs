@@ -2,13 +2,13 @@
 //! broker has finished the session or link that had it, so the two can differ.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use millrace_front::Reservation;
+use parking_lot::Mutex;
 
 use crate::client::Client;
 use crate::fault::{Code, Fault};
-use crate::lock::lock;
 
 #[derive(Debug)]
 pub(super) struct NumberPool {
@@ -41,7 +41,7 @@ impl NumberPool {
     ) -> Result<TakenNumber, Fault> {
         let (what, max) = (self.what, self.max);
         let memory = client.keep(what, bytes)?;
-        let mut used = lock(&self.used);
+        let mut used = self.used.lock();
         let mut numbers = (u16::try_from(wanted).unwrap_or(0)..=max).chain(0..=max);
         let value = numbers.find(|it| used.insert(*it)).ok_or_else(|| {
             let text = format!("all numbers for {what} from 0 to {max} are in use");
@@ -57,6 +57,6 @@ impl NumberPool {
 
 impl Drop for TakenNumber {
     fn drop(&mut self) {
-        lock(&self.used).remove(&self.value);
+        self.used.lock().remove(&self.value);
     }
 }

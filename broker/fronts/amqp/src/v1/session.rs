@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use fe2o3_amqp_types::definitions::{Handle, Role};
@@ -12,13 +12,13 @@ use fe2o3_amqp_types::performatives::{Begin, Disposition, Flow};
 use millrace_cluster::{Settle, SettleTag};
 use millrace_front::Reservation;
 use millrace_types::NOTE_BYTES_MAX;
+use parking_lot::Mutex;
 use serde_amqp::serde::Serialize;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use super::frame::{Protocol, TRANSFER_BYTES, TransferHead, ahead};
 use crate::client::Client;
 use crate::inbox::InboxSender;
-use crate::lock::lock;
 use crate::outbox::Traffic;
 
 pub(super) const HANDLE_MAX: u16 = 9_999;
@@ -153,7 +153,7 @@ impl Session {
 
     /// Tells the client the state of the session, and of the link with this handle.
     pub(super) fn send_flow(&self, link: Option<(u32, LinkCredit)>) {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         self.send(&Flow {
             next_incoming_id: Some(state.next_incoming_frame),
             incoming_window: WINDOW,
@@ -182,12 +182,12 @@ impl Session {
     }
 
     pub(super) fn count_incoming_frame(&self) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.next_incoming_frame = state.next_incoming_frame.wrapping_add(1);
     }
 
     pub(super) fn set_window(&self, flow: &Flow) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let under_way = ahead(
             flow.next_incoming_id.unwrap_or(0),
             state.next_outgoing_frame,
@@ -202,7 +202,7 @@ impl Session {
         loop {
             let mut opened = pin!(self.window_opened.notified());
             opened.as_mut().enable();
-            if lock(&self.state).window > 0 {
+            if self.state.lock().window > 0 {
                 return;
             }
             opened.await;
@@ -211,7 +211,7 @@ impl Session {
 
     /// Writes as much of a message as the window takes, and returns true if that was all.
     pub(super) fn transfer(&self, link: &Arc<SendingLink>, message: &mut Unsent) -> bool {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         let mut is_complete = false;
         let is_open = self.client.outbox.put(Traffic::Deliveries, |out| {
             while state.window > 0 && !is_complete {
@@ -250,7 +250,7 @@ impl Session {
         if outcome.is_none() && !disposition.settled {
             return;
         }
-        lock(&self.state).retain(disposition, |id, one| {
+        self.state.lock().retain(disposition, |id, one| {
             one.is_settled |= disposition.settled;
             if !one.is_enlisted {
                 let tag = one.tag(outcome.unwrap_or(&one.link.default_outcome));
@@ -270,7 +270,7 @@ impl Session {
         outcome: &Settle,
     ) -> (Vec<(u32, SettleTag)>, bool) {
         let (mut enlisted, mut known) = (Vec::new(), 0);
-        lock(&self.state).retain(disposition, |id, one| {
+        self.state.lock().retain(disposition, |id, one| {
             one.is_settled |= disposition.settled;
             known += 1;
             if !std::mem::replace(&mut one.is_enlisted, true) {
@@ -285,7 +285,7 @@ impl Session {
     }
 
     pub(super) fn commit(&self, id: u32, outcome: &Settle) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if let Some(one) = state.unsettled.remove(&id) {
             one.link.inbox.send(ToSender::Committed(one.lease));
             if !one.is_settled {
@@ -297,7 +297,7 @@ impl Session {
     /// A delivery that the client has not settled stays with it. Others get this outcome, or else
     /// the default of their link.
     pub(super) fn roll_back(&self, id: u32, outcome: Option<&Settle>) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let Some(one) = state.unsettled.get_mut(&id) else {
             return;
         };
@@ -312,7 +312,7 @@ impl Session {
     /// Forgets the deliveries of a link that ends. Returns the rollback of those in transactions.
     pub(super) fn forget(&self, handle: u32) -> Vec<SettleTag> {
         let mut enlisted = Vec::new();
-        lock(&self.state).unsettled.retain(|_, one| {
+        self.state.lock().unsettled.retain(|_, one| {
             if one.link.handle == handle && one.is_enlisted {
                 enlisted.push(one.tag(&one.link.default_outcome));
             }

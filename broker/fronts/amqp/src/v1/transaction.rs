@@ -2,20 +2,20 @@
 //! reaches a queue before the commit. A transaction that is dropped is rolled back.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use fe2o3_amqp_types::performatives::Disposition;
 use fe2o3_amqp_types::transaction::{TransactionId, TransactionalState};
 use millrace_cluster::SettleTag;
 use millrace_front::Reservation;
 use millrace_proto::v1;
+use parking_lot::Mutex;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::address::Node;
 use super::session::{Session, settle_of};
 use crate::fault::Fault;
-use crate::lock::lock;
 
 /// Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -69,7 +69,7 @@ pub(super) struct Enlistment {
 
 impl Transactions {
     pub(super) fn declare(&self, memory: Option<Reservation>) -> OpenTransaction {
-        let mut table = lock(&self.0);
+        let mut table = self.0.lock();
         table.last_number += 1;
         let id = TransactionId::from(table.last_number.to_be_bytes().to_vec());
         let (work, sends) = (Arc::<Mutex<Work>>::default(), TaskTracker::new());
@@ -86,9 +86,9 @@ impl Transactions {
     }
 
     pub(super) fn expect_send(&self, id: TransactionId) -> Result<Enlistment, Fault> {
-        let table = lock(&self.0);
+        let table = self.0.lock();
         let (work, sends) = table.open.get(&id).ok_or_else(unknown_transaction)?;
-        let mut locked = lock(work);
+        let mut locked = work.lock();
         locked.expected_sends += 1;
         Ok(Enlistment {
             id,
@@ -103,9 +103,9 @@ impl Transactions {
         let Some(id) = id else {
             return;
         };
-        let table = lock(&self.0);
+        let table = self.0.lock();
         if let Some((work, _)) = table.open.get(id) {
-            let mut work = lock(work);
+            let mut work = work.lock();
             work.incomplete_sends = work.incomplete_sends.saturating_add_signed(change);
         }
     }
@@ -118,7 +118,7 @@ impl Transactions {
         state: &TransactionalState,
     ) -> Result<(), Fault> {
         let outcome = state.outcome.clone().and_then(|it| settle_of(&it.into()));
-        let table = lock(&self.0);
+        let table = self.0.lock();
         let open = table.open.get(&state.txn_id);
         let (work, _) = open.ok_or_else(unknown_transaction)?;
         let Some(outcome) = outcome else {
@@ -126,7 +126,7 @@ impl Transactions {
             return Ok(());
         };
         let (enlisted, is_complete) = session.enlist(disposition, &outcome);
-        let mut work = lock(work);
+        let mut work = work.lock();
         for (id, tag) in enlisted {
             work.outcomes.push((Arc::clone(session), id, tag));
         }
@@ -141,10 +141,10 @@ impl Transactions {
 impl OpenTransaction {
     /// Takes no further work, and returns all of it unless a send has failed.
     pub(super) async fn close(self) -> Result<Work, Fault> {
-        lock(&self.table.0).open.remove(&self.id);
+        self.table.0.lock().open.remove(&self.id);
         self.sends.close();
         self.sends.wait().await;
-        let mut work = std::mem::take(&mut *lock(&self.work));
+        let mut work = std::mem::take(&mut *self.work.lock());
         match work.fault.take() {
             Some(fault) => Err(fault.uncounted()),
             None if work.incomplete_sends > 0 => {
@@ -160,7 +160,7 @@ impl OpenTransaction {
 
 impl Enlistment {
     pub(super) fn fill(self, send: Result<StagedSend, Fault>) {
-        let mut work = lock(&self.work);
+        let mut work = self.work.lock();
         match send {
             _ if work.fault.is_some() => {}
             Ok(send) => drop(work.sends.insert(self.position, send)),
@@ -174,8 +174,8 @@ impl Enlistment {
 
 impl Drop for OpenTransaction {
     fn drop(&mut self) {
-        lock(&self.table.0).open.remove(&self.id);
-        *lock(&self.work) = Work::default();
+        self.table.0.lock().open.remove(&self.id);
+        *self.work.lock() = Work::default();
     }
 }
 

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use futures::{Stream, StreamExt as _, stream};
 use millrace_cluster::{SubstreamMessage, SubstreamSource};
 use millrace_front::Portion;
 use millrace_types::Refusal;
+use parking_lot::Mutex;
 use tokio::task::coop::consume_budget;
 use tokio::time::timeout;
 use tonic::Status;
@@ -84,7 +85,7 @@ impl<T: prost::Message + 'static> Replies<T> {
 
 impl<T> Replies<T> {
     fn poll_letter(&self, context: &Context<'_>) -> Poll<Option<Letter<T>>> {
-        let mut letters = lock(&self.letters);
+        let mut letters = self.letters.lock();
         let was_full = letters.is_full();
         let letter = letters.waiting.pop_front();
         if letter.is_none() && !letters.is_closed {
@@ -113,7 +114,7 @@ impl<T> Stream for Replies<T> {
 
 impl<T> Drop for Replies<T> {
     fn drop(&mut self) {
-        let mut letters = lock(&self.letters);
+        let mut letters = self.letters.lock();
         letters.is_closed = true;
         let (_unread, sender) = (std::mem::take(&mut letters.waiting), letters.sender.take());
         drop(letters);
@@ -141,7 +142,7 @@ impl<T> Outbox<T> {
             // A stream whose replies are always ready must not keep its thread.
             consume_budget().await;
         }
-        let mut letters = lock(&self.0);
+        let mut letters = self.0.lock();
         if letters.is_closed {
             return Err(Gone);
         }
@@ -161,7 +162,7 @@ impl<T> Outbox<T> {
 
     /// True if a reply would have to wait.
     pub(super) fn is_full(&self) -> bool {
-        lock(&self.0).is_full()
+        self.0.lock().is_full()
     }
 
     /// Resolves when a reply would not have to wait. Cancel-safe.
@@ -177,7 +178,7 @@ impl<T> Outbox<T> {
 
     fn until(&self, holds: fn(&Letters<T>) -> bool) -> impl Future<Output = ()> {
         poll_fn(move |context| {
-            let mut letters = lock(&self.0);
+            let mut letters = self.0.lock();
             if holds(&letters) {
                 return Poll::Ready(());
             }
@@ -189,7 +190,7 @@ impl<T> Outbox<T> {
 
 impl<T> Drop for Outbox<T> {
     fn drop(&mut self) {
-        let mut letters = lock(&self.0);
+        let mut letters = self.0.lock();
         letters.is_closed = true;
         let receiver = letters.receiver.take();
         drop(letters);
@@ -201,11 +202,6 @@ impl<T> Letters<T> {
     fn is_full(&self) -> bool {
         self.waiting.len() >= REPLIES_MAX
     }
-}
-
-fn lock<T>(letters: &Mutex<Letters<T>>) -> MutexGuard<'_, Letters<T>> {
-    // No code panics while it holds this lock.
-    letters.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn register(waker: &mut Option<Waker>, context: &Context<'_>) {
@@ -234,7 +230,7 @@ mod tests {
         let sending = tokio::spawn(async move {
             for number in 0..100 {
                 outbox.send(number).await.unwrap();
-                assert!(lock(&outbox.0).waiting.len() <= REPLIES_MAX);
+                assert!(outbox.0.lock().waiting.len() <= REPLIES_MAX);
             }
             outbox.fail(draining()).await;
         });

@@ -4,8 +4,8 @@
 //! connection. It is replaced once all its batches are decided.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -16,6 +16,7 @@ use millrace_cluster::{
 use millrace_front::{Link, MemoryAccount, Reservation};
 use millrace_records::{KafkaBatch, ProducerSequence};
 use millrace_types::{ErrorCode, NAME_BYTES_MAX, NAMESPACE_BYTES_MAX, Offset, Refusal};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -279,8 +280,7 @@ impl Flight {
     }
 
     fn orders(&self) -> MutexGuard<'_, ProducerOrders> {
-        // No code panics while it holds this lock.
-        self.orders.lock().unwrap_or_else(PoisonError::into_inner)
+        self.orders.lock()
     }
 }
 

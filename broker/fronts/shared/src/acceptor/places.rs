@@ -5,11 +5,12 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll};
 
 use futures::task::AtomicWaker;
 use millrace_cluster::Direction;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::link::{Link, LinkState};
@@ -130,8 +131,7 @@ impl ConnectionPlace {
     fn lose(&self) -> Option<OwnedSemaphorePermit> {
         self.is_lost.store(true, Ordering::Release);
         self.wakers.iter().for_each(AtomicWaker::wake);
-        // No code panics while it holds this lock.
-        let mut permit = self.permit.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut permit = self.permit.lock();
         permit.take()
     }
 }

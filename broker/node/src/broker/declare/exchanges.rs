@@ -60,12 +60,10 @@ impl Node {
         let command = CatalogueCommand::Exchange { exchange };
         let revision = Attempts::new(self).order_surely(command).await?;
         let mut views = self.catalogue.view.subscribe();
-        tokio::select! {
-            biased;
-            // The node owns the sender, so the channel is open.
-            _ = views.wait_for(|view| view.revision() >= revision) => Ok(revision),
-            () = self.host.sleep(APPLY_WAIT_MAX) => Err(unanswered()),
-        }
+        // The node owns the sender, so the channel is open.
+        let known = views.wait_for(|view| view.revision() >= revision);
+        let known = self.host.within(APPLY_WAIT_MAX, known).await;
+        known.map(|_| revision).ok_or_else(unanswered)
     }
 
     /// Like `change_listeners`, and returns when no node routes without the change.

@@ -8,12 +8,13 @@
 //! again.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::join_all;
 use millrace_engine::catalogue::Roster;
 use millrace_types::{Founding, NodeId, ShardId};
+use parking_lot::Mutex;
 
 use crate::catalogue::view::CatalogueView;
 use crate::node::Node;
@@ -33,12 +34,11 @@ pub(crate) struct PeerRoster(Mutex<Arc<Roster>>);
 
 impl PeerRoster {
     fn get(&self) -> Arc<Roster> {
-        // The roster is replaced as a whole, so a poisoned lock does no harm.
-        Arc::clone(&self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.0.lock())
     }
 
     fn set(&self, roster: Arc<Roster>) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         if roster.revision() > known.revision() {
             *known = roster;
         }
@@ -80,12 +80,10 @@ async fn learn(weak: Weak<Node>) {
         };
         let since = node.host.now().saturating_duration_since(asked);
         if since < every {
-            let due = node.host.sleep(every - since);
+            let changed = node.host.within(every - since, view.changed());
             drop(node);
-            tokio::select! {
-                biased;
-                changed = view.changed() => if changed.is_err() { return },
-                () = due => {}
+            if let Some(Err(_)) = changed.await {
+                return;
             }
             continue;
         }

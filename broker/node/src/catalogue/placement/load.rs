@@ -6,11 +6,11 @@
 //! times that `cargo xtask bench` has measured.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use millrace_engine::command::Command;
 use millrace_types::ShardId;
+use parking_lot::Mutex;
 
 use crate::node::Node;
 use crate::peers::leaders::Led;
@@ -80,8 +80,7 @@ impl LoadMeter {
         now: Instant,
         window_min: Duration,
     ) -> ShardLoads {
-        // No code panics while it holds this lock.
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         let window = now.saturating_duration_since(last.at);
         let is_due = window >= window_min;
         if is_due {

@@ -81,12 +81,10 @@ async fn register(weak: Weak<Node>) {
         if is_known(&node, view.borrow().roster()) {
             continue;
         }
-        let again = node.host.sleep(AGAIN);
+        let changed = node.host.within(AGAIN, view.changed());
         drop(node);
-        tokio::select! {
-            biased;
-            changed = view.changed() => if changed.is_err() { return },
-            () = again => {}
+        if let Some(Err(_)) = changed.await {
+            return;
         }
     }
 }

@@ -8,10 +8,10 @@
 //! clock is trusted at once. But retention and expiry wait for ten minutes before they remove
 //! messages that aged while the node was down.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use millrace_types::{NodeId, Wall};
+use parking_lot::{Mutex, MutexGuard};
 use tracing::{info, warn};
 
 use super::witnesses::{Witnesses, is_near};
@@ -132,8 +132,7 @@ impl WallClock {
     }
 
     fn lock(&self) -> MutexGuard<'_, ClockState> {
-        // No code panics while it holds the lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

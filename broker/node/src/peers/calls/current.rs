@@ -25,7 +25,6 @@ impl Node {
         shard: ShardId,
         question: impl FnOnce(&Shard) -> T + Send + 'static,
     ) -> Result<T, Refusal> {
-        let late = self.host.sleep(READ_WAIT_MAX);
         let answer = async {
             match self.led(shard) {
                 Led::There(node) => self.ask_behind(node, shard, question).await,
@@ -39,11 +38,8 @@ impl Node {
                 }
             }
         };
-        tokio::select! {
-            biased;
-            answer = answer => answer,
-            () = late => Err(unsure(shard, READ_WAIT_MAX)),
-        }
+        let answer = self.host.within(READ_WAIT_MAX, answer).await;
+        answer.unwrap_or_else(|| Err(unsure(shard, READ_WAIT_MAX)))
     }
 
     /// Asks this node's replica, which follows another node's. It answers once it has applied
@@ -82,12 +78,8 @@ impl Node {
             .serving(ShardId::METADATA)?
             .inbox
             .send(Input::AskRevision(reply));
-        let late = self.host.sleep(READ_WAIT_MAX);
-        tokio::select! {
-            biased;
-            revision = revision.answer() => revision,
-            () = late => Err(unsure(ShardId::METADATA, READ_WAIT_MAX)),
-        }
+        let revision = self.host.within(READ_WAIT_MAX, revision.answer()).await;
+        revision.unwrap_or_else(|| Err(unsure(ShardId::METADATA, READ_WAIT_MAX)))
     }
 
     /// The topology revision, including everything that is committed now, from the node that leads

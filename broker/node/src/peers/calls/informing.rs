@@ -29,12 +29,12 @@ impl Node {
 
     pub(super) async fn await_other(&self, node: NodeId, revision: u64) {
         let question = encode(&Question::Await { revision }, &[]);
-        let late = self.host.sleep(AWAIT_MAX);
-        let answer = tokio::select! {
-            biased;
-            answer = self.peers.network.call(node, question) => answer.ok(),
-            () = late => None,
-        };
+        let answer = self.peers.network.call(node, question);
+        let answer = self
+            .host
+            .within(AWAIT_MAX, answer)
+            .await
+            .and_then(Result::ok);
         let known = answer.and_then(|answer| decode_answer(&answer)?.0.ok());
         let known = known.filter(|known: &u64| *known >= revision);
         self.peers.informed.note(node, known, self.host.now());
@@ -44,12 +44,8 @@ impl Node {
     pub(super) async fn await_revision(&self, revision: u64) -> u64 {
         let mut views = self.catalogue.view.subscribe();
         let knows = |view: &Arc<CatalogueView>| view.revision() >= revision;
-        tokio::select! {
-            biased;
-            // The node owns the sender, so the channel is open.
-            _ = views.wait_for(knows) => {}
-            () = self.host.sleep(AWAIT_MAX) => {}
-        }
+        // The node owns the sender, so the channel is open.
+        self.host.within(AWAIT_MAX, views.wait_for(knows)).await;
         self.catalogue.view.borrow().revision()
     }
 }

@@ -79,11 +79,8 @@ impl Node {
         &self,
         call: impl Future<Output = Result<T, Refusal>>,
     ) -> Result<T, Refusal> {
-        tokio::select! {
-            biased;
-            answer = call => answer,
-            () = self.host.sleep(READ_WAIT_MAX) => Err(unsure(ShardId::METADATA, READ_WAIT_MAX)),
-        }
+        let answer = self.host.within(READ_WAIT_MAX, call).await;
+        answer.unwrap_or_else(|| Err(unsure(ShardId::METADATA, READ_WAIT_MAX)))
     }
 
     /// Answers `Question::Lease`.

@@ -45,11 +45,8 @@ impl Node {
     /// The loads of the shards that another node leads; `None` if it does not answer in time.
     pub(crate) async fn loads_of(&self, node: NodeId, within: Duration) -> Option<ShardLoads> {
         let question = encode(&Question::Loads, &[]);
-        let answer = tokio::select! {
-            biased;
-            answer = self.peers.network.call(node, question) => answer.ok()?,
-            () = self.host.sleep(within) => return None,
-        };
+        let answer = self.peers.network.call(node, question);
+        let answer = self.host.within(within, answer).await?.ok()?;
         decode_answer(&answer)?.0.ok()
     }
 

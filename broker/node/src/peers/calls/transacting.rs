@@ -76,11 +76,8 @@ impl Node {
             _ => 2 * READ_WAIT_MAX,
         };
         let attempt = || self.transaction_call_once(shard, Box::new(call.clone()));
-        tokio::select! {
-            biased;
-            reply = self.awaiting_leader(attempt) => reply,
-            () = self.host.sleep(limit) => Err(unsure(shard, limit).unknown()),
-        }
+        let reply = self.host.within(limit, self.awaiting_leader(attempt)).await;
+        reply.unwrap_or_else(|| Err(unsure(shard, limit).unknown()))
     }
 
     /// Returns the tickets for which their coordinator will send a participant no finish.

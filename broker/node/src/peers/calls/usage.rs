@@ -111,12 +111,8 @@ impl Node {
 
     async fn usage_of(&self, node: NodeId) -> Option<NodeUsage> {
         let question = encode(&Question::Usage, &[]);
-        let late = self.host.sleep(REPORT_MAX);
-        let answer = tokio::select! {
-            biased;
-            answer = self.peers.network.call(node, question) => answer.ok()?,
-            () = late => return None,
-        };
+        let answer = self.peers.network.call(node, question);
+        let answer = self.host.within(REPORT_MAX, answer).await?.ok()?;
         decode_answer(&answer)?.0.ok()
     }
 }

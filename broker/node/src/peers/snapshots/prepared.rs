@@ -67,11 +67,10 @@ pub(crate) fn replaced(
     node.host.blocking(Box::new(move || drop(state)));
     let run = node.peers.snapshots.tracker.track_future(async move {
         while Arc::strong_count(&store) > 1 {
-            tokio::select! {
-                biased;
-                // If the node stops first, its next start removes the files.
-                () = of.peers.snapshots.stop.cancelled() => return,
-                () = of.host.sleep(LOOK_EVERY) => {}
+            // If the node stops first, its next start removes the files.
+            let stopped = of.peers.snapshots.stop.cancelled();
+            if of.host.within(LOOK_EVERY, stopped).await.is_some() {
+                return;
             }
         }
         let removed = host::blocking(&of.host, move || store.remove()).await;

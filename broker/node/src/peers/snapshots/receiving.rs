@@ -6,7 +6,7 @@
 //! the members allow the sender to send one. Only one task at a time uses the files of a shard's
 //! next state.
 
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use millrace_replica::{
 };
 use millrace_storage::{DiskFailure, Import, ImportError, Store};
 use millrace_types::{FRAMES_LEVEL, NodeId, ReplicaId, ShardId};
+use parking_lot::MutexGuard;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -408,12 +409,7 @@ impl Receiver {
         self.node.figures.snapshot_received_bytes.add(self.total);
         tracing::info!(%shard, %index, bytes = self.total, "a snapshot has arrived");
         self.answer(Next::From(self.total));
-        let silence = self.node.host.sleep(SILENCE_MAX);
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => {}
-            () = silence => {}
-        }
+        self.node.host.within(SILENCE_MAX, stop.cancelled()).await;
         let left = {
             let mut transfers = self.node.peers.snapshots.lock();
             let found = transfers.incoming.get(&shard);

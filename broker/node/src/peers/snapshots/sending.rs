@@ -7,7 +7,7 @@
 //! time.
 
 use std::ops::Range;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -252,8 +252,7 @@ impl Sender {
             // No publisher is slowed down, and all of them wait for these replicas.
             Duration::ZERO
         } else {
-            let pace = node.peers.snapshots.pace.lock();
-            let mut pace = pace.unwrap_or_else(PoisonError::into_inner);
+            let mut pace = node.peers.snapshots.pace.lock();
             pace.take(bytes, node.host.now())
         };
         if !wait.is_zero() {
@@ -328,12 +327,7 @@ impl Sender {
     }
 
     async fn next_event(&mut self, wait: Duration) -> Option<Event> {
-        let silence = self.node.host.sleep(wait);
-        tokio::select! {
-            biased;
-            event = self.heard.recv() => event,
-            () = silence => None,
-        }
+        self.node.host.within(wait, self.heard.recv()).await?
     }
 
     fn say(&self, body: Body) {

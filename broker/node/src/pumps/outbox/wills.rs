@@ -29,22 +29,22 @@ impl Node {
         if self.pumps.lock(shard).stalled_outboxes.get(&shard) == Some(&first) {
             return;
         }
-        tokio::select! {
-            biased;
-            // After a refusal, nothing can be waited for.
-            _ = self.sent(shard, last) => {}
-            () = self.host.sleep(WAIT_MAX) => {
-                self.pumps.lock(shard).stalled_outboxes.insert(shard, first);
-            }
+        // After a refusal, nothing can be waited for.
+        if self
+            .host
+            .within(WAIT_MAX, self.sent(shard, last))
+            .await
+            .is_none()
+        {
+            self.pumps.lock(shard).stalled_outboxes.insert(shard, first);
         }
     }
 
     /// Waits in the same way for one message. Returns the number below which all are routed.
     pub(crate) async fn await_routed(&self, shard: ShardId, number: u64) -> Result<u64, Refusal> {
-        tokio::select! {
-            biased;
-            end = self.sent(shard, number) => end,
-            () = self.host.sleep(WAIT_MAX) => self.ask(shard, |it| it.outbox().routed_end()).await,
+        match self.host.within(WAIT_MAX, self.sent(shard, number)).await {
+            Some(end) => end,
+            None => self.ask(shard, |it| it.outbox().routed_end()).await,
         }
     }
 

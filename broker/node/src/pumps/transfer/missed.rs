@@ -4,9 +4,9 @@
 //! a cursor at 0 counts only if this node has seen the queue full while that offset was kept.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use millrace_types::{LogId, Offset};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Lane, SKIPPED_MIN, Source, TransferStep};
 
@@ -20,8 +20,7 @@ impl FullAtStart {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeSet<(LogId, LogId)>> {
-        // No code panics while it holds the lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

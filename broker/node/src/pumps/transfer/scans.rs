@@ -2,11 +2,12 @@
 //! memory: without its scan, a shared pump begins a new one at the cursors.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use millrace_engine::routing::Scan;
 use millrace_types::{LogId, RULES_LEVEL, ShardId};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Lane;
 use crate::node::Node;
@@ -44,8 +45,7 @@ impl SharedSource {
 
 impl SharedScan {
     pub(super) fn lock(&self) -> MutexGuard<'_, ScanState> {
-        // No code panics while it holds the lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -74,8 +74,7 @@ impl Scans {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<SharedSource, SharedScan>> {
-        // No code panics while it holds the lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

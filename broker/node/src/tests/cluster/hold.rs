@@ -10,7 +10,7 @@ use millrace_storage::{Covered, FrameChunk, ShardBuilder, ShardOutline};
 use millrace_types::{ErrorCode, Offset};
 
 use super::*;
-use crate::{Change, CutShard, Deletion, MemberCall, MemberClaim, Position, Read, sole_member};
+use crate::{Change, CutShard, Deletion, MemberCall, MemberClaim, Position, Read};
 
 const QUEUE: &str = "queue/test/orders";
 const FAILED: &str = "queue/test/failed";
@@ -84,7 +84,8 @@ fn fill(dir: &DataDir, shards: Vec<Copied>, restored: &Restored) {
         let covered = Covered {
             index: copy.outline.index,
             term: copy.outline.term,
-            members: sole_member(refounding.replicas[&shard], node).unwrap(),
+            members: millrace_replica::Members::sole_encoded(refounding.replicas[&shard], node)
+                .unwrap(),
         };
         let mut builder = ShardBuilder::new(dir, copy.outline).unwrap();
         copy.chunks.iter().for_each(|it| builder.add(it).unwrap());

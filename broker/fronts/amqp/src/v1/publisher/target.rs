@@ -1,6 +1,6 @@
 //! Converts the messages of a link, finds where each goes, and hands it to the cluster.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,11 +9,11 @@ use futures::future::{BoxFuture, ready};
 use millrace_cluster::CopyCount;
 use millrace_proto::v1::{self, queue_rules::Ordering};
 use millrace_types::Address;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::channel::to_inbox;
 use crate::fault::{Code, Fault};
-use crate::lock::lock;
 use crate::v1::address::{Node, NodeKind};
 use crate::v1::container::Container;
 use crate::v1::message::{Inbound, Route};
@@ -116,7 +116,9 @@ impl LinkTarget {
     /// Finds or creates a queue, and returns true if it orders its messages by key.
     async fn is_ordered(&self, node: &Node, queue: &Address) -> Result<bool, Fault> {
         let is_fresh = |it: &&KnownQueue| it.address == *queue && it.since.elapsed() < KNOWN_FOR;
-        let known = lock(&self.last_queue)
+        let known = self
+            .last_queue
+            .lock()
             .as_ref()
             .filter(is_fresh)
             .map(|it| it.is_ordered);
@@ -132,7 +134,7 @@ impl LinkTarget {
             .spec
             .rules
             .is_some_and(|it| it.ordering() == Ordering::Key);
-        *lock(&self.last_queue) = Some(KnownQueue {
+        *self.last_queue.lock() = Some(KnownQueue {
             address: queue.clone(),
             is_ordered,
             since: Instant::now(),

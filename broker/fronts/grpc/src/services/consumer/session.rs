@@ -2,7 +2,7 @@
 //! events, keeps the session alive and ends it.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use millrace_proto::encoded::consume_reply::Reply;
 use millrace_proto::v1::consume_frame::Frame;
 use millrace_proto::{encoded, v1};
 use millrace_types::{ErrorCode, RULES_LEVEL, Refusal, SessionId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, timeout};
 use tonic::Status;
@@ -228,8 +229,7 @@ impl DeliveryRoom<'_> {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Portion>> {
-        // A panic cannot leave the value half changed.
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+        self.taken.lock()
     }
 }
 

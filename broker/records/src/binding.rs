@@ -1,10 +1,8 @@
-//! Converts parts of the catalogue to messages of the protocol.
+//! Converts bindings of the catalogue, and times, to messages of the protocol.
 
 use millrace_engine::catalogue::{BindingStart, DeclaredBinding};
 use millrace_proto::v1;
-use millrace_types::Expression;
-
-use crate::pumps::timestamp;
+use millrace_types::{Expression, Wall};
 
 /// Encodes a binding.
 #[must_use]
@@ -35,9 +33,19 @@ pub fn encoded_binding(binding: &DeclaredBinding) -> v1::Binding {
         }
         .into(),
         start_at: match start {
-            BindingStart::At(at) => Some(timestamp(*at)),
+            BindingStart::At(at) => Some(encoded_time(*at)),
             BindingStart::Earliest | BindingStart::Now => None,
         },
         selector: Expression::text_of(filter.selector.as_ref()).to_owned(),
+    }
+}
+
+/// Encodes a time of day.
+#[must_use]
+pub fn encoded_time(at: Wall) -> prost_types::Timestamp {
+    let millis = at.as_millis();
+    prost_types::Timestamp {
+        seconds: i64::try_from(millis / 1000).unwrap_or(i64::MAX),
+        nanos: i32::try_from(millis % 1000).unwrap_or(0) * 1_000_000,
     }
 }

@@ -64,12 +64,12 @@ fn timers_and_tasks_go_on_while_a_job_is_blocked() {
         let blocked = Arc::new(Mutex::new(Some(blocked)));
         let taken = Arc::clone(&blocked);
         let job = move || {
-            let first = taken.lock().unwrap().take();
+            let first = taken.lock().take();
             first.map(|blocked| blocked.recv());
         };
         let (report, reports) = mpsc::channel();
         runtime.spawn(async move {
-            offer(job, move || blocked.lock().unwrap().is_none()).await;
+            offer(job, move || blocked.lock().is_none()).await;
             report.send(()).unwrap();
         });
 

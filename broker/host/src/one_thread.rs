@@ -13,12 +13,13 @@ mod tests;
 
 use std::cell::{Cell, OnceCell};
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::runtime::{Builder, Handle, Runtime};
 
-use super::IdleJob;
+use crate::host::IdleJob;
 
 const PERIOD: Duration = Duration::from_millis(10);
 /// So many small writes, each within a period of the one before, begin the mode.
@@ -59,8 +60,8 @@ fn build(builder: &mut Builder) -> io::Result<Runtime> {
         .build()
 }
 
-/// See [`super::Host::small_write`].
-pub(super) fn small_write(job: Option<IdleJob>) {
+/// See [`crate::Host::small_write`].
+pub(crate) fn small_write(job: Option<IdleJob>) {
     with(|mode| mode.small_write(job));
 }
 
@@ -178,14 +179,12 @@ impl OneThread {
             if now >= until {
                 return true;
             }
-            let woken = self.ended.wait_timeout(state, check_every);
-            state = woken.unwrap_or_else(PoisonError::into_inner).0;
+            self.ended.wait_for(&mut state, check_every);
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Each statement leaves the state consistent, even if a thread panics.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

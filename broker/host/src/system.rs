@@ -8,7 +8,8 @@ use futures::future::BoxFuture;
 use millrace_storage::{Routine, drive};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-use super::{Host, IdleJob, Join, one_thread};
+use crate::host::IdleJob;
+use crate::{Host, Join, one_thread};
 
 /// The system's clocks and threads, and the tokio runtime that was current when this was created.
 #[derive(Debug)]
