@@ -2,8 +2,7 @@
 
 use futures::future::join_all;
 use millrace_engine::JOINED_LEVEL;
-use millrace_types::ErrorCode;
-use millrace_types::limits::FEATURE_LEVEL;
+use millrace_types::{ErrorCode, FEATURE_LEVEL};
 
 use super::*;
 use crate::{Acknowledge, Taken};
