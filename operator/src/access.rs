@@ -12,8 +12,8 @@ use kube::{Api, Client};
 use millrace_crds::access::{AccessFile, Issuer, Mode};
 
 use crate::brokers::Brokers;
-use crate::cluster::facts::{Pod, TokenKeys};
 use crate::names::{self, ClusterKey};
+use crate::pods::Pod;
 use crate::scope::Scope;
 
 mod accounts;
@@ -22,12 +22,21 @@ mod desks;
 mod keys;
 mod office;
 mod own_token;
-mod ruling;
 
 use desks::Desks;
 use keys::Keys;
 use own_token::OwnToken;
-pub(crate) use ruling::{BrokerNeeds, RightQuestion, Ruling};
+
+/// The keys of the API server for tokens of ServiceAccounts.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct TokenKeys {
+    /// Issuers with their keys, as last read; empty if they were never read.
+    pub issuers: Vec<Issuer>,
+    /// Why they have not been read for so long that a user should know; `None` otherwise.
+    pub trouble: Option<String>,
+    /// Why they cannot verify the operator's own token; `None` if they can.
+    pub gap: Option<String>,
+}
 
 /// Keys and decisions for the brokers of all clusters.
 pub(crate) struct Access {

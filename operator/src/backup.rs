@@ -30,13 +30,14 @@ use self::policy::BackupPolicy;
 use self::record::BackupRecord;
 use crate::brokers::{BackupRefusal, first_reply};
 use crate::bucket::{BucketSecret, check_place};
-use crate::cluster::build::Token;
-use crate::cluster::observe::{pods, token};
 use crate::cluster::restore::is_restoring;
-use crate::context::{Context, Guarded};
+use crate::context::Context;
 use crate::names::{ClusterKey, STATUS_MANAGER};
 use crate::owner::is_foreign;
+use crate::pods::pods;
 use crate::reasons;
+use crate::stores::Guarded;
+use crate::token::{Token, token};
 
 /// Wait while another operator manages the cluster, in case a watch misses that it is handed over.
 const RESYNC: Duration = Duration::from_secs(300);

@@ -13,9 +13,9 @@ use millrace_crds::{
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use crate::cluster::client_objects::lists_tenants;
-use crate::context::{Guarded, Stores, aims_at};
 use crate::names::ClusterKey;
+use crate::stores::{Guarded, Stores, aims_at};
+use crate::tenancy::lists_tenants;
 use crate::topology::declared::address_of;
 use crate::topology::report::{Report, Touched};
 

@@ -6,25 +6,29 @@ use std::time::Duration;
 
 mod backups;
 mod encryption;
+pub(crate) mod facts;
 #[cfg(test)]
 mod processes;
+mod ruling;
 mod wire;
 
 use futures::future::{BoxFuture, join_all};
 use millrace_crds::FoundingStatus;
 use millrace_crds::access::Issuer;
+use millrace_crds::scram::ScramVerifier;
 use millrace_proto::v1::{
     AccountId, CheckAccountsRequest, ReviewTokensRequest, ReviewTokensResponse,
 };
 
-use crate::access::{BrokerNeeds, Ruling};
-use crate::access_keys::SigningKeys;
-use crate::cluster::build::Token;
-use crate::cluster::certificates::{BrokerCertificate, Certificate};
-use crate::cluster::desired::ClusterId;
-use crate::cluster::facts::{Act, Answer, Pod, Question, Reply, Said, View};
+use crate::brokers::facts::{
+    Act, Answer, BrokerCertificate, ClusterId, Question, Reply, Said, View,
+};
+use crate::certificate::Certificate;
+use crate::pods::Pod;
+use crate::token::Token;
 
 pub(crate) use backups::{BackupCalls, BackupRefusal, first_reply};
+pub(crate) use ruling::{BrokerNeeds, RightQuestion, Ruling};
 pub(crate) use wire::Wire;
 
 /// Time limit for a connection. A broker that does not accept within it counts as unreachable.
@@ -32,6 +36,20 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for a call. Every call made here is answered from memory, or after one round among
 /// the brokers.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What brokers get of an access key. Not printable.
+#[derive(Clone)]
+pub(crate) struct SigningKeys {
+    /// `NAMESPACE.SECRET`. Users cannot choose it, so no namespace can take the id of another one.
+    pub(crate) id: String,
+    /// Namespace of Secret and ServiceAccount.
+    pub(crate) namespace: String,
+    pub(crate) service_account: String,
+    /// Days as `YYYYMMDD`, with a key that verifies signatures of that day.
+    pub(crate) days: Vec<(String, [u8; 32])>,
+    /// Verifiers for SCRAM; none in a cluster without a listener that offers it.
+    pub(crate) scram: Vec<ScramVerifier>,
+}
 
 /// A broker refused a call or did not answer; the text says why.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -18,10 +18,11 @@ use kube::runtime::reflector::Store;
 use kube::{Api, Resource, ResourceExt as _};
 use millrace_crds::{AllowedFrom, BrokerCluster, Reconcile};
 
-use crate::context::{Context, Guarded, aims_at};
+use crate::context::Context;
 use crate::labels;
 use crate::names::{ClusterKey, FIELD_MANAGER};
 use crate::owner::is_foreign;
+use crate::stores::{Guarded, aims_at};
 use crate::topology::declared::Declares;
 
 pub(crate) use sweep::sweep_for_ever;

@@ -4,9 +4,17 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 
-use crate::reasons::condition;
+use crate::reasons::{self, condition};
 
 mod health;
+
+/// Reasons that last until a user acts or a maintenance window opens: polling every few seconds
+/// would be useless.
+pub const HELD: [&str; 3] = [
+    reasons::PAUSED,
+    reasons::RESTART_PENDING,
+    reasons::AWAITING_WINDOW,
+];
 
 /// Upper bound of a message: `status.operation` allows no more. A condition allows 32768 bytes, but
 /// so long a text would not be read.

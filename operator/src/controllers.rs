@@ -21,15 +21,16 @@ use crate::access::Access;
 use crate::bells::{Listeners, Rung, bells};
 use crate::brokers::{Brokers, Wire};
 use crate::cluster::Leftovers;
-use crate::context::{Context, Guarded, Reports};
+use crate::context::{Context, Reports};
 use crate::events::EventPublisher;
 use crate::figures::Samples;
 use crate::metrics::Metrics;
 use crate::names::ClusterKey;
 use crate::scope::Scope;
+use crate::stores::Guarded;
 use crate::watches::{Watches, stores};
 use crate::{
-    access_keys, backup, ca_copies, cluster, figures, link, queue_policy, resource, topology,
+    backup, ca_copies, cluster, key_delivery, link, queue_policy, resource, sampling, topology_sync,
 };
 
 /// Upper bound of parallel reconciliations in one controller, because other clients share the API
@@ -160,17 +161,17 @@ fn start(
         Controller::new("topology", &stores.clusters, listeners.topologies).run(
             ctx,
             stop,
-            topology::reconcile,
+            topology_sync::reconcile,
         ),
         Controller::new("figures", &stores.clusters, listeners.figures).run(
             ctx,
             stop,
-            figures::reconcile,
+            sampling::reconcile,
         ),
         Controller::new("access_keys", &stores.clusters, listeners.access_keys).run(
             ctx,
             stop,
-            access_keys::reconcile,
+            key_delivery::reconcile,
         ),
         Controller::new("ca_copies", &stores.clusters, listeners.ca_copies).run(
             ctx,

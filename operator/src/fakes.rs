@@ -15,17 +15,19 @@ use kube::runtime::watcher;
 use millrace_crds::FoundingStatus;
 use serde_json::{Value, json};
 
-use crate::access::{Access, BrokerNeeds, Ruling};
+use crate::access::Access;
 use crate::bells::{Listeners, bells};
-use crate::brokers::{Brokers, Unanswered};
-use crate::cluster::build::Token;
-use crate::cluster::certificates::{BrokerCertificate, Certificate};
-use crate::cluster::desired::ClusterId;
-use crate::cluster::facts::{Act, Answer, Question, Reply, Said, View};
-use crate::context::{Context, Guarded};
+use crate::brokers::facts::{
+    Act, Answer, BrokerCertificate, ClusterId, Question, Reply, Said, View,
+};
+use crate::brokers::{BrokerNeeds, Brokers, Ruling, Unanswered};
+use crate::certificate::Certificate;
+use crate::context::Context;
 use crate::events::EventPublisher;
 use crate::metrics::Metrics;
 use crate::scope::Scope;
+use crate::stores::Guarded;
+use crate::token::Token;
 use crate::topology::Departures;
 use crate::watches::stores;
 

@@ -22,11 +22,12 @@ use millrace_proto::v1::{self, LinkCredentials, LinkSpec, LinkStatus};
 
 use crate::backup::{Hindrance, ReadyBrokers, write_status};
 use crate::brokers::first_reply;
-use crate::context::{Context, Guarded};
+use crate::context::Context;
 use crate::events::Note;
 use crate::names::ClusterKey;
 use crate::owner::is_foreign;
 use crate::reasons;
+use crate::stores::Guarded;
 
 /// The first feature level with links.
 const LINK_LEVEL: i32 = 5;

@@ -13,7 +13,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
-use crate::context::Stores;
+use crate::stores::Stores;
 use conditions::ConditionGauges;
 
 /// Buckets from a reconciliation that only reads the cache to one that waits for a silent broker.

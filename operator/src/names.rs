@@ -11,6 +11,8 @@ use kube::Resource;
 use kube::runtime::reflector::ObjectRef;
 use millrace_crds::listeners::GRPC;
 
+/// Upper bound of `spec.replicas`, the same as in the schema: each broker replicates to all others.
+pub const NODES_MAX: u32 = 9;
 /// Field manager of every object the operator applies.
 pub const FIELD_MANAGER: &str = "millrace-operator";
 /// Field manager of status. It differs from [`FIELD_MANAGER`], because an apply removes fields that

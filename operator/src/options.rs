@@ -8,7 +8,6 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use millrace_crds::Span;
 
-use crate::cluster::platform;
 use crate::scope::Scope;
 
 /// Runs Millrace clusters, queues and topics on Kubernetes as their resources declare them.
@@ -87,7 +86,7 @@ pub struct SelfTestOptions {
 
 impl RunOptions {
     pub(crate) fn cluster_domain(&self) -> Option<String> {
-        let of_pod = || platform::domain(&std::fs::read_to_string("/etc/resolv.conf").ok()?);
+        let of_pod = || domain(&std::fs::read_to_string("/etc/resolv.conf").ok()?);
         self.cluster_domain.clone().or_else(of_pod)
     }
 
@@ -110,9 +109,28 @@ fn span(text: &str) -> Result<Duration, String> {
         .map_err(|error| error.to_string())
 }
 
+/// The domain of Services by the search list of a pod's `/etc/resolv.conf`, which the kubelet
+/// begins with `NAMESPACE.svc.DOMAIN svc.DOMAIN`.
+fn domain(resolv_conf: &str) -> Option<String> {
+    let mut lists = resolv_conf
+        .lines()
+        .filter_map(|it| it.strip_prefix("search"));
+    // The first name has the pod's namespace, which may be called `svc`.
+    let mut names = lists.next_back()?.split_whitespace().skip(1);
+    let domain = names.find_map(|name| name.strip_prefix("svc."))?;
+    Some(domain.trim_end_matches('.').to_ascii_lowercase())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_domain_is_in_the_search_list_of_a_pod() {
+        let pod = "nameserver 10.0.0.10\nsearch svc.svc.Corp.test svc.Corp.test. Corp.test\n";
+        assert_eq!(domain(pod).as_deref(), Some("corp.test"));
+        assert_eq!(domain("search example.com\n"), None);
+    }
 
     fn scope(arguments: &[&str]) -> Scope {
         let start = ["millrace-operator", "run", "--broker-image=x"];

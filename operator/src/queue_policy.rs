@@ -18,14 +18,14 @@ use millrace_proto::v1;
 use crate::backup::{Hindrance, ReadyBrokers, write_status};
 use crate::brokers::first_reply;
 use crate::condition::{Truth, Verdict, conditions};
-use crate::context::{Context, Guarded};
+use crate::context::Context;
 use crate::names::ClusterKey;
 use crate::owner::is_foreign;
 use crate::reasons::{self, condition};
-use crate::resource::NO_CLUSTER;
 use crate::scope::Scope;
+use crate::stores::Guarded;
 use crate::topology::removal::{Definitions, data_since, definitions, is_returning};
-use crate::topology::resolve::{preferring, resolve, target};
+use crate::topology::resolve::{NO_CLUSTER, preferring, resolve, target};
 
 /// The first feature level with policies.
 const POLICIES_LEVEL: i32 = 5;

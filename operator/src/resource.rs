@@ -20,16 +20,17 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::condition::{Truth, find};
-use crate::context::{Context, Guarded};
+use crate::context::Context;
 use crate::events::Note;
 use crate::figures::Findings;
 use crate::names::STATUS_MANAGER;
 use crate::reasons::{self, condition};
+use crate::stores::Guarded;
 use crate::topology::declared::{Declares, address_of};
 
 pub(crate) use place::ClusterLookup;
 use place::{findings, place};
-pub(crate) use standing::{NO_CLUSTER, Previous, Standing, standing};
+pub(crate) use standing::{Previous, Standing, standing};
 
 /// Longest time between two reconciliations, in case an event was missed.
 const RESYNC: Duration = Duration::from_secs(600);

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{PoisonError, RwLock};
 
 use kube::core::{Expression, Selector, SelectorExt as _};
-use millrace_crds::{AllowedFrom, AllowedNamespaces, LabelExpression, LabelOperator};
+use millrace_crds::{
+    AllowedFrom, AllowedNamespaces, BrokerClusterSpec, LabelExpression, LabelOperator,
+};
 use tokio::sync::watch;
 
 use crate::scope::Scope;
@@ -119,6 +121,21 @@ impl Namespaces {
         let labels = self.labels.read().unwrap_or_else(PoisonError::into_inner);
         consent(allowed, own, other, labels.get(other))
     }
+}
+
+/// True if the quotas depend on the labels of namespaces.
+pub(crate) fn lists_tenants(spec: &BrokerClusterSpec) -> bool {
+    closes_others(spec) && spec.tenancy.allowed_namespaces.from == AllowedFrom::Selector
+}
+
+/// True if the brokers have to know the admitted namespaces. Clients of MQTT store sessions and
+/// messages in an exchange that every namespace has without a declaration.
+pub(crate) fn closes_others(spec: &BrokerClusterSpec) -> bool {
+    has_default(spec) || spec.listeners.any(|kind| kind.is_for_mqtt())
+}
+
+pub(crate) fn has_default(spec: &BrokerClusterSpec) -> bool {
+    spec.tenancy.client_objects.is_none() && spec.listeners.any(|kind| kind.clients_declare)
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Sends the queues and topics of a cluster to its brokers: compares what the resources declare
-//! with what the brokers have, and sends the difference.
+//! The queues and topics of a cluster: what the resources declare, what the brokers have, and the
+//! calls that send the difference. `topology_sync` decides when.
 
 pub mod convert;
 pub mod declared;
@@ -9,8 +9,6 @@ pub mod exchange;
 pub mod removal;
 pub mod report;
 pub mod resolve;
-mod subscriptions;
-mod sync;
+pub(crate) mod subscriptions;
 
 pub(crate) use departures::Departures;
-pub(crate) use sync::{declared, reconcile};

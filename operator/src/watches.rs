@@ -28,11 +28,12 @@ use millrace_crds::{
 use serde::de::DeserializeOwned;
 
 use crate::bells::Bells;
-use crate::context::{Guarded, Reports, Stores};
+use crate::context::Reports;
 use crate::figures::Samples;
 use crate::metrics::Metrics;
 use crate::names::ClusterKey;
 use crate::scope::Scope;
+use crate::stores::{Guarded, Stores};
 use crate::{definitions, labels};
 
 mod access_keys;

@@ -22,11 +22,9 @@ use tokio_util::task::AbortOnDropHandle;
 use super::accounts::AccountChecks;
 use super::keys::Keys;
 use super::office::Office;
-use super::ruling::{BrokerNeeds, RightQuestion, Ruling};
-use crate::brokers::{Brokers, Unanswered};
-use crate::cluster::build::Token;
-use crate::cluster::observe::token;
+use crate::brokers::{BrokerNeeds, Brokers, RightQuestion, Ruling, Unanswered};
 use crate::names::ClusterKey;
+use crate::token::{Token, token};
 
 /// Time for which a broker may hold a call before it answers that it has no questions.
 pub(super) const WAIT: Duration = Duration::from_secs(20);

@@ -12,8 +12,8 @@ use serde_json::Value;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, sleep_until, timeout};
 
+use super::TokenKeys;
 use super::own_token::OwnToken;
-use crate::cluster::facts::TokenKeys;
 
 /// Path of the API server's discovery document, which names the issuer of tokens.
 const DISCOVERY: &str = "/.well-known/openid-configuration";

@@ -14,7 +14,7 @@ use kube::{Api, Client};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::ruling::{RightQuestion, Ruling};
+use crate::brokers::{RightQuestion, Ruling};
 use crate::scope::Scope;
 
 /// Upper bound of questions that the API server is asked at the same time, for all clusters. The

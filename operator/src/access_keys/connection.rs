@@ -13,12 +13,13 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::secret::{SigningKeys, password};
+use super::secret::password;
+use crate::brokers::SigningKeys;
 use crate::labels::{ROTATE, ROTATED};
 use crate::names::{AUTHORITIES_KEY, NEXT_PASSWORD_KEY, PASSWORD_KEY, PREVIOUS_PASSWORD_KEY};
 
 /// The keys that follow from the password and the cluster. The cache has only their digests.
-pub(super) const DERIVED_KEYS: [&str; 14] = [
+pub(crate) const DERIVED_KEYS: [&str; 14] = [
     "type",
     "provider",
     "host",
@@ -36,18 +37,18 @@ pub(super) const DERIVED_KEYS: [&str; 14] = [
 ];
 
 /// All that a client needs to connect, except for its password.
-pub(super) struct ConnectionDetails<'a> {
-    pub(super) protocol: &'static str,
-    pub(super) listener: &'a ListenerStatus,
-    pub(super) key: &'a SigningKeys,
+pub(crate) struct ConnectionDetails<'a> {
+    pub(crate) protocol: &'static str,
+    pub(crate) listener: &'a ListenerStatus,
+    pub(crate) key: &'a SigningKeys,
     /// Certificates in PEM; empty if clients need none or the brokers have none.
-    pub(super) ca: &'a str,
+    pub(crate) ca: &'a str,
 }
 
 impl ConnectionDetails<'_> {
     /// The next merge patch for a Secret whose passwords the brokers have; `None` if it is
     /// complete. `fresh` is used if it needs a new password.
-    pub(super) fn patch(&self, secret: &Secret, fresh: &str) -> Option<Value> {
+    pub(crate) fn patch(&self, secret: &Secret, fresh: &str) -> Option<Value> {
         let read = |name| std::str::from_utf8(password(secret, name).ok()??).ok();
         let encoded = |text: Option<&str>| json!(text.map(|it| ByteString(it.into())));
         let asked = secret.annotations().get(ROTATE);
@@ -126,6 +127,6 @@ impl ConnectionDetails<'_> {
     }
 }
 
-pub(super) fn digest(value: &[u8]) -> ByteString {
+pub(crate) fn digest(value: &[u8]) -> ByteString {
     ByteString(Sha256::digest(value).to_vec())
 }

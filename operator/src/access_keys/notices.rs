@@ -5,11 +5,12 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt as _;
+use kube::runtime::reflector::Store;
 
 use super::secret::{KeyVerdict, Unusable};
-use crate::context::Context;
-use crate::events::Note;
+use crate::events::{EventPublisher, Note};
 use crate::names::ClusterKey;
 use crate::reasons;
 
@@ -52,13 +53,14 @@ impl Notices {
 
     /// Publishes the verdicts that are new. Returns whether there was a problem among them, or more
     /// than could be published.
-    pub(super) async fn publish(
+    pub(crate) async fn publish(
         &self,
-        ctx: &Context,
+        events: &EventPublisher,
+        secrets: &Store<Secret>,
         cluster: &ClusterKey,
         verdicts: &[&KeyVerdict],
     ) -> bool {
-        let due = self.due(ctx, cluster, verdicts);
+        let due = self.due(secrets, cluster, verdicts);
         let mut is_unsettled = due.len() == EVENTS_MAX;
         for ((secret, key), message) in due {
             let note = |reason| Note {
@@ -69,11 +71,11 @@ impl Notices {
             };
             if key.is_ok() {
                 let note = note(reasons::ACCESS_KEY_ACCEPTED);
-                ctx.events.normal(&**secret, note).await;
+                events.normal(&**secret, note).await;
             } else {
                 is_unsettled = true;
                 let note = note(reasons::ACCESS_KEY_UNUSABLE);
-                ctx.events.warn(&**secret, note).await;
+                events.warn(&**secret, note).await;
             }
         }
         is_unsettled
@@ -82,11 +84,11 @@ impl Notices {
     /// The verdicts to publish now, with their messages. They count as published.
     fn due<'a>(
         &self,
-        ctx: &Context,
+        secrets: &Store<Secret>,
         cluster: &ClusterKey,
         verdicts: &[&'a KeyVerdict],
     ) -> Vec<(&'a KeyVerdict, String)> {
-        let secrets = ctx.stores.access_keys.state();
+        let secrets = secrets.state();
         let existing: HashSet<String> = secrets.iter().filter_map(|it| it.uid()).collect();
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         last.retain(|uid, _| existing.contains(uid));

@@ -8,10 +8,10 @@ use hmac::{Hmac, Mac as _};
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
-use millrace_crds::scram::ScramVerifier;
 use sha2::Sha256;
 
 use super::connection::{DERIVED_KEYS, digest};
+use crate::brokers::SigningKeys;
 use crate::labels::{CREDENTIALS, GENERATE, ROTATE, ROTATED, SERVICE_ACCOUNT};
 use crate::names::{ClusterKey, NEXT_PASSWORD_KEY, PASSWORD_KEY, PREVIOUS_PASSWORD_KEY};
 
@@ -21,32 +21,18 @@ const PASSWORD_BYTES_MIN: usize = 20;
 /// Upper bound of a password: several times what a generator makes.
 const PASSWORD_BYTES_MAX: usize = 256;
 /// Upper bound for the keys of a cluster, which brokers get in one call.
-pub(super) const KEYS_MAX: usize = 1_000;
+pub(crate) const KEYS_MAX: usize = 1_000;
 /// Upper bound for the keys of one namespace, so that no namespace uses up the cluster's limit.
-pub(super) const NAMESPACE_KEYS_MAX: usize = 100;
+pub(crate) const NAMESPACE_KEYS_MAX: usize = 100;
 /// The days for which brokers get keys, counted from today. Yesterday is for slow clocks. The last
 /// one bounds how long keys work without the operator, and how long copies of disks have them.
 const DAYS: RangeInclusive<i64> = -1..=7;
 /// Upper bound of a value in the cache: more than any valid one has.
 const KEPT_BYTES_MAX: usize = 1_024;
 
-/// What brokers get of an access key. Not printable.
-#[derive(Clone)]
-pub(crate) struct SigningKeys {
-    /// `NAMESPACE.SECRET`. Users cannot choose it, so no namespace can take the id of another one.
-    pub(crate) id: String,
-    /// Namespace of Secret and ServiceAccount.
-    pub(crate) namespace: String,
-    pub(crate) service_account: String,
-    /// Days as `YYYYMMDD`, with a key that verifies signatures of that day.
-    pub(crate) days: Vec<(String, [u8; 32])>,
-    /// Verifiers for SCRAM; none in a cluster without a listener that offers it.
-    pub(crate) scram: Vec<ScramVerifier>,
-}
-
 /// Why a Secret is no access key. No text has anything of the Secret's data.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Unusable {
+pub(crate) enum Unusable {
     #[error("the cluster's spec.tenancy.allowedNamespaces does not allow this namespace")]
     Namespace,
     #[error("the cluster has no port for access keys: set one of its spec.listeners")]
@@ -70,19 +56,19 @@ pub(super) enum Unusable {
 }
 
 /// A Secret with its key, or with the reason why it has none.
-pub(super) type KeyVerdict = (Arc<Secret>, Result<SigningKeys, Unusable>);
+pub(crate) type KeyVerdict = (Arc<Secret>, Result<SigningKeys, Unusable>);
 
 /// What decides about the Secrets of one cluster.
-pub(super) struct KeyRules {
+pub(crate) struct KeyRules {
     /// Whether the cluster has a port whose clients use access keys.
-    pub(super) has_port: bool,
+    pub(crate) has_port: bool,
     /// Names of the ServiceAccounts, by the namespaces that may use the cluster.
-    pub(super) accounts: BTreeMap<String, BTreeSet<String>>,
+    pub(crate) accounts: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl KeyRules {
     /// Decides about each Secret, the oldest first: a new one never displaces a key in use.
-    pub(super) fn judge(&self, mut secrets: Vec<Arc<Secret>>, now: Timestamp) -> Vec<KeyVerdict> {
+    pub(crate) fn judge(&self, mut secrets: Vec<Arc<Secret>>, now: Timestamp) -> Vec<KeyVerdict> {
         secrets.sort_by_cached_key(|it| (it.creation_timestamp(), it.namespace(), it.name_any()));
         let (mut all, mut by_namespace) = (0, BTreeMap::<String, usize>::new());
         let mut within_limits = |key: SigningKeys| {
@@ -127,7 +113,7 @@ impl KeyRules {
 }
 
 /// The cluster that the label of a Secret names; `None` if the Secret is being deleted.
-pub(super) fn cluster_of(secret: &Secret) -> Option<ClusterKey> {
+pub(crate) fn cluster_of(secret: &Secret) -> Option<ClusterKey> {
     if secret.metadata.deletion_timestamp.is_some() {
         return None;
     }
@@ -159,7 +145,7 @@ pub(crate) fn reduce(secret: &mut Secret) {
 
 /// The password of a Secret, and the next or else the previous one. Only a Secret that the operator
 /// fills may have none.
-pub(super) fn passwords(secret: &Secret) -> Result<Vec<&[u8]>, Unusable> {
+pub(crate) fn passwords(secret: &Secret) -> Result<Vec<&[u8]>, Unusable> {
     let current = password(secret, PASSWORD_KEY)?;
     let next = match secret.annotations().contains_key(GENERATE) {
         true => password(secret, NEXT_PASSWORD_KEY)?,
@@ -172,7 +158,7 @@ pub(super) fn passwords(secret: &Secret) -> Result<Vec<&[u8]>, Unusable> {
 
 /// The password under a key of the Secret, without the line feed that files end with; `None` if it
 /// is missing or empty.
-pub(super) fn password<'a>(
+pub(crate) fn password<'a>(
     secret: &'a Secret,
     name: &'static str,
 ) -> Result<Option<&'a [u8]>, Unusable> {
@@ -190,7 +176,7 @@ pub(super) fn password<'a>(
 
 /// The first step from a password to a key of Signature Version 4. It depends on the day only, so
 /// brokers can go on from it for any region.
-pub(super) fn day_key(password: &[u8], now: Timestamp, day: i64) -> (String, [u8; 32]) {
+pub(crate) fn day_key(password: &[u8], now: Timestamp, day: i64) -> (String, [u8; 32]) {
     let date = now + SignedDuration::from_hours(24 * day);
     let date = date.strftime("%Y%m%d").to_string();
     let mac = Hmac::<Sha256>::new_from_slice(&[b"AWS4".as_slice(), password].concat());

@@ -24,7 +24,7 @@ struct Derived {
 
 impl Verifiers {
     /// Adds the verifiers to the keys that are usable, and forgets those of deleted Secrets.
-    pub(super) async fn add_to(&self, verdicts: &mut [KeyVerdict], secrets: &Store<Secret>) {
+    pub(crate) async fn add_to(&self, verdicts: &mut [KeyVerdict], secrets: &Store<Secret>) {
         for (secret, key) in verdicts {
             if let Ok(key) = key {
                 key.scram = self.of(secret, &key.id).await;

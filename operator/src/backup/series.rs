@@ -14,8 +14,9 @@ use millrace_crds::{BrokerBackup, BrokerCluster};
 use super::ReadyBrokers;
 use super::status::Hindrance;
 use crate::brokers::first_reply;
-use crate::context::{Context, Guarded};
+use crate::context::Context;
 use crate::owner::is_foreign;
+use crate::stores::Guarded;
 
 /// Begins the names of the operator's series, and tells them from those of the command line.
 const PREFIX: &str = "brokerbackup/";

@@ -10,10 +10,11 @@ use super::policy::BackupPolicy;
 use super::record::BackupRecord;
 use crate::brokers::BackupRefusal;
 use crate::condition::{Truth, Verdict, conditions, find};
-use crate::context::{Context, Guarded};
+use crate::context::Context;
 use crate::events::Note;
 use crate::figures::rounded_bytes;
 use crate::reasons::{self, condition};
+use crate::stores::Guarded;
 
 /// Interval at which the progress of a backup is read.
 const RUNNING: Duration = Duration::from_secs(2);

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use millrace_proto::v1::{BackupBucket, BackupRun, BackupStatus, StartBackupRequest};
 
 use super::Unanswered;
-use crate::cluster::build::Token;
-use crate::cluster::restore::RestoreReport;
+use crate::brokers::facts::RestoreReport;
+use crate::token::Token;
 
 /// Why a broker did not do what it was asked. The texts have no secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

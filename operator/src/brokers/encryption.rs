@@ -15,8 +15,8 @@ use tokio::time::timeout;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint};
 
 use super::CONNECT_TIMEOUT;
-use crate::cluster::build::Token;
 use crate::names;
+use crate::token::Token;
 
 /// A broker is tried again after this time. Until then, calls are as they were.
 const TRIED_EVERY: Duration = Duration::from_secs(60);

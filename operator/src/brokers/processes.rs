@@ -23,9 +23,10 @@ use tokio::net::TcpStream;
 
 use self::model::SHARDS;
 use super::{Brokers as _, Wire};
-use crate::cluster::build::Token;
-use crate::cluster::desired::ClusterId;
-use crate::cluster::facts::{self, Act, Answer, Blocker, Leader, Question, Reply, Said, View};
+use crate::brokers::facts::{
+    self, Act, Answer, Blocker, ClusterId, Leader, Question, Reply, Said, View,
+};
+use crate::token::Token;
 
 const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const CLUSTER_ID: &str = "fresh0fresh0";

@@ -29,15 +29,14 @@ use tonic::{Code, Request, Response, Status};
 
 use super::encryption::{self, EncryptedPorts};
 use super::{Brokers, CALL_TIMEOUT, CONNECT_TIMEOUT, Unanswered};
-use crate::access::{BrokerNeeds, RightQuestion, Ruling};
-use crate::access_keys::SigningKeys;
-use crate::cluster::build::Token;
-use crate::cluster::certificates::{BrokerCertificate, Certificate, PeerEncryption};
-use crate::cluster::desired::ClusterId;
-use crate::cluster::facts::{
-    Act, Answer, AppliedState, Blocker, Leader, Node, Question, Reply, Room, Said, Shard, View,
+use crate::brokers::facts::{
+    Act, Answer, AppliedState, Blocker, BrokerCertificate, ClusterId, Leader, Node, PeerEncryption,
+    Question, Reply, Room, Said, Shard, View,
 };
+use crate::brokers::{BrokerNeeds, RightQuestion, Ruling, SigningKeys};
+use crate::certificate::Certificate;
 use crate::names;
+use crate::token::Token;
 
 mod backups;
 mod links;

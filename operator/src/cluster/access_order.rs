@@ -17,11 +17,11 @@ use super::apply::patches::{annotate_pod, merge};
 use super::client_objects;
 use super::facts::References;
 use super::object::{Holder, holder};
-use super::observe::pods;
 use super::plan::access_hash;
 use crate::context::Context;
 use crate::labels;
 use crate::names::{ACCESS_FILE, CLIENT_OBJECTS_FILE, ClusterKey};
+use crate::pods::pods;
 
 /// The part of a spec about access that can be carried out by itself.
 #[derive(Debug, Default)]

@@ -16,7 +16,6 @@ use super::certificates;
 use super::desired::Desired;
 use super::facts::{Act, Observed};
 use super::object::{Kind, Object};
-use super::observe::token;
 use super::plan::{Plan, Record, Source, Step, replied};
 use super::status::recorded;
 use super::write_status;
@@ -24,6 +23,7 @@ use crate::brokers::{Unanswered, addresses, first, first_reply};
 use crate::context::Context;
 use crate::events::Note;
 use crate::names::FIELD_MANAGER;
+use crate::token::token;
 use crate::{labels, reasons};
 
 mod claims;

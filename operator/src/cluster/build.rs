@@ -23,7 +23,7 @@ use super::desired::Desired;
 use super::object::{Kind, Object};
 use crate::labels;
 
-pub use access::Token;
+pub use crate::token::Token;
 pub use budget::Evictions;
 pub(super) use pod::USER;
 pub use pod::{mounts_access, tells_volume, tells_zone, template_hash};

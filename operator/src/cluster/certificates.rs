@@ -4,15 +4,15 @@
 //! is in a Secret, so that every later operator signs by the same one. `plan` decides who gets a
 //! certificate, and when.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 mod apply;
 mod authority;
-mod certificate;
 mod observe;
 
+pub use crate::brokers::facts::{BrokerCertificate, PeerEncryption};
+pub use crate::certificate::Certificate;
 pub use authority::{Authority, BrokerIdentity, SignError};
-pub use certificate::Certificate;
 
 pub(super) use apply::apply;
 pub(super) use observe::observe;
@@ -50,38 +50,6 @@ pub enum AuthorityState {
         /// The authority's certificate.
         certificate: Certificate,
     },
-}
-
-/// What a broker reports of its certificate.
-#[derive(Clone, Debug, PartialEq)]
-pub enum BrokerCertificate {
-    /// The broker did not answer.
-    Unknown,
-    /// The broker takes no certificate from the operator: its version knows none, or somebody else
-    /// provides it.
-    Unsupported,
-    /// The broker can have a certificate.
-    Supported {
-        /// Signing request for the next certificate (PKCS #10, DER).
-        request: Vec<u8>,
-        /// The certificate in use; `None` if there is none.
-        certificate: Option<Certificate>,
-        /// Fingerprints of the authorities that the broker trusts. Empty without a certificate.
-        trusted: BTreeSet<Vec<u8>>,
-        /// The connections with other brokers.
-        peers: PeerEncryption,
-    },
-}
-
-/// How the connections of a broker with the others are encrypted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PeerEncryption {
-    /// Number of brokers with encrypted connections.
-    pub encrypted: u32,
-    /// Number of brokers with connections that are not encrypted.
-    pub plain: u32,
-    /// Whether the operator has told the broker to refuse the latter.
-    pub is_required: bool,
 }
 
 impl Certificates {

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use millrace_crds::{AllowedFrom, BrokerClusterSpec};
 
 use super::facts::References;
+use crate::tenancy::{closes_others, has_default};
 
 /// The quota of a namespace in a cluster whose clients usually declare what they use: more than
 /// applications need, and few enough to notice one that leaks queues.
@@ -54,19 +55,4 @@ pub(super) fn quotas(
     let entry = |(namespace, max): &(&str, u32)| format!("{namespace}={max}");
     let entries: Vec<String> = quotas.iter().map(entry).chain(last).collect();
     (!entries.is_empty()).then(|| entries.join(","))
-}
-
-/// True if the quotas depend on the labels of namespaces.
-pub(crate) fn lists_tenants(spec: &BrokerClusterSpec) -> bool {
-    closes_others(spec) && spec.tenancy.allowed_namespaces.from == AllowedFrom::Selector
-}
-
-/// True if the brokers have to know the admitted namespaces. Clients of MQTT store sessions and
-/// messages in an exchange that every namespace has without a declaration.
-fn closes_others(spec: &BrokerClusterSpec) -> bool {
-    has_default(spec) || spec.listeners.any(|kind| kind.is_for_mqtt())
-}
-
-fn has_default(spec: &BrokerClusterSpec) -> bool {
-    spec.tenancy.client_objects.is_none() && spec.listeners.any(|kind| kind.clients_declare)
 }

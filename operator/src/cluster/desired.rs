@@ -22,31 +22,8 @@ use super::restore::Beginning;
 use super::windows::Windows;
 use crate::names::ClusterKey;
 
-/// Upper bound of `spec.replicas`, the same as in the schema: each broker replicates to all others.
-pub const NODES_MAX: u32 = 9;
-
-/// The random id of a cluster. It is recorded in status, on the claims and on the brokers' disks.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ClusterId(String);
-
-impl ClusterId {
-    /// Checks an id that was read from a claim or from status; `None` if no cluster can have it.
-    #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
-        /// More than any minted id has. The broker's `--cluster-id` accepts every id within this
-        /// bound.
-        const BYTES_MAX: usize = 64;
-        let ok = (1..=BYTES_MAX).contains(&text.len())
-            && text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
-        ok.then(|| Self(text.to_owned()))
-    }
-
-    /// The id as written to status, annotations and the broker's command line.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-}
+pub use crate::brokers::facts::ClusterId;
+pub use crate::names::NODES_MAX;
 
 /// The disk that each broker gets.
 #[derive(Clone, Debug, PartialEq)]

@@ -2,12 +2,10 @@
 //! decides by them.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::jiff::Timestamp;
 use millrace_crds::BrokerClusterStatus;
-use millrace_crds::access::Issuer;
 use serde_json::Value;
 
 use super::certificates::{Certificate, Certificates};
@@ -16,7 +14,13 @@ use super::object::Kind;
 use super::restore::{RestoreFacts, RestoreSecret};
 
 pub use super::claim::{Claim, Volume};
-pub use super::refusals::Refusal;
+pub use crate::access::TokenKeys;
+pub use crate::brokers::facts::{
+    Act, Answer, AppliedState, Blocker, Leader, Node, Question, Reply, Room, Said, Shard, View,
+};
+pub use crate::pods::{Pod, PodTrouble};
+pub use crate::refusals::Refusal;
+pub use crate::topology::declared::ReplicationWish;
 
 /// Result of `dereference`: ids that are recorded outside the BrokerCluster, and defaults.
 #[derive(Clone, Debug, PartialEq)]
@@ -63,17 +67,6 @@ pub struct Machine {
     pub zone: String,
     /// Its DNS name or IP address outside the Kubernetes cluster, if it has one.
     pub outside_host: Option<String>,
-}
-
-/// The keys of the API server for tokens of ServiceAccounts.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct TokenKeys {
-    /// Issuers with their keys, as last read; empty if they were never read.
-    pub issuers: Vec<Issuer>,
-    /// Why they have not been read for so long that a user should know; `None` otherwise.
-    pub trouble: Option<String>,
-    /// Why they cannot verify the operator's own token; `None` if they can.
-    pub gap: Option<String>,
 }
 
 /// Image and resources of the broker's container in existing pods.
@@ -129,111 +122,8 @@ pub struct Observed {
     pub status: Option<BrokerClusterStatus>,
 }
 
-/// A queue or topic with a replication of its own.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReplicationWish {
-    /// Address of the queue or topic.
-    pub by: String,
-    /// Number of replicas that it requires.
-    pub copies: u32,
-}
-
-/// What a broker reports when the operator asks for its identity.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Said {
-    /// The broker did not answer; the text says why.
-    Nothing(String),
-    /// The broker has an empty disk. It waits for the founding record, or to join a cluster.
-    Empty {
-        /// Random id that the broker has written to its disk.
-        node_id: String,
-    },
-    /// The broker belongs to a cluster.
-    Member {
-        /// Id of the node, from its disk.
-        node_id: String,
-        /// Id of the cluster that the broker belongs to.
-        cluster_id: String,
-        /// Space on the broker's disk; `None` if the broker does not report it.
-        room: Option<Room>,
-        /// Numbers of the shards whose replica on the broker does not vote, because the disk is
-        /// older than what the replica had stored.
-        outdated: Vec<u32>,
-        /// How far changes have taken effect.
-        applied: AppliedState,
-    },
-}
-
-/// How far changes have taken effect on a broker. Empty before version 0.4.0.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AppliedState {
-    /// SHA-256 of the access file in use.
-    pub access_digest: Vec<u8>,
-    /// Numbers of the shards whose replicas move, or are due to.
-    pub moving_shards: Vec<u32>,
-}
-
-/// Space on a broker's disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Room {
-    /// Bytes that are free.
-    pub free: u64,
-    /// The broker refuses publishes while less than this many bytes is free.
-    pub reserve: u64,
-}
-
-impl Said {
-    /// Id of the node; `None` if the broker did not answer.
-    #[must_use]
-    pub fn node_id(&self) -> Option<&str> {
-        match self {
-            Self::Nothing(_) => None,
-            Self::Empty { node_id } | Self::Member { node_id, .. } => Some(node_id),
-        }
-    }
-
-    /// Numbers of the shards whose replica on the broker does not vote, because its disk is old.
-    #[must_use]
-    pub fn outdated(&self) -> &[u32] {
-        match self {
-            Self::Nothing(_) | Self::Empty { .. } => &[],
-            Self::Member { outdated, .. } => outdated,
-        }
-    }
-}
-
-/// The nodes and shards of a cluster, as one of its brokers reports them.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct View {
-    /// The feature level that the whole cluster uses; 0 if unknown.
-    pub feature_level: u32,
-    /// Number of data shards without a replication of their own; `None` if the brokers are too old
-    /// to report it.
-    pub ordinary_shards: Option<u32>,
-    /// Nodes by id.
-    pub nodes: BTreeMap<String, Node>,
-    /// Shards by number; 0 is the metadata shard.
-    pub shards: BTreeMap<u32, Shard>,
-}
-
-/// Reply of a broker to the order to recover shards from its replicas alone.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
-    /// The broker carries the order out; the text says what is lost.
-    Accepted(String),
-    /// The broker refuses for good; the text says why.
-    Refused(String),
-}
-
+// These depend on what the cluster should be, which `brokers` does not know.
 impl View {
-    /// Numbers of the shards without a leader, as text for messages.
-    #[must_use]
-    pub fn leaderless(&self) -> Vec<String> {
-        let of = self.shards.iter();
-        let of = of.filter(|(_, shard)| shard.leader == Leader::Nobody);
-        of.map(|(number, _)| number.to_string()).collect()
-    }
-
     /// Numbers of the shards that have fewer up-to-date replicas than they should, or whose
     /// replicas are changing. `size` must have the present number of brokers.
     #[must_use]
@@ -291,127 +181,6 @@ const fn odd(number: u32) -> u32 {
     }
 }
 
-/// A shard, as its leader reports it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shard {
-    /// The node that leads the shard, if one does.
-    pub leader: Leader,
-    /// Ids of the nodes whose replicas have a vote. Without a leader, they come from the catalogue.
-    pub voters: Vec<String>,
-    /// Number of voting replicas that are up to date.
-    pub copies: u32,
-    /// True while replicas are added or removed, or leadership moves.
-    pub is_changing: bool,
-    /// True if the brokers report that it serves queues and topics with a replication of their own.
-    pub has_own_replication: bool,
-}
-
-impl Shard {
-    fn votes(&self) -> u32 {
-        u32::try_from(self.voters.len()).unwrap_or(u32::MAX)
-    }
-}
-
-/// The leader of a shard.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Leader {
-    /// No node reports that it leads the shard.
-    Nobody,
-    /// Id of the leading node.
-    Node(String),
-}
-
-/// A node, as the other brokers report it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Node {
-    /// Version of the broker's binary.
-    pub version: String,
-    /// True if the node is drained: it leads no shard and is handed no leadership.
-    pub is_drained: bool,
-    /// True if the node's replicas move away and it gets no new ones: it is cordoned, or a new node
-    /// has taken its address.
-    pub is_cordoned: bool,
-    /// Number of shards that the node leads.
-    pub leads: u32,
-    /// Number of shards in which the node has a vote.
-    pub votes: u32,
-    /// Number of shards that the node follows without a vote.
-    pub learns: u32,
-}
-
-/// An action that the brokers carry out on one of their nodes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Act {
-    /// Hands over all leadership; the node gets none until it is undrained.
-    Drain,
-    /// Lets the node lead shards again.
-    Undrain,
-    /// Moves all replicas to other nodes; the node gets no new ones.
-    Cordon,
-    /// Lets the node have replicas again.
-    Uncordon,
-    /// Removes the node from the cluster. The brokers refuse it while the node has replicas.
-    Forget,
-}
-
-impl Act {
-    /// The action as a verb, for messages.
-    #[must_use]
-    pub const fn verb(self) -> &'static str {
-        match self {
-            Self::Drain => "drain",
-            Self::Undrain => "undrain",
-            Self::Cordon => "cordon",
-            Self::Uncordon => "uncordon",
-            Self::Forget => "forget",
-        }
-    }
-}
-
-/// A question to the brokers whose answer decides whether the operator may disrupt a node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Question {
-    /// Whether the other nodes can do without the node with this id.
-    CanStop(String),
-    /// Whether the node with this id has caught up on everything that it missed.
-    CaughtUp(String),
-}
-
-/// The answer to a [`Question`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
-    /// No shard has an objection.
-    Yes,
-    /// At least one shard has an objection.
-    No(Vec<Blocker>),
-}
-
-/// Why a node may not stop, or has not caught up.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Blocker {
-    /// The node leads a shard. Draining the node resolves this.
-    Leads(String),
-    /// The shard with this number has no leader.
-    NoLeader(u32, String),
-    /// A cordoned node has the only copy of this shard; the text names its queues and topics.
-    OnlyCopy(u32, String),
-    /// Any other reason, which draining does not resolve.
-    Other(String),
-}
-
-impl Blocker {
-    /// The reason as text, with the number of the shard.
-    #[must_use]
-    pub fn words(&self) -> &str {
-        match self {
-            Self::Leads(words)
-            | Self::NoLeader(_, words)
-            | Self::OnlyCopy(_, words)
-            | Self::Other(words) => words,
-        }
-    }
-}
-
 /// State of the Secret that holds the control port's token.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TokenState {
@@ -424,53 +193,4 @@ pub enum TokenState {
     Empty,
     /// The Secret holds a token.
     Present,
-}
-
-/// A broker pod.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Pod {
-    /// Name of the pod.
-    pub name: String,
-    /// Uid, a precondition of deletion: a pod that has replaced this one is never deleted by
-    /// mistake.
-    pub uid: String,
-    /// Time at which the pod was created.
-    pub created_at: Option<Timestamp>,
-    /// Hash of the template and settings that the pod was created with.
-    pub template_hash: Option<String>,
-    /// Value of [`crate::labels::RESTORE_HASH`].
-    pub restore_hash: Option<String>,
-    /// Time of the last `kubectl rollout restart` before the pod was created.
-    pub restarted_at: Option<String>,
-    /// Image that the pod was created with.
-    pub image: String,
-    /// True while Kubernetes deletes the pod.
-    pub leaving: bool,
-    /// True if the pod is ready: the broker serves clients.
-    pub ready: bool,
-    /// IP address, once the pod has one.
-    pub address: Option<IpAddr>,
-    /// Why the pod does not serve, as far as Kubernetes says.
-    pub trouble: Option<PodTrouble>,
-    /// Value of [`crate::labels::VOLUME_ID`]: uid of the pod's claim, once the pod was told.
-    pub volume_id: Option<String>,
-    /// Value of [`crate::labels::ACCESS_HASH`].
-    pub access_hash: Option<String>,
-    /// Name of the Node that runs the pod.
-    pub machine: Option<String>,
-    /// IP address of that Node inside the Kubernetes cluster.
-    pub machine_address: Option<String>,
-    /// True if Kubernetes or the operator has told the pod the zone of its machine.
-    pub knows_zone: bool,
-    /// Values of [`crate::labels::advertised`], by the name of the listener.
-    pub advertised: BTreeMap<&'static str, String>,
-}
-
-/// Why a pod does not serve, or does not exist.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PodTrouble {
-    /// One of the constants in `reasons`.
-    pub reason: &'static str,
-    /// Explanation for conditions and events.
-    pub message: String,
 }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{ConfigMap, Pod as KubePod, Secret, Service};
+use k8s_openapi::api::core::v1::{Secret, Service};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{DynamicObject, ListParams};
@@ -12,7 +12,7 @@ use kube::{Api, Client};
 use millrace_crds::{BrokerClusterStatus, NetworkMode};
 use serde_json::Value;
 
-use super::build::{self, Token};
+use super::build;
 use super::certificates;
 use super::dereference::claims;
 use super::desired::Desired;
@@ -20,10 +20,11 @@ use super::facts::{Observed, Pod, Said, TokenState};
 use super::object::{Holder, Kind, holder};
 use super::plan::{question, requires_token_tls};
 use super::pod_events::explain;
-use super::pod_facts::pod_facts;
 use crate::brokers::{Brokers, Unanswered, addresses, first, identities};
+use crate::labels;
 use crate::names::ClusterKey;
-use crate::{labels, names};
+use crate::pods::pods;
+use crate::token::{Token, authorities, secret, token_in};
 
 /// Reads the objects, pods and claims of a cluster, and asks its brokers.
 ///
@@ -131,63 +132,6 @@ fn note<T>(what: &str, desired: &Desired, answer: Result<T, Unanswered>) -> Opti
         .ok()
 }
 
-/// Lists the broker pods of a cluster, sorted by name: those that its StatefulSet owns or will
-/// adopt. Labels alone are not enough, because any user can put them on a pod, and the operator
-/// calls and restarts whatever it takes for a broker.
-///
-/// # Errors
-/// When the API server refuses or does not answer.
-pub async fn pods(client: &Client, key: &ClusterKey) -> kube::Result<Vec<Pod>> {
-    let api: Api<KubePod> = Api::namespaced(client.clone(), &key.namespace);
-    let selector = ListParams::default().labels(&labels::selector_text(key));
-    let labelled = api.list(&selector).await?;
-    let ours = labelled.iter().filter(|pod| is_broker(pod, key));
-    let mut pods: Vec<Pod> = ours.map(pod_facts).collect();
-    pods.sort_by(|left, right| left.name.cmp(&right.name));
-    Ok(pods)
-}
-
-fn is_broker(pod: &KubePod, key: &ClusterKey) -> bool {
-    let owners = pod.metadata.owner_references.iter().flatten();
-    let mut controllers = owners.filter(|owner| owner.controller == Some(true));
-    match controllers.next() {
-        Some(owner) => owner.kind == "StatefulSet" && owner.name == key.stateful_set(),
-        // The StatefulSet controller adopts a pod without a controller if the labels and the name
-        // fit.
-        None => {
-            let name = pod.metadata.name.as_deref().unwrap_or_default();
-            key.ordinal(name).is_some()
-        }
-    }
-}
-
-/// The authorities that have signed the certificates of the brokers, in PEM; empty if there are
-/// none.
-async fn authorities(client: &Client, key: &ClusterKey) -> kube::Result<String> {
-    let config_maps: Api<ConfigMap> = Api::namespaced(client.clone(), &key.namespace);
-    let trusted = config_maps.get_opt(&key.authorities()).await?;
-    let pem = trusted.and_then(|trusted| trusted.data?.remove(names::AUTHORITIES_KEY));
-    Ok(pem.unwrap_or_default())
-}
-
-/// Reads the token of a cluster's control port, with the authorities of its brokers; `None` if the
-/// Secret is missing or has no token.
-///
-/// # Errors
-/// When the API server refuses or does not answer.
-pub async fn token(client: &Client, key: &ClusterKey) -> kube::Result<Option<Token>> {
-    let secret = secret(client, key).await?;
-    let Some(token) = secret.as_ref().and_then(token_in) else {
-        return Ok(None);
-    };
-    let config_maps: Api<ConfigMap> = Api::namespaced(client.clone(), &key.namespace);
-    let settings = config_maps.get_opt(&key.config_map()).await?;
-    let settings = settings.and_then(|it| it.data).unwrap_or_default();
-    let mut token = token.trusting(authorities(client, key).await?);
-    token.requires_tls = settings.contains_key(names::TOKEN_TLS_VARIABLE);
-    Ok(Some(token))
-}
-
 fn token_state(secret: Option<&Secret>, desired: &Desired) -> TokenState {
     let Some(secret) = secret else {
         return TokenState::Missing;
@@ -201,14 +145,4 @@ fn token_state(secret: Option<&Secret>, desired: &Desired) -> TokenState {
         Holder::Us | Holder::Other if token_in(secret).is_some() => TokenState::Present,
         Holder::Us | Holder::Other => TokenState::Empty,
     }
-}
-
-async fn secret(client: &Client, key: &ClusterKey) -> kube::Result<Option<Secret>> {
-    let api: Api<Secret> = Api::namespaced(client.clone(), &key.namespace);
-    api.get_opt(&key.control_secret()).await
-}
-
-fn token_in(secret: &Secret) -> Option<Token> {
-    let data = secret.data.as_ref()?.get(names::TOKEN_KEY)?;
-    Token::from_secret(&data.0)
 }

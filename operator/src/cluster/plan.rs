@@ -47,7 +47,6 @@ pub(in crate::cluster) use encryption::{
     is_in_force, recorded as encryption_required, requires_token_tls,
 };
 pub(in crate::cluster) use founding::{adoption, is_founded};
-pub use hold::HELD;
 pub use record::Record;
 pub(in crate::cluster) use recover::objection;
 pub use recover::{RECOVER, replied, state as recovery_state};

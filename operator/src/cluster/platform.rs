@@ -9,18 +9,6 @@ use super::build::USER;
 /// The API group that only OpenShift has. Every user may read that it exists.
 const OPENSHIFT: &str = "/apis/security.openshift.io/v1";
 
-/// The domain of Services by the search list of a pod's `/etc/resolv.conf`, which the kubelet
-/// begins with `NAMESPACE.svc.DOMAIN svc.DOMAIN`.
-pub(crate) fn domain(resolv_conf: &str) -> Option<String> {
-    let mut lists = resolv_conf
-        .lines()
-        .filter_map(|it| it.strip_prefix("search"));
-    // The first name has the pod's namespace, which may be called `svc`.
-    let mut names = lists.next_back()?.split_whitespace().skip(1);
-    let domain = names.find_map(|name| name.strip_prefix("svc."))?;
-    Some(domain.trim_end_matches('.').to_ascii_lowercase())
-}
-
 /// True if the pods leave user and groups to the platform: on OpenShift, unless the spec has
 /// `chosen` some. Pods that are `running` with the default user or without one stay as they are,
 /// because their disks belong to that user.
@@ -56,13 +44,6 @@ mod tests {
 
     use super::*;
     use crate::fakes::Api;
-
-    #[test]
-    fn the_domain_is_in_the_search_list_of_a_pod() {
-        let pod = "nameserver 10.0.0.10\nsearch svc.svc.Corp.test svc.Corp.test. Corp.test\n";
-        assert_eq!(domain(pod).as_deref(), Some("corp.test"));
-        assert_eq!(domain("search example.com\n"), None);
-    }
 
     #[tokio::test]
     async fn openshift_assigns_the_user_unless_the_spec_or_the_running_pods_have_one() {

@@ -14,20 +14,19 @@ use serde_json::json;
 
 use super::access_order::AccessOrder;
 use super::apply::{ApplyError, apply};
-use super::client_objects::lists_tenants;
 use super::dereference::{DereferenceError, dereference};
 use super::desired::Desired;
 use super::facts::Observed;
 use super::machines;
 use super::object::Kind;
 use super::observe::observe;
-use super::plan::{HELD, Waiting, plan};
+use super::plan::{Waiting, plan};
 use super::restore;
 use super::size::size;
 use super::status::{Inputs, Outcome, expiring, status};
 use super::validate::{Invalid, validate};
-use crate::condition::{Truth, find};
-use crate::context::{Context, Guarded};
+use crate::condition::{HELD, Truth, find};
+use crate::context::Context;
 use crate::events::Note;
 use crate::figures::shared_status;
 use crate::labels;
@@ -35,7 +34,9 @@ use crate::names::{ClusterKey, STATUS_MANAGER};
 use crate::owner::{Owner, is_foreign, owner};
 use crate::reasons::{self, condition};
 use crate::scope::Scope;
-use crate::topology::declared;
+use crate::stores::Guarded;
+use crate::tenancy::lists_tenants;
+use crate::topology_sync::declared;
 
 /// Longest time between two reconciliations, in case a watch missed an event.
 const RESYNC: Duration = Duration::from_secs(300);

@@ -12,11 +12,13 @@ use millrace_crds::{BrokerCluster, BrokerClusterStatus, Restore};
 
 use super::desired::{ClusterId, Desired};
 use super::facts::{Claim, Observed, References, Said};
-use super::observe::token;
 use super::plan::Waiting;
 use crate::brokers::{BackupCalls, addresses, first_reply};
 use crate::bucket::{BucketSecret, check_place};
+use crate::token::token;
 use crate::{hash, reasons};
+
+pub use crate::brokers::facts::RestoreReport;
 
 /// Values of `status.restore.state`.
 pub mod state {
@@ -124,25 +126,6 @@ pub struct RestoreFacts {
     pub origin: Option<Origin>,
 }
 
-/// What one broker reports of its restore.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RestoreReport {
-    /// The URL and the choice of backup; empty if the broker knows of no restore.
-    pub source: String,
-    /// Name of the backup; empty unless this broker has chosen it.
-    pub backup: String,
-    /// Bytes that it has downloaded.
-    pub bytes_done: u64,
-    /// All bytes to download.
-    pub bytes: u64,
-    /// Why its last attempt failed; empty if none has.
-    pub failure: String,
-    /// Whether that attempt has listed the bucket, and found nothing.
-    pub bucket_is_empty: bool,
-    /// Number of data shards, once the broker belongs to a cluster.
-    pub shards: Option<u32>,
-}
-
 /// The backup that a cluster began with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
@@ -160,15 +143,6 @@ impl RestoreFacts {
     pub fn download(&self) -> Option<&RestoreReport> {
         let mut reports = self.reports.values();
         reports.find(|it| !it.backup.is_empty() || !it.failure.is_empty())
-    }
-}
-
-impl RestoreReport {
-    /// Progress in whole percent: each write of status causes the next reconciliation.
-    #[must_use]
-    pub fn percent(&self) -> u64 {
-        let percent = self.bytes_done.saturating_mul(100).checked_div(self.bytes);
-        percent.unwrap_or_default().min(100)
     }
 }
 

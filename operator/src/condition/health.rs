@@ -3,8 +3,7 @@
 //! These tools give up at `Stalled`. So what another manifest of the same commit may bring, such as
 //! a cluster, a Secret or a topic, never stalls a resource.
 
-use super::{Truth, Verdict};
-use crate::cluster::plan::HELD;
+use super::{HELD, Truth, Verdict};
 use crate::reasons::{self, condition};
 
 /// Problems that brokers report of a Queue or Topic, and that only another spec ends.

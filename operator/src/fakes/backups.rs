@@ -8,9 +8,9 @@ use millrace_proto::v1::{
     BackupBucket, BackupPhase, BackupRun, BackupSeries, BackupStatus, StartBackupRequest,
 };
 
+use crate::brokers::facts::RestoreReport;
 use crate::brokers::{BackupCalls, BackupRefusal};
-use crate::cluster::build::Token;
-use crate::cluster::restore::RestoreReport;
+use crate::token::Token;
 
 #[derive(Default)]
 pub(crate) struct FakeBackups(Mutex<BackupBook>);

@@ -8,7 +8,7 @@ use millrace_proto::v1::list_request::Kind;
 use millrace_proto::v1::summary::Stats;
 
 use super::lags::GroupLags;
-use crate::cluster::build::Token;
+use crate::token::Token;
 
 /// Time limit for a connection. A broker that does not accept within it counts as unreachable.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -30,7 +30,7 @@ impl Door {
     ///
     /// # Errors
     /// When no broker answers, or its version does not offer the list on this port.
-    pub(super) async fn ask(&self) -> Result<(Vec<Summary>, GroupLags), Error> {
+    pub(crate) async fn ask(&self) -> Result<(Vec<Summary>, GroupLags), Error> {
         let options = ClientOptions {
             // Only used if the URL begins with https.
             tls_authorities: Some(self.token.authorities().into()),

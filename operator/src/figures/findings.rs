@@ -49,7 +49,7 @@ impl Findings {
     }
 
     /// Reads a line of the brokers' list; returns it with the address. `None` for an orphan.
-    pub(super) fn of(
+    pub(crate) fn of(
         mut summary: v1::Summary,
         lags: &GroupLags,
         now: Timestamp,

@@ -14,7 +14,7 @@ pub(super) enum TopicLag {
 
 /// The lags by the addresses of the topics; `None` if the brokers have not listed their groups.
 #[derive(Debug)]
-pub(super) struct GroupLags(Option<BTreeMap<String, TopicLag>>);
+pub(crate) struct GroupLags(Option<BTreeMap<String, TopicLag>>);
 
 impl GroupLags {
     pub(super) fn of(groups: Option<Vec<GroupSummary>>) -> Self {

@@ -65,12 +65,12 @@ impl Samples {
     }
 
     /// The broker to ask; `None` if none has answered yet.
-    pub(super) fn door(&self, key: &ClusterKey) -> Option<Door> {
+    pub(crate) fn door(&self, key: &ClusterKey) -> Option<Door> {
         self.lock().get(key)?.door.clone()
     }
 
     /// How long to wait before a cluster is asked again; `None` if that is allowed now.
-    pub(super) fn too_early(
+    pub(crate) fn too_early(
         &self,
         key: &ClusterKey,
         now: Instant,
@@ -95,7 +95,7 @@ impl Samples {
     }
 
     /// The last figures of a cluster with unknown verdicts, for a look that has got no answer.
-    pub(super) fn without_verdicts(&self, key: &ClusterKey) -> BTreeMap<String, Findings> {
+    pub(crate) fn without_verdicts(&self, key: &ClusterKey) -> BTreeMap<String, Findings> {
         let samples = self.lock();
         let objects = samples.get(key).into_iter().flat_map(|it| &it.objects);
         let unknown = objects.map(|(address, sample)| {
@@ -109,7 +109,7 @@ impl Samples {
     /// Stores the findings that a cluster reports now, and returns the addresses whose status is to
     /// be written. `shown` returns the findings in a status, `allow` the number of writes that are
     /// granted. Changes of severity come first, and then the resources that got no write before.
-    pub(super) fn look(
+    pub(crate) fn look(
         &self,
         key: &ClusterKey,
         now: Instant,
@@ -156,7 +156,7 @@ impl Samples {
 
     /// Stores the backlog of shared subscriptions that a cluster reports now, and returns whether
     /// it is to replace `shown`. `allow` returns whether a write is granted.
-    pub(super) fn look_at_shared(
+    pub(crate) fn look_at_shared(
         &self,
         key: &ClusterKey,
         said: Option<SharedSubscriptionsStatus>,

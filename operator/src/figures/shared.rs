@@ -16,7 +16,7 @@ const NAME_PREFIX: &str = "share:";
 
 /// Reads the brokers' list; `None` if the backlog of a subscription is unknown, because the total
 /// would be too low.
-pub(super) fn backlog(listed: &[Summary]) -> Option<SharedSubscriptionsStatus> {
+pub(crate) fn backlog(listed: &[Summary]) -> Option<SharedSubscriptionsStatus> {
     let (mut total, mut waiting) = (0_u64, Vec::new());
     for summary in listed.iter().filter(|it| is_shared(it)) {
         let Some(Stats::Queue(stats)) = &summary.stats else {

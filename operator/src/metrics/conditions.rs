@@ -9,8 +9,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 use crate::condition::Truth;
-use crate::context::Stores;
 use crate::reasons::{self, condition};
+use crate::stores::Stores;
 
 /// Upper bound of the series of one metric that name a namespace. Further ones are summed without
 /// names.

@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use kube::Resource as _;
 
-use super::standing::{NO_CLUSTER, Previous};
-use crate::context::{Context, Guarded};
+use super::standing::Previous;
+use crate::context::Context;
 use crate::figures::{Findings, are_told};
 use crate::names::ClusterKey;
 use crate::owner::is_foreign;
 use crate::reasons;
+use crate::stores::Guarded;
 use crate::topology::declared::Declares;
 use crate::topology::report::Report;
-use crate::topology::resolve::{Unresolved, preferring, resolve, target};
+use crate::topology::resolve::{NO_CLUSTER, Unresolved, preferring, resolve, target};
 
 /// Result of resolving a resource's reference to its cluster.
 #[derive(Clone, Debug)]

@@ -13,9 +13,7 @@ use crate::names::ClusterKey;
 use crate::reasons::{self, condition};
 use crate::topology::declared::{Declares, Duplicate};
 use crate::topology::report::{BrokerContact, ObjectOnBroker, Report};
-
-/// Value of `status.cluster` while no cluster is known; the same as the default in the schema.
-pub(crate) const NO_CLUSTER: &str = "unknown";
+use crate::topology::resolve::NO_CLUSTER;
 
 /// Status of a Queue or Topic; both have the same fields.
 #[derive(Clone, Debug, PartialEq, Serialize)]

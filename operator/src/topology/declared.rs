@@ -9,11 +9,9 @@ use millrace_crds::{ClusterRef, Queue, Topic};
 use millrace_proto::v1::topology_object::Spec;
 use millrace_proto::v1::{DeletionPolicy, TopologyObject};
 
-use super::resolve::{Choice, preferring, resolve, target};
-use crate::cluster::facts::ReplicationWish;
+use super::resolve::{Choice, NO_CLUSTER, preferring, resolve, target};
 use crate::names::ClusterKey;
 use crate::reasons;
-use crate::resource::NO_CLUSTER;
 
 /// Kinds of resources that brokers hold. Topics sort before queues, and are sent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -252,6 +250,15 @@ fn kept_when_removed(mut object: TopologyObject) -> TopologyObject {
     };
     *policy = DeletionPolicy::Orphan.into();
     object
+}
+
+/// A queue or topic with a replication of its own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicationWish {
+    /// Address of the queue or topic.
+    pub by: String,
+    /// Number of replicas that it requires.
+    pub copies: u32,
 }
 
 #[cfg(test)]

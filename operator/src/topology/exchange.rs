@@ -12,9 +12,9 @@ use millrace_client::{ClientOptions, Code, Control, Error};
 use super::convert;
 use super::delta::Page;
 use super::report::{BrokerTopology, Refused};
-use crate::cluster::build::Token;
-use crate::cluster::desired::ClusterId;
+use crate::brokers::facts::ClusterId;
 use crate::reasons;
+use crate::token::Token;
 
 /// Time limit for a connection. A broker that does not accept within it counts as unreachable.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -23,7 +23,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Upper bound of calls in one push. A cluster's largest topology takes 200 pages; the other calls
 /// serve to find refused objects. If there are many of them, the next reconciliation continues.
-pub(super) const CALLS_MAX: usize = 300;
+pub(crate) const CALLS_MAX: usize = 300;
 /// Reasons in a broker's refusals that lead to different actions here.
 const REVISION_CONFLICT: &str = "REVISION_CONFLICT";
 const WRONG_CLUSTER: &str = "WRONG_CLUSTER";

@@ -19,8 +19,7 @@ use super::declared::{ResourceKind, resource_of};
 use super::delta::Candidate;
 use super::departures::Many;
 use super::report::HeldBack;
-use crate::cluster::desired::NODES_MAX;
-use crate::names::ClusterKey;
+use crate::names::{ClusterKey, NODES_MAX};
 use crate::{labels, reasons};
 
 /// Objects in one page of a list. Only metadata is read, about a kilobyte each.
@@ -75,7 +74,7 @@ pub enum Frozen {
 
 impl Frozen {
     /// Reason and text for the condition.
-    pub(super) fn told(&self) -> HeldBack {
+    pub(crate) fn told(&self) -> HeldBack {
         let reason = match self {
             Self::Many { .. } => reasons::REMOVAL_UNCONFIRMED,
             _ => reasons::REMOVAL_FROZEN,

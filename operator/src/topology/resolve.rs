@@ -6,6 +6,9 @@ use crate::names::ClusterKey;
 use crate::reasons;
 use crate::tenancy::Consent;
 
+/// Value of `status.cluster` while no cluster is known; the same as the default in the schema.
+pub(crate) const NO_CLUSTER: &str = "unknown";
+
 /// A BrokerCluster to which a reference may lead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Choice {

@@ -18,7 +18,7 @@ const UNCHECKED: [&str; 2] = ["0.1.", "0.2."];
 const WITHOUT_SELECTORS: [&str; 3] = ["0.1.", "0.2.", "0.3."];
 
 /// Sends pages to a broker, without the queues that it must not get. These count as refused.
-pub(super) async fn push(
+pub(crate) async fn push(
     exchange: &Exchange<'_>,
     broker: &BrokerTopology,
     mut pages: VecDeque<Page>,

@@ -8,6 +8,7 @@ mod edges;
 mod layers;
 mod layout;
 mod links;
+mod operator;
 mod source;
 mod targets;
 mod tree;
@@ -20,6 +21,7 @@ pub use edges::{forbidden_edges, packages, serving_crates_of};
 pub use layers::{unboxed_futures, upward_paths};
 pub use layout::{foreign_entries, misplaced_modules, mutants_without_code, untested_examples};
 pub use links::{broken_links, broken_released_links, missing_pages, unlisted_pages};
+pub use operator::upward_operator_paths;
 pub use source::{
     banned_words, control_characters, functions_too_long, lines_too_long, missing_headers,
     sources_too_long,

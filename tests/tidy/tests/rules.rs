@@ -64,6 +64,11 @@ fn modules_are_named_after_their_files() {
 }
 
 #[test]
+fn a_module_of_the_operator_uses_only_those_before_it() {
+    none(tidy::upward_operator_paths(&tree()));
+}
+
+#[test]
 fn the_top_level_is_as_agreed() {
     none(tidy::foreign_entries(&tree()));
 }

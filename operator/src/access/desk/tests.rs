@@ -8,8 +8,7 @@ use serde_json::json;
 use tokio::sync::Notify;
 
 use super::*;
-use crate::cluster::desired::ClusterId;
-use crate::cluster::facts::{Act, Answer, Question, Reply, Said, View};
+use crate::brokers::facts::{Act, Answer, ClusterId, Question, Reply, Said, View};
 use crate::fakes::{Api, Asked, Nobody, failure};
 use crate::scope::Scope;
 

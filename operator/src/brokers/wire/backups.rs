@@ -13,9 +13,9 @@ use millrace_proto::v1::{
 use tonic::{Code, Response, Status};
 
 use super::{Wire, authorized, refused};
+use crate::brokers::facts::RestoreReport;
 use crate::brokers::{BackupCalls, BackupRefusal};
-use crate::cluster::build::Token;
-use crate::cluster::restore::RestoreReport;
+use crate::token::Token;
 
 /// Time limit for a call that tries a bucket. Brokers give up on one after 10 s.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(18);

@@ -9,7 +9,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::{Wire, authorized, refused};
 use crate::brokers::BackupRefusal;
-use crate::cluster::build::Token;
+use crate::token::Token;
 
 /// Time limit for a call, in which the broker may wait for the source.
 const LINK_TIMEOUT: Duration = Duration::from_secs(18);

@@ -10,7 +10,7 @@ use tonic::{Code, Status};
 
 use super::{Wire, authorized, refused};
 use crate::brokers::BackupRefusal;
-use crate::cluster::build::Token;
+use crate::token::Token;
 
 /// Time limit for a call, in which the broker may wait for an election.
 const POLICY_TIMEOUT: Duration = Duration::from_secs(15);

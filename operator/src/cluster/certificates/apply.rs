@@ -13,11 +13,11 @@ use crate::cluster::apply::patches::annotate;
 use crate::cluster::build::{self, Token};
 use crate::cluster::desired::Desired;
 use crate::cluster::facts::Observed;
-use crate::cluster::observe::token;
 use crate::cluster::outside::further_hosts;
 use crate::cluster::plan::Step;
 use crate::context::Context;
 use crate::names::FIELD_MANAGER;
+use crate::token::token;
 
 /// Carries out a step that concerns certificates; does nothing for other steps. A broker that takes
 /// no certificate holds up no other step: the next reconciliation tries again.

@@ -13,7 +13,7 @@ use rcgen::{
 };
 use sha2::{Digest as _, Sha256};
 
-use super::certificate::{Certificate, elements, signed_fields};
+use crate::certificate::{Certificate, elements, signed_fields};
 use crate::{hash, names};
 
 /// Life of an authority: ten years.

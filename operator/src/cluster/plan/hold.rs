@@ -12,14 +12,6 @@ use crate::cluster::desired::Desired;
 use crate::cluster::facts::{Observed, Pod};
 use crate::reasons;
 
-/// Reasons that last until a user acts or a maintenance window opens: polling every few seconds
-/// would be useless.
-pub const HELD: [&str; 3] = [
-    reasons::PAUSED,
-    reasons::RESTART_PENDING,
-    reasons::AWAITING_WINDOW,
-];
-
 /// Why the operator does not restart these outdated pods now; `None` if it may.
 pub(super) fn restart(desired: &Desired, observed: &Observed, old: &[&Pod]) -> Option<Waiting> {
     let names: Vec<&str> = old.iter().map(|pod| pod.name.as_str()).collect();

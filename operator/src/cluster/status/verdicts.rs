@@ -9,11 +9,10 @@ use super::{Inputs, Outcome, certificates, restore, storage};
 use crate::cluster::facts::PodTrouble;
 use crate::cluster::listeners;
 use crate::cluster::plan::{
-    EMPTY_NODE, HELD, MOVE_VOLUME, RECOVER, REMOVE_POD, REPLACE_NODE, RESTART_POD, Waiting,
-    objection,
+    EMPTY_NODE, MOVE_VOLUME, RECOVER, REMOVE_POD, REPLACE_NODE, RESTART_POD, Waiting, objection,
 };
 use crate::cluster::size::size;
-use crate::condition::{Truth, Verdict, cut, find};
+use crate::condition::{HELD, Truth, Verdict, cut, find};
 use crate::reasons::{self, condition};
 use crate::topology::report::{BrokerContact, Report};
 

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Pod as KubePod, PodStatus};
 use kube::ResourceExt as _;
 use millrace_crds::listeners::{LISTENERS, ListenerKind};
 
-use super::facts::{Pod, PodTrouble};
+use super::{Pod, PodTrouble};
 use crate::reasons;
 use crate::{labels, names};
 

@@ -133,7 +133,7 @@ impl Certificate {
     }
 
     /// Whether the owner's name ends with this text.
-    pub(super) fn is_named(&self, name: &str) -> bool {
+    pub(crate) fn is_named(&self, name: &str) -> bool {
         self.subject.ends_with(name.as_bytes())
     }
 }
@@ -147,12 +147,12 @@ impl fmt::Debug for Certificate {
 
 /// The fields of the signed part of a certificate or signing request. They are not decoded, so that
 /// a CA is not refused for a field that nobody needs.
-pub(super) fn signed_fields(der: &[u8]) -> Option<Vec<AnyRef<'_>>> {
+pub(crate) fn signed_fields(der: &[u8]) -> Option<Vec<AnyRef<'_>>> {
     let whole = AnyRef::decode(&mut SliceReader::new(der).ok()?).ok()?;
     elements(*elements(whole)?.first()?)
 }
 
-pub(super) fn elements(sequence: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
+pub(crate) fn elements(sequence: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
     sequence.decode_as().ok()
 }
 

@@ -9,9 +9,9 @@ use kube::{Api, ResourceExt as _};
 use millrace_crds::{BrokerCluster, NodeCertificates};
 use serde_json::Value;
 
-use super::connection::ConnectionDetails;
-use super::secret::{KeyVerdict, Unusable};
-use crate::cluster::certificates::Certificate;
+use crate::access_keys::connection::ConnectionDetails;
+use crate::access_keys::secret::{KeyVerdict, Unusable};
+use crate::certificate::Certificate;
 use crate::context::Context;
 use crate::hash;
 use crate::labels::GENERATE;

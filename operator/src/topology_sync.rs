@@ -15,22 +15,24 @@ use millrace_crds::{BrokerCluster, Queue, Topic};
 use millrace_proto::v1::TopologyObject;
 use sha2::{Digest, Sha256};
 
-use super::convert;
-use super::declared::{Declared, resource_of};
-use super::delta::{self, Candidate, Delta, Page, delta, pages};
-use super::exchange::{self, Exchange, Looked, Pushed};
-use super::removal::{
-    Confirmed, Definitions, Frozen, confirm, data_since, definitions, is_returning,
-};
-use super::report::{BrokerContact, BrokerTopology, Refused, Report};
-use super::subscriptions;
 use crate::brokers::addresses;
-use crate::cluster::desired::ClusterId;
-use crate::cluster::observe::{pods, token};
-use crate::context::{Context, Guarded, Stores, aims_at};
+use crate::brokers::facts::ClusterId;
+use crate::context::Context;
 use crate::figures::{Door, Findings};
 use crate::names::{self, ClusterKey};
 use crate::owner::is_foreign;
+use crate::pods::pods;
+use crate::stores::{Guarded, Stores, aims_at};
+use crate::token::token;
+use crate::topology::convert;
+use crate::topology::declared::{Declared, resource_of};
+use crate::topology::delta::{self, Candidate, Delta, Page, delta, pages};
+use crate::topology::exchange::{self, Exchange, Looked, Pushed};
+use crate::topology::removal::{
+    Confirmed, Definitions, Frozen, confirm, data_since, definitions, is_returning,
+};
+use crate::topology::report::{BrokerContact, BrokerTopology, Refused, Report};
+use crate::topology::subscriptions;
 use crate::{labels, reasons};
 
 /// Interval between exchanges when everything is applied. They find brokers that were restored from

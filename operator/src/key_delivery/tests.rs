@@ -12,14 +12,13 @@ use millrace_crds::FoundingStatus;
 use millrace_crds::scram::ScramVerifier;
 use serde_json::{Value, json};
 
-use super::secret::{KEYS_MAX, NAMESPACE_KEYS_MAX};
 use super::*;
-use crate::access::{BrokerNeeds, Ruling};
-use crate::brokers::{Brokers, Unanswered};
-use crate::cluster::build::Token;
-use crate::cluster::desired::ClusterId;
-use crate::cluster::facts::{Act, Answer, Question, Reply, Said, View};
+use crate::access_keys::reduce;
+use crate::access_keys::secret::{KEYS_MAX, NAMESPACE_KEYS_MAX};
+use crate::brokers::facts::{Act, Answer, ClusterId, Question, Reply, Said, View};
+use crate::brokers::{BrokerNeeds, Brokers, Ruling, Unanswered};
 use crate::fakes::{self, Nobody, failure};
+use crate::token::Token;
 use crate::{hash, labels};
 
 mod connections;

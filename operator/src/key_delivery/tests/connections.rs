@@ -63,7 +63,7 @@ impl Request {
     }
 
     fn accepts(&self, password: &str) -> bool {
-        let today = super::super::secret::day_key(password.as_bytes(), Timestamp::now(), 0);
+        let today = crate::access_keys::secret::day_key(password.as_bytes(), Timestamp::now(), 0);
         let calls = self.cluster.brokers.0.lock().unwrap();
         password.is_empty()
             || calls

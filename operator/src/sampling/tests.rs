@@ -18,6 +18,7 @@ use tonic::{Request, Response, Status};
 use super::*;
 use crate::bells::Listeners;
 use crate::fakes::{Api, context, queue};
+use crate::figures::Door;
 use crate::topology::report::{BrokerContact, BrokerTopology, ObjectOnBroker, Report};
 
 const QUEUES: &str = "/apis/millrace.dev/v1alpha1/namespaces/shop/queues";
@@ -129,7 +130,7 @@ async fn serve(broker: &Holding) -> Door {
     let url = format!("http://{}", listener.local_addr().unwrap());
     let server = tonic::transport::Server::builder().add_service(AdminServer::new(broker.clone()));
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
-    let token = crate::cluster::build::Token::from_secret(b"secret").unwrap();
+    let token = crate::token::Token::from_secret(b"secret").unwrap();
     Door { url, token }
 }
 
@@ -197,7 +198,7 @@ async fn a_broker_that_does_not_tell_changes_nothing() {
     let ctx = Arc::new(ctx);
     let key = ClusterKey::new("shop", "main");
     let door = serve(&Holding::default()).await;
-    let token = crate::cluster::build::Token::from_secret(b"another").unwrap();
+    let token = crate::token::Token::from_secret(b"another").unwrap();
     ctx.samples.open(&key, Door { token, ..door });
 
     assert_eq!(look(&ctx).await, Action::requeue(EVERY));
