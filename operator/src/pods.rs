@@ -34,8 +34,10 @@ pub struct Pod {
     pub image: String,
     /// True while Kubernetes deletes the pod.
     pub leaving: bool,
-    /// True if the pod is ready: the broker serves clients.
+    /// True if all containers of the pod are ready, so that Services send clients to it.
     pub ready: bool,
+    /// State of the broker's own container.
+    pub container: BrokerContainer,
     /// IP address, once the pod has one.
     pub address: Option<IpAddr>,
     /// Why the pod does not serve, as far as Kubernetes says.
@@ -52,6 +54,19 @@ pub struct Pod {
     pub knows_zone: bool,
     /// Values of [`crate::labels::advertised`], by the name of the listener.
     pub advertised: BTreeMap<&'static str, String>,
+}
+
+/// State of a broker's container, as its kubelet last reported it. A lost machine leaves the last
+/// report behind.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum BrokerContainer {
+    /// It has not started, or has exited.
+    #[default]
+    Stopped,
+    /// It runs, and is not ready.
+    Running,
+    /// It is ready, whatever the other containers do.
+    Ready,
 }
 
 /// Why a pod does not serve, or does not exist.

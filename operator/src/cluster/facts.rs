@@ -18,7 +18,7 @@ pub use crate::access::TokenKeys;
 pub use crate::brokers::facts::{
     Act, Answer, AppliedState, Blocker, Leader, Node, Question, Reply, Room, Said, Shard, View,
 };
-pub use crate::pods::{Pod, PodTrouble};
+pub use crate::pods::{BrokerContainer, Pod, PodTrouble};
 pub use crate::refusals::Refusal;
 pub use crate::topology::declared::ReplicationWish;
 
@@ -120,6 +120,15 @@ pub struct Observed {
     pub restore: RestoreFacts,
     /// Status as last written; `None` for a new cluster.
     pub status: Option<BrokerClusterStatus>,
+}
+
+impl Observed {
+    /// True if the broker in a pod works, even if another container keeps the pod from being ready.
+    #[must_use]
+    pub fn is_up(&self, pod: &Pod) -> bool {
+        let answers = matches!(self.brokers.get(&pod.name), Some(Said::Member { .. }));
+        pod.ready || (pod.container == BrokerContainer::Ready && answers)
+    }
 }
 
 // These depend on what the cluster should be, which `brokers` does not know.

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Pod as KubePod, PodStatus};
 use kube::ResourceExt as _;
 use millrace_crds::listeners::{LISTENERS, ListenerKind};
 
-use super::{Pod, PodTrouble};
+use super::{BrokerContainer, Pod, PodTrouble};
 use crate::reasons;
 use crate::{labels, names};
 
@@ -42,6 +42,7 @@ pub(super) fn pod_facts(pod: &KubePod) -> Pod {
         image: broker_image(pod).unwrap_or_default(),
         leaving: meta.deletion_timestamp.is_some(),
         ready,
+        container: container(pod),
         address: pod
             .status
             .as_ref()
@@ -49,6 +50,16 @@ pub(super) fn pod_facts(pod: &KubePod) -> Pod {
         trouble: trouble(pod),
         volume_id: annotations.and_then(|a| a.get(labels::VOLUME_ID).cloned()),
         access_hash: annotations.and_then(|a| a.get(labels::ACCESS_HASH).cloned()),
+    }
+}
+
+fn container(pod: &KubePod) -> BrokerContainer {
+    let all = pod.status.iter().flat_map(|it| &it.container_statuses);
+    let runs = |it: &ContainerStatus| it.state.as_ref().is_some_and(|it| it.running.is_some());
+    match all.flatten().find(|it| it.name == names::BROKER_CONTAINER) {
+        Some(broker) if broker.ready => BrokerContainer::Ready,
+        Some(broker) if runs(broker) => BrokerContainer::Running,
+        _ => BrokerContainer::Stopped,
     }
 }
 
@@ -158,6 +169,29 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_crashing_sidecar_says_nothing_about_the_broker() {
+        let status = |name, ready, state: &str| {
+            json!({
+                "name": name, "image": "a", "imageID": "", "ready": ready, "restartCount": 2,
+                "state": { state: {} },
+            })
+        };
+        for (ready, state, expected) in [
+            (true, "running", BrokerContainer::Ready),
+            (false, "running", BrokerContainer::Running),
+            (false, "waiting", BrokerContainer::Stopped),
+        ] {
+            let pod = json!({ "metadata": {}, "status": {
+                "containerStatuses": [status("broker", ready, state)],
+                "initContainerStatuses": [status("proxy", false, "waiting")],
+            } });
+            let pod = pod_facts(&serde_json::from_value(pod).unwrap());
+
+            assert_eq!((pod.container, pod.trouble.is_some()), (expected, true));
+        }
+    }
 
     #[test]
     fn a_broker_that_ends_because_of_its_disk_says_what_is_wrong_with_it() {

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use k8s_openapi::jiff::Timestamp;
 use millrace_operator::cluster::build;
 use millrace_operator::cluster::desired::Desired;
-use millrace_operator::cluster::facts::{Act, Answer, Blocker, Observed, PodTrouble, Question};
+use millrace_operator::cluster::facts::{
+    Act, Answer, Blocker, BrokerContainer, Observed, PodTrouble, Question,
+};
 use millrace_operator::cluster::object::Kind;
 use millrace_operator::cluster::plan::{Plan, Step, question};
 use millrace_operator::cluster::status::recorded;
@@ -230,6 +232,7 @@ fn a_pod_that_does_not_come_back_stops_the_roll_until_a_change_helps_it() {
         reason: reasons::IMAGE_UNAVAILABLE,
         message: "no such image".to_owned(),
     });
+    observed.brokers.remove("orders-0");
 
     let stalled = next(&desired, &observed);
     assert_eq!(waits_for(&stalled), reasons::RESTART_STALLED);
@@ -240,6 +243,90 @@ fn a_pod_that_does_not_come_back_stops_the_roll_until_a_change_helps_it() {
     assert_eq!(
         words(&next(&desired, &observed)),
         ["delete orders-0 pod-uid"]
+    );
+}
+
+/// Outdated pods whose brokers work, and whose sidecars crash.
+fn with_crashing_sidecars(desired: &Desired) -> Observed {
+    let mut observed = outdated(desired);
+    for pod in &mut observed.pods {
+        (pod.ready, pod.container) = (false, BrokerContainer::Ready);
+        pod.trouble = Some(PodTrouble {
+            reason: reasons::POD_CRASHING,
+            message: "container proxy exited".to_owned(),
+        });
+    }
+    observed
+}
+
+#[test]
+fn brokers_beside_crashing_sidecars_are_restarted_one_at_a_time_and_with_consent() {
+    let desired = of(3);
+    let mut observed = with_crashing_sidecars(&desired);
+    let refused = answered(&desired, observed.clone(), no("shard 1 needs it"));
+    assert_eq!(
+        waits_for(&plan(&desired, &refused)),
+        reasons::RESTART_BLOCKED
+    );
+
+    for n in 0..3 {
+        let mut done = Vec::new();
+        for _ in 0..4 {
+            let step = next(&desired, &observed);
+            done.extend(words(&step));
+            carry_out(&desired, &mut observed, &step);
+        }
+        let (drain, delete) = (
+            format!("drain node-{n}"),
+            format!("delete orders-{n} pod-uid"),
+        );
+        assert_eq!(done, ["record restart", &drain, &delete]);
+        (observed.pods[n].ready, observed.pods[n].trouble) = (true, None);
+        let finish = next(&desired, &observed);
+        carry_out(&desired, &mut observed, &finish);
+    }
+    assert_eq!(next(&desired, &observed), Plan::default());
+}
+
+#[test]
+fn a_running_broker_that_does_not_answer_the_operator_may_still_vote() {
+    let desired = of(3);
+    let mut observed = with_crashing_sidecars(&desired);
+    observed.brokers.clear();
+    observed.view = None;
+
+    assert_eq!(
+        waits_for(&plan(&desired, &observed)),
+        reasons::RESTART_BLOCKED
+    );
+}
+
+#[test]
+fn a_crashing_sidecar_overrules_neither_strategy_nor_window() {
+    for (update, reason) in [
+        (json!({ "strategy": "OnDelete" }), reasons::RESTART_PENDING),
+        (crate::repairs::closed_window(), reasons::AWAITING_WINDOW),
+    ] {
+        let spec = json!({ "replicas": 3, "update": update });
+        let desired = validated(&with_spec(spec), claimless());
+
+        assert_eq!(
+            waits_for(&next(&desired, &with_crashing_sidecars(&desired))),
+            reason
+        );
+    }
+}
+
+#[test]
+fn a_broker_beside_a_crashing_sidecar_keeps_its_disk() {
+    let mut desired = of(3);
+    desired.replace_nodes.push(node(0));
+    let mut observed = converged(&desired);
+    (observed.pods[0].ready, observed.pods[0].container) = (false, BrokerContainer::Ready);
+
+    assert_eq!(
+        waits_for(&next(&desired, &observed)),
+        reasons::REPLACE_BLOCKED
     );
 }
 

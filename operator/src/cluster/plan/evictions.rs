@@ -24,8 +24,11 @@ pub(super) fn evictions(desired: &Desired, observed: &Observed) -> Evictions {
     let serving = observed.pods.iter().filter(serves).count();
     let missing = (desired.replicas as usize).saturating_sub(serving);
     let operation = observed.status.as_ref().and_then(|s| s.operation.as_ref());
+    let has_spare = operation.is_none() && view.fragile(desired).is_empty();
+    let votes_unready = |pod: &Pod| !pod.ready && !pod.leaving && observed.is_up(pod);
     match missing {
-        0 if operation.is_none() && view.fragile(desired).is_empty() => usual,
+        0 if has_spare => usual,
+        1 if !has_spare && observed.pods.iter().any(votes_unready) => Evictions::Nobody,
         1 => Evictions::Unready,
         _ => Evictions::Nobody,
     }

@@ -171,7 +171,7 @@ impl Entry<'_> {
             ..
         } = *self;
         let pod = observed.pods.iter().find(|pod| pod.name == self.pod);
-        if pod.is_some_and(|pod| pod.ready && !pod.leaving) {
+        if pod.is_some_and(|pod| observed.is_up(pod) && !pod.leaving) {
             return Err(self.blocked("it serves, and only a lost node gets an empty disk"));
         }
         let restarts = operation(observed, RESTART_POD).is_some_and(|it| {

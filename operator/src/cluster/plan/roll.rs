@@ -13,7 +13,7 @@ use super::{
     hold, is_seen_by_its_controller, shrink,
 };
 use crate::cluster::desired::Desired;
-use crate::cluster::facts::{Act, Blocker, Observed, Pod, Question, Said};
+use crate::cluster::facts::{Act, Blocker, BrokerContainer, Observed, Pod, Question, Said};
 use crate::cluster::losses::{blockers, surviving};
 use crate::cluster::outdated::Wanted;
 use crate::reasons;
@@ -94,7 +94,7 @@ fn turn<'a>(desired: &Desired, observed: &'a Observed) -> RollAction<'a> {
         return RollAction::Nobody;
     }
     let old: Vec<&Pod> = observed.pods.iter().filter(is_old).collect();
-    let Some(first) = old.first().copied() else {
+    let Some(first) = old.iter().copied().min_by_key(|pod| pod.ready) else {
         return RollAction::Nobody;
     };
     if !is_seen {
@@ -103,14 +103,16 @@ fn turn<'a>(desired: &Desired, observed: &'a Observed) -> RollAction<'a> {
             message: "the StatefulSet controller has not seen the change yet".to_owned(),
         });
     }
-    // A pod that is down comes first, because the change may repair it.
-    if let Some(down) = old.iter().copied().find(|pod| !pod.ready) {
+    // A broker that is down comes first, because the change may repair it.
+    if let Some(down) = old.iter().copied().find(|pod| !observed.is_up(pod)) {
         return RollAction::Begin(down);
     }
     if let Some(held) = hold::restart(desired, observed, &old) {
         return RollAction::Wait(held);
     }
-    let down = observed.pods.iter().find(|pod| !pod.ready);
+    // The change may repair a sidecar, so pods that fail only by one do not wait for each other.
+    let is_down = |pod: &&Pod| !observed.is_up(pod) || (!pod.ready && first.ready);
+    let down = observed.pods.iter().find(is_down);
     let missing = (observed.pods.len() as u64) < u64::from(desired.replicas);
     match down {
         Some(down) => RollAction::Wait(blocked(first, &format!("pod {} is not ready", down.name))),
@@ -122,8 +124,12 @@ fn turn<'a>(desired: &Desired, observed: &'a Observed) -> RollAction<'a> {
 /// Whether a broker certainly neither serves nor votes, so that it can be replaced at once. It may
 /// be waiting for the change.
 fn is_idle(observed: &Observed, pod: &Pod) -> bool {
-    let is_empty = matches!(observed.brokers.get(&pod.name), Some(Said::Empty { .. }));
-    !pod.ready && (is_empty || pod.trouble.is_some())
+    let cannot_run = pod.trouble.is_some() && pod.container == BrokerContainer::Stopped;
+    match observed.brokers.get(&pod.name) {
+        Some(Said::Member { .. }) => false,
+        Some(Said::Empty { .. }) => !pod.ready,
+        Some(Said::Nothing(_)) | None => !pod.ready && cannot_run,
+    }
 }
 
 fn begin(desired: &Desired, observed: &Observed, pod: &Pod) -> Plan {
