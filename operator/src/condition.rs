@@ -8,6 +8,8 @@ use crate::reasons::{self, condition};
 
 mod health;
 
+pub(crate) use health::stalls;
+
 /// Reasons that last until a user acts or a maintenance window opens: polling every few seconds
 /// would be useless.
 pub const HELD: [&str; 3] = [

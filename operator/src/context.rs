@@ -80,7 +80,7 @@ pub(crate) struct Context {
     /// The verifiers for SCRAM that were derived from those Secrets.
     pub(crate) verifiers: Verifiers,
     pub(crate) reports: Arc<Reports>,
-    /// Claims that the API server refused to expand.
+    /// Writes that the API server refused or changed.
     pub(crate) refusals: Refusals,
     pub(crate) samples: Arc<Samples>,
     /// Limit for status writes that only update figures.

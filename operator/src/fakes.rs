@@ -50,6 +50,7 @@ pub(crate) struct Asked {
     pub(crate) method: Method,
     pub(crate) path: String,
     pub(crate) body: Value,
+    pub(crate) is_dry_run: bool,
 }
 
 /// Answers by method and path, in order. The last one is repeated.
@@ -119,7 +120,13 @@ async fn serve(State(api): State<Api>, request: Request) -> Response {
         Method::GET => (StatusCode::NOT_FOUND, failure(404, "NotFound", "not found")),
         _ => (StatusCode::OK, body_or_object(&body)),
     });
-    api.asked.lock().unwrap().push(Asked { method, path, body });
+    let is_dry_run = parts.uri.query().is_some_and(|it| it.contains("dryRun"));
+    api.asked.lock().unwrap().push(Asked {
+        method,
+        path,
+        body,
+        is_dry_run,
+    });
     Response::builder()
         .status(code)
         .header(header::CONTENT_TYPE, "application/json")

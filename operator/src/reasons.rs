@@ -295,6 +295,16 @@ reasons! {
         "The API server rejects an object that the operator builds from the spec, for instance \
          because of a label. Running brokers are not changed.",
         "Correct the value that the message names.";
+    OBJECT_REFUSED = "ObjectRefused", [READY, PROGRESSING, STABLE, STALLED],
+        "A quota, an admission policy, a webhook or a missing right refuses a request, and the \
+         cluster has not been `Stable` for a minute; until then the reason is `ApiFailed`. Work \
+         that does not depend on the request goes on.",
+        "The message has the object and the API server's words. The operator keeps trying.";
+    OBJECT_CHANGED = "ObjectChanged", [READY, PROGRESSING, STABLE, STALLED],
+        "A mutating webhook or policy would change a field that the operator depends on, such as \
+         the update strategy of the StatefulSet. The object is not applied.",
+        "Exempt the object, or make the spec agree. Images, resources, sidecars and most other \
+         fields may be changed.";
     POD_UNSCHEDULABLE = "PodUnschedulable", [READY],
         "No node can run the broker pod.",
         "The message has the scheduler's reasons: free resources, or correct the scheduling rules.";

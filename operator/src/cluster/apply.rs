@@ -1,22 +1,22 @@
 //! Carries out a plan, step by step. Only writes; all decisions are in the plan.
 //!
-//! Promises: execution stops at the first step that fails; a pod is deleted only if it still has
-//! the uid that the plan names.
+//! Promises: no step follows one that has failed, unless a new plan says so; a pod is deleted only
+//! if it still has the uid that the plan names.
 
 use std::net::IpAddr;
+use std::time::Instant;
 
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolumeClaim, Pod as KubePod, Secret};
 use k8s_openapi::jiff::Timestamp;
-use kube::api::{DeleteParams, DynamicObject, Patch, PatchParams, PostParams, Preconditions};
+use kube::api::{DeleteParams, PostParams, Preconditions};
 use kube::{Api, Client};
 use millrace_crds::{BrokerCluster, BrokerClusterStatus, FoundingStatus};
 
 use super::build::{self, Token};
 use super::certificates;
 use super::desired::Desired;
-use super::facts::{Act, Observed};
-use super::object::{Kind, Object};
-use super::plan::{Plan, Record, Source, Step, replied};
+use super::facts::{Act, Observed, Rejection};
+use super::plan::{Plan, Record, Source, Step, plan, replied};
 use super::status::recorded;
 use super::write_status;
 use crate::brokers::{Unanswered, addresses, first, first_reply};
@@ -27,6 +27,7 @@ use crate::token::token;
 use crate::{labels, reasons};
 
 mod claims;
+mod objects;
 pub(super) mod patches;
 
 use claims::{Marks, Resizing};
@@ -46,14 +47,9 @@ pub(crate) enum ApplyError {
         /// The error of the Kubernetes client.
         source: kube::Error,
     },
-    /// The API server rejects the object as invalid, so only another spec helps.
-    #[error("cannot {what}")]
-    Invalid {
-        /// What the step does, such as "apply Service main".
-        what: String,
-        /// The error of the Kubernetes client.
-        source: kube::Error,
-    },
+    /// The API server refuses this write, and may accept others.
+    #[error("{}", .0.message)]
+    Rejected(Rejection),
     /// A broker refused the call or did not answer.
     #[error("cannot {what}")]
     Broker {
@@ -67,92 +63,114 @@ pub(crate) enum ApplyError {
     Random(#[from] getrandom::Error),
 }
 
-/// Carries out the steps of a plan. `status` is the status as stored in the API server; steps that
-/// record something write it there and update the argument.
+/// Plans the next steps and carries them out. After a write that the API server refuses, it plans
+/// again, and goes on with what does not depend on that write. Returns the last plan.
+///
+/// `status` is the status as stored in the API server; steps that record something write it there
+/// and update the argument.
 ///
 /// # Errors
-/// Returns the error of the first step that fails; later steps are not tried.
+/// When a step fails in another way; later steps are not tried.
 pub(crate) async fn apply(
     ctx: &Context,
     cluster: &BrokerCluster,
     desired: &Desired,
+    observed: &mut Observed,
+    status: &mut BrokerClusterStatus,
+) -> Result<Plan, ApplyError> {
+    let mut done = Vec::new();
+    // Ends, because a plan has no step that is in `observed.rejected`.
+    'planning: loop {
+        let plan = plan(desired, observed);
+        for step in &plan.steps {
+            if done.contains(step) {
+                continue;
+            }
+            match carry_out(ctx, cluster, desired, observed, step, status).await {
+                Ok(()) => ctx.metrics.wrote(),
+                Err(ApplyError::Rejected(rejection)) => {
+                    let (key, id) = (&desired.key, step.id());
+                    tracing::warn!(cluster = %key, error = rejection.message, "write is refused");
+                    let noted = rejection.clone();
+                    ctx.refusals.writes.note(key, &id, noted, Instant::now());
+                    observed.rejected.insert(id, rejection);
+                    continue 'planning;
+                }
+                Err(error) => return Err(error),
+            }
+            done.push(step.clone());
+        }
+        return Ok(plan);
+    }
+}
+
+async fn carry_out(
+    ctx: &Context,
+    cluster: &BrokerCluster,
+    desired: &Desired,
     observed: &Observed,
-    plan: Plan,
+    step: &Step,
     status: &mut BrokerClusterStatus,
 ) -> Result<(), ApplyError> {
-    let client = &ctx.client;
-    for step in plan.steps {
-        let what = step.words();
-        let api = |source| failed(&what, source);
-        match step {
-            Step::Record(it) => write_record(ctx, cluster, &it, status).await.map_err(api)?,
-            Step::CreateToken => create_token(client, desired, &new_token()?)
-                .await
-                .map_err(api)?,
-            Step::Apply(object) => {
-                let applied = apply_object(client, desired, &object).await;
-                applied.map_err(|source| unapplied(&what, source))?;
-            }
-            Step::Remake { object, uid } => {
-                let orphan = DeleteParams::orphan();
-                let deleted = delete(client, desired, (object.kind, &object.name), uid, orphan);
-                deleted.await.map_err(api)?;
-            }
-            Step::Delete { kind, name, uid } => {
-                let all = DeleteParams::background();
-                let deleted = delete(client, desired, (kind, &name), uid, all);
-                deleted.await.map_err(api)?;
-            }
-            Step::CreateAuthority
-            | Step::AmendAuthority(_)
-            | Step::DeleteAuthority { .. }
-            | Step::Certify { .. }
-            | Step::RequireEncryption { .. } => {
-                let done = certificates::apply(ctx, desired, observed, &step).await;
-                done.map_err(api)?;
-            }
-            Step::Adopt { .. }
-            | Step::AmendClaim(..)
-            | Step::Release { .. }
-            | Step::Resize { .. }
-            | Step::DeleteClaim { .. } => {
-                on_claim(ctx, cluster, desired, &step).await.map_err(api)?;
-            }
-            Step::Bootstrap { .. }
-            | Step::Steer { .. }
-            | Step::Recover(_)
-            | Step::BeginEmpty(..)
-            | Step::Resume
-            | Step::SetReplication(_)
-            | Step::SetShards(_) => {
-                let done = on_brokers(ctx, desired, observed, &step).await;
-                if let Some(record) = done.map_err(unanswered(&what))? {
-                    let written = write_record(ctx, cluster, &record, status).await;
-                    written.map_err(api)?;
-                }
-            }
-            Step::TellVolume { .. }
-            | Step::Annotate { .. }
-            | Step::Refresh { .. }
-            | Step::RestartPod { .. } => {
-                on_pod(ctx, cluster, desired, &step).await.map_err(api)?;
-            }
+    let what = step.words();
+    let api = |source| failed(&what, source);
+    let record = match step {
+        Step::Record(record) => Some(record.clone()),
+        Step::Bootstrap { .. }
+        | Step::Steer { .. }
+        | Step::Recover(_)
+        | Step::BeginEmpty(..)
+        | Step::Resume
+        | Step::SetReplication(_)
+        | Step::SetShards(_) => {
+            let done = on_brokers(ctx, desired, observed, step).await;
+            done.map_err(unanswered(&what))?
         }
-        ctx.metrics.wrote();
-    }
-    Ok(())
+        Step::CreateToken => {
+            let token = new_token()?;
+            return create_token(&ctx.client, desired, &token)
+                .await
+                .map_err(api);
+        }
+        Step::Apply(_) | Step::Remake { .. } | Step::Delete { .. } => {
+            return objects::write(ctx, desired, observed, step).await;
+        }
+        Step::CreateAuthority
+        | Step::AmendAuthority(_)
+        | Step::DeleteAuthority { .. }
+        | Step::Certify { .. }
+        | Step::RequireEncryption { .. } => {
+            return certificates::apply(ctx, desired, observed, step)
+                .await
+                .map_err(api);
+        }
+        Step::Adopt { .. }
+        | Step::AmendClaim(..)
+        | Step::Release { .. }
+        | Step::Resize { .. }
+        | Step::DeleteClaim { .. } => {
+            return on_claim(ctx, cluster, desired, step).await.map_err(api);
+        }
+        Step::TellVolume { .. }
+        | Step::Annotate { .. }
+        | Step::Refresh { .. }
+        | Step::RestartPod { .. } => {
+            return on_pod(ctx, cluster, desired, step).await.map_err(api);
+        }
+    };
+    let Some(record) = record else { return Ok(()) };
+    // No plan can do without status, so this is never a rejection.
+    let written = write_record(ctx, cluster, &record, status).await;
+    written.map_err(|source| ApplyError::Api { what, source })
 }
 
 fn failed(what: &str, source: kube::Error) -> ApplyError {
-    let what = what.to_owned();
-    ApplyError::Api { what, source }
-}
-
-fn unapplied(what: &str, source: kube::Error) -> ApplyError {
-    let what = what.to_owned();
-    if matches!(&source, kube::Error::Api(status) if status.code == UNPROCESSABLE) {
-        return ApplyError::Invalid { what, source };
+    if let kube::Error::Api(status) = &source
+        && let Some(rejection) = Rejection::of(what, status.code, &status.message)
+    {
+        return ApplyError::Rejected(rejection);
     }
+    let what = what.to_owned();
     ApplyError::Api { what, source }
 }
 
@@ -222,43 +240,6 @@ async fn announce(
         related: None,
     };
     ctx.events.normal(cluster, note).await;
-}
-
-async fn apply_object(client: &Client, desired: &Desired, object: &Object) -> kube::Result<()> {
-    let api: Api<DynamicObject> = Api::namespaced_with(
-        client.clone(),
-        &desired.key.namespace,
-        &object.kind.api_resource(),
-    );
-    let parameters = PatchParams::apply(FIELD_MANAGER).force();
-    let applied = api
-        .patch(&object.name, &parameters, &Patch::Apply(&object.body))
-        .await;
-    match applied {
-        // Another writer has changed the field that identifies a list item, such as the number of a
-        // port. Server-side apply would add the wanted item next to the changed one, and both would
-        // have the same name. A merge patch replaces the whole list instead.
-        Err(kube::Error::Api(status)) if status.code == UNPROCESSABLE => {
-            tracing::warn!(
-                error = status.message,
-                "object cannot be applied and is merged instead"
-            );
-            let parameters = PatchParams {
-                field_manager: Some(FIELD_MANAGER.to_owned()),
-                ..PatchParams::default()
-            };
-            let merge = Patch::Merge(&object.body);
-            // If the object itself is invalid, only the first answer says what is wrong.
-            if api.patch(&object.name, &parameters, &merge).await.is_err() {
-                return Err(kube::Error::Api(status));
-            }
-        }
-        other => drop(other?),
-    }
-    tracing::info!(
-        cluster = %desired.key, kind = object.kind.name(), name = object.name, "object is applied"
-    );
-    Ok(())
 }
 
 fn new_token() -> Result<Token, getrandom::Error> {
@@ -486,29 +467,6 @@ async fn on_pod(
             restart(ctx, cluster, pod, message).await
         }
         _ => Ok(()),
-    }
-}
-
-/// Deletes an object. Succeeds also if the object is gone or has another uid: then it was deleted
-/// already.
-async fn delete(
-    client: &Client,
-    desired: &Desired,
-    (kind, name): (Kind, &str),
-    uid: String,
-    how: DeleteParams,
-) -> kube::Result<()> {
-    let namespace = &desired.key.namespace;
-    let api: Api<DynamicObject> =
-        Api::namespaced_with(client.clone(), namespace, &kind.api_resource());
-    let parameters = how.preconditions(Preconditions {
-        uid: Some(uid),
-        resource_version: None,
-    });
-    tracing::info!(cluster = %desired.key, kind = kind.name(), name, "object is deleted");
-    match api.delete(name, &parameters).await {
-        Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(()),
-        other => other.map(drop),
     }
 }
 

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::certificates::{Certificate, Certificates};
 use super::desired::{ClusterId, Desired};
-use super::object::Kind;
+use super::object::{Kind, Object};
 use super::restore::{RestoreFacts, RestoreSecret};
 
 pub use super::claim::{Claim, Volume};
@@ -19,7 +19,7 @@ pub use crate::brokers::facts::{
     Act, Answer, AppliedState, Blocker, Leader, Node, Question, Reply, Room, Said, Shard, View,
 };
 pub use crate::pods::{BrokerContainer, Pod, PodTrouble};
-pub use crate::refusals::Refusal;
+pub use crate::refusals::{Refusal, Rejection};
 pub use crate::topology::declared::ReplicationWish;
 
 /// Result of `dereference`: ids that are recorded outside the BrokerCluster, and defaults.
@@ -103,6 +103,10 @@ pub struct Observed {
     pub claims: Vec<Claim>,
     /// Expansions that the API server refused in the last minutes, by uid of the claim.
     pub refused: BTreeMap<String, Refusal>,
+    /// Other writes that the API server refused in the last seconds, by id of the step.
+    pub rejected: BTreeMap<String, Rejection>,
+    /// [`Object::receipt`] of each object that was not stored as sent, by [`Object::title`].
+    pub receipts: BTreeMap<String, String>,
     /// What each broker reports of itself, by pod name. A pod without an address has no entry.
     pub brokers: BTreeMap<String, Said>,
     /// Nodes and shards of the cluster as one broker reports them; `None` if none answers. A broker
@@ -123,6 +127,21 @@ pub struct Observed {
 }
 
 impl Observed {
+    /// The existing object of this kind and name.
+    #[must_use]
+    pub fn stored(&self, object: &Object) -> Option<&Value> {
+        self.objects.get(&(object.kind, object.name.clone()))
+    }
+
+    /// True if an object exists as the operator sends it, or as the API server returned it then.
+    #[must_use]
+    pub fn has(&self, object: &Object) -> bool {
+        let receipt = self.receipts.get(&object.title());
+        self.stored(object).is_some_and(|there| {
+            object.is_in(there) || receipt.is_some_and(|it| *it == object.receipt(there))
+        })
+    }
+
     /// True if the broker in a pod works, even if another container keeps the pod from being ready.
     #[must_use]
     pub fn is_up(&self, pod: &Pod) -> bool {

@@ -93,6 +93,48 @@ impl Object {
         contains(observed, &self.body)
     }
 
+    /// Kind and name, for messages.
+    #[must_use]
+    pub fn title(&self) -> String {
+        format!("{} {}", self.kind.name(), self.name)
+    }
+
+    /// A hash of this object together with what `stored` has in its fields. While that stays as it
+    /// was after an apply, another apply would change nothing, whatever admission does.
+    #[must_use]
+    pub fn receipt(&self, stored: &Value) -> String {
+        let mut fields = restricted(stored, &self.body);
+        fields.sort_all_objects();
+        hash::of_json(&(&self.body, fields))
+    }
+
+    /// The first field that the operator depends on and that `stored` does not have as sent, with
+    /// its value there.
+    #[must_use]
+    pub fn broken_field(&self, stored: &Value) -> Option<String> {
+        let pointer = |map: &str, key: &str| format!("{map}/{}", key.replace('/', "~1"));
+        let mut essential = vec![
+            "/metadata/ownerReferences".to_owned(),
+            pointer("/metadata/labels", labels::CLUSTER),
+        ];
+        let data = self.body["data"].as_object().into_iter().flatten();
+        essential.extend(data.map(|(key, _)| pointer("/data", key)));
+        if self.kind == Kind::StatefulSet {
+            let of_pods = "/spec/template/metadata/annotations";
+            let of_claims = "/spec/volumeClaimTemplates/0/metadata/annotations";
+            essential.extend(ESSENTIAL_IN_SET.map(|it| format!("/spec/{it}")));
+            essential.push(pointer(of_pods, labels::TEMPLATE_HASH));
+            essential.push(pointer(of_pods, labels::RESTORE_HASH));
+            essential.push(pointer(of_claims, labels::CLUSTER_ID));
+        }
+        essential.iter().find_map(|path| {
+            let there = stored.pointer(path).unwrap_or(&Value::Null);
+            let name = || path[1..].replace('/', ".").replace("~1", "/");
+            let is_kept = contains(there, self.body.pointer(path)?);
+            (!is_kept).then(|| format!("{} to {:.100}", name(), there.to_string()))
+        })
+    }
+
     /// Whether Kubernetes allows changing `observed` into this object: a StatefulSet's claim
     /// templates cannot be changed.
     #[must_use]
@@ -115,6 +157,28 @@ impl Object {
         paths.truncate(TOLD_MAX);
         paths
     }
+}
+
+/// Fields of a StatefulSet's spec that decide when brokers stop, how they find each other, and
+/// which disks they get and keep.
+const ESSENTIAL_IN_SET: [&str; 8] = [
+    "replicas",
+    "updateStrategy",
+    "podManagementPolicy",
+    "selector",
+    "serviceName",
+    "persistentVolumeClaimRetentionPolicy",
+    "volumeClaimTemplates/0/metadata/name",
+    "volumeClaimTemplates/0/spec/storageClassName",
+];
+
+/// `stored` without the keys that `sent` does not have. Lists stay whole.
+fn restricted(stored: &Value, sent: &Value) -> Value {
+    let Value::Object(sent) = sent else {
+        return stored.clone();
+    };
+    let field = |(key, sent): (&String, &Value)| (key.clone(), restricted(&stored[key], sent));
+    Value::Object(sent.iter().map(field).collect())
 }
 
 /// Annotations that are not reported as differences, because they change only together with other
@@ -257,6 +321,22 @@ mod tests {
 
             assert!(!wanted.is_in(&observed), "{path} went unnoticed");
         }
+    }
+
+    #[test]
+    fn a_receipt_ends_when_either_side_changes_a_field_of_ours() {
+        let wanted = service();
+        let mut stored = wanted.body.clone();
+        stored["spec"]["selector"]["a"] = json!("mutated");
+        let receipt = wanted.receipt(&stored);
+
+        stored["status"] = json!({ "loadBalancer": {} });
+        assert_eq!(wanted.receipt(&stored), receipt);
+        let mut newer = wanted.clone();
+        newer.body["spec"]["selector"]["a"] = json!("c");
+        assert_ne!(newer.receipt(&stored), receipt);
+        stored["spec"]["ports"][0]["port"] = json!(1);
+        assert_ne!(wanted.receipt(&stored), receipt);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use super::build;
 use super::certificates::Certificate;
 use super::desired::{ClusterId, Desired};
 use super::disks::first;
-use super::facts::{Act, Claim, Observed, Question, Said, TokenState};
+use super::facts::{Act, Claim, Observed, Question, Rejection, Said, TokenState};
 use super::object::{Holder, Kind, Object, holder};
 use super::size::size;
 use crate::reasons;
@@ -25,6 +25,7 @@ mod founding;
 mod growth;
 mod hold;
 mod network;
+mod objects;
 mod only_copies;
 mod pending;
 mod record;
@@ -47,6 +48,7 @@ pub(in crate::cluster) use encryption::{
     is_in_force, recorded as encryption_required, requires_token_tls,
 };
 pub(in crate::cluster) use founding::{adoption, is_founded};
+use objects::Prerequisites;
 pub use record::Record;
 pub(in crate::cluster) use recover::objection;
 pub use recover::{RECOVER, replied, state as recovery_state};
@@ -67,6 +69,8 @@ pub struct Plan {
     pub waiting: Option<Waiting>,
     /// What the operator would do if `spec.reconcile` were not `DryRun`, one line each.
     pub pending: Vec<String>,
+    /// Writes that are due, and left out because the API server has just refused them.
+    pub rejected: Vec<Rejection>,
 }
 
 /// One write to the API server or to a broker.
@@ -109,8 +113,8 @@ pub enum Step {
         /// Old and new size, and the cause of the change.
         message: String,
     },
-    /// Deletes an object that cannot be changed into the wanted one, but not its dependents. A
-    /// later reconciliation creates the object again.
+    /// Deletes an object that cannot be changed into the wanted one, but not its dependents, if the
+    /// wanted one passes a dry run. A later reconciliation creates the object again.
     Remake {
         /// The wanted object.
         object: Object,
@@ -256,6 +260,23 @@ impl Plan {
         }
     }
 
+    /// Adds steps that do not depend on each other, without those that were refused.
+    fn add_each(&mut self, observed: &Observed, steps: impl IntoIterator<Item = Step>) {
+        for step in steps {
+            self.add_sequence(observed, [step]);
+        }
+    }
+
+    /// Adds steps of which each needs the one before, up to the first that was refused.
+    fn add_sequence(&mut self, observed: &Observed, steps: impl IntoIterator<Item = Step>) {
+        for step in steps {
+            if let Some(rejection) = observed.rejected.get(&step.id()) {
+                return self.rejected.push(rejection.clone());
+            }
+            self.steps.push(step);
+        }
+    }
+
     /// A plan without steps.
     fn waiting(waiting: Waiting) -> Self {
         Self {
@@ -289,35 +310,35 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
     let brokers = size(desired, observed);
     let present = desired.with_replicas(brokers);
     let mut plan = sized(&present, observed);
-    if plan.waiting.is_none() && plan.steps.iter().all(is_budget) {
+    if plan.waiting.is_none()
+        && plan
+            .steps
+            .iter()
+            .all(|it| objects::is_beside(desired, observed, it))
+    {
         let next = storage_class::next(&present, observed)
             .unwrap_or_else(|| shrink::shrink(desired, observed, brokers));
         plan.steps.extend(next.steps);
         plan.waiting = next.waiting;
     }
     repair::beside(&present, observed, &mut plan);
-    plan.steps
-        .extend(certificates::certificates(desired, observed));
+    let operation = std::mem::take(&mut plan.steps);
+    plan.add_sequence(observed, operation);
+    plan.add_sequence(observed, certificates::certificates(desired, observed));
     plan.steps.extend(restore::resume(desired, observed));
     plan.steps.extend(shards::raise(desired, observed));
     plan.steps.extend(shards::replicate(desired, observed));
     let mut plan = hold::consent(desired, observed, plan);
     // These steps change nothing of the cluster, so they are also done while the cluster is paused.
     // A starting broker waits for the id of its volume.
-    plan.steps.splice(0..0, volumes::volumes(desired, observed));
-    plan.steps.extend(refresh::refresh(desired, observed));
-    plan.steps
-        .extend(whereabouts::whereabouts(desired, observed));
-    // Last, so that a refused one holds up nothing else.
+    let others = std::mem::take(&mut plan.steps);
+    plan.add_each(observed, volumes::volumes(desired, observed));
+    plan.steps.extend(others);
+    plan.add_each(observed, refresh::refresh(desired, observed));
+    plan.add_each(observed, whereabouts::whereabouts(desired, observed));
     let amendments = amendments::amendments(desired, observed, &plan);
-    plan.steps.extend(amendments);
+    plan.add_each(observed, amendments);
     plan
-}
-
-/// Whether a step only updates the disruption budget. The budget changes with the brokers' health
-/// at any time, and no other step waits for it.
-fn is_budget(step: &Step) -> bool {
-    matches!(step, Step::Apply(object) if object.kind == Kind::PodDisruptionBudget)
 }
 
 fn sized(desired: &Desired, observed: &Observed) -> Plan {
@@ -328,38 +349,21 @@ fn sized(desired: &Desired, observed: &Observed) -> Plan {
     if let Some(waiting) = obstacle.or_else(|| restore::obstacle(desired, observed)) {
         return Plan::waiting(waiting);
     }
-    let mut steps: Vec<Step> = pin(desired, observed.status.as_ref()).into_iter().collect();
-    steps.extend(storage_class::begin(desired, observed));
-    let claims = adoptions(desired, observed).chain(growth::growths(desired, observed));
-    let claims: Vec<Step> = claims.collect();
-    let on_claims = claims.len();
-    steps.extend(claims);
-    if observed.token == TokenState::Missing {
-        steps.push(Step::CreateToken);
-    }
-    let left = network::left(desired, observed, &objects);
-    steps.extend(objects.into_iter().filter_map(|object| {
-        match observed.objects.get(&(object.kind, object.name.clone())) {
-            Some(there) if object.is_in(there) => None,
-            Some(there) if !object.can_replace(there) => {
-                let uid = there["metadata"]["uid"].as_str().unwrap_or_default();
-                let uid = uid.to_owned();
-                Some(Step::Remake { object, uid })
-            }
-            _ => Some(Step::Apply(object)),
-        }
-    }));
-    steps.extend(left);
-    if !steps[on_claims..].iter().all(is_budget) {
+    let mut plan = Plan::of(pin(desired, observed.status.as_ref()).into_iter().collect());
+    plan.steps.extend(storage_class::begin(desired, observed));
+    let is_recorded = plan.steps.is_empty();
+    let next = match objects::write(desired, observed, objects, &mut plan) {
+        Prerequisites::Met if is_recorded => hibernation(desired, observed)
+            .or_else(|| storage_class::unbound(desired, observed))
+            .unwrap_or_else(|| found_or_maintain(desired, observed)),
+        Prerequisites::Refused if is_recorded => repair::without_changes(desired, observed),
         // Founding and restarts are decided only when everything that the pods need to start is in
         // place.
-        return Plan::of(steps);
-    }
-    let first =
-        hibernation(desired, observed).or_else(|| storage_class::unbound(desired, observed));
-    let next = first.unwrap_or_else(|| found_or_maintain(desired, observed));
-    steps.extend(next.steps);
-    Plan { steps, ..next }
+        _ => return plan,
+    };
+    plan.steps.extend(next.steps);
+    plan.waiting = next.waiting;
+    plan
 }
 
 /// An operation that is in progress stays in status, and continues when the cluster wakes.

@@ -1,5 +1,6 @@
 //! Reconciles a BrokerCluster: reads it, carries out the plan and writes its status.
 
+use std::error::Error as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,11 +17,11 @@ use super::access_order::AccessOrder;
 use super::apply::{ApplyError, apply};
 use super::dereference::{DereferenceError, dereference};
 use super::desired::Desired;
-use super::facts::Observed;
+use super::facts::{Observed, Rejection};
 use super::machines;
 use super::object::Kind;
 use super::observe::observe;
-use super::plan::{Waiting, plan};
+use super::plan::Waiting;
 use super::restore;
 use super::size::size;
 use super::status::{Inputs, Outcome, expiring, status};
@@ -66,12 +67,21 @@ pub(crate) enum ReconcileError {
 
 impl ReconcileError {
     /// Reason for the cluster's conditions.
-    const fn reason(&self) -> &'static str {
+    fn reason(&self) -> &'static str {
         match self {
             Self::Apply(ApplyError::Broker { .. }) => reasons::BROKER_UNAVAILABLE,
-            Self::Apply(ApplyError::Invalid { .. }) => reasons::OBJECT_INVALID,
+            _ if self.is_refusal() => reasons::OBJECT_REFUSED,
             _ => reasons::API_FAILED,
         }
+    }
+
+    /// True if the API server will answer the same until a person acts.
+    fn is_refusal(&self) -> bool {
+        let mut causes = std::iter::successors(self.source(), |it| (*it).source());
+        causes.any(|cause| match cause.downcast_ref() {
+            Some(kube::Error::Api(it)) => Rejection::of("", it.code, &it.message).is_some(),
+            _ => false,
+        })
     }
 }
 
@@ -230,7 +240,13 @@ async fn steps(
         return outcome;
     };
     let changed = change_access(ctx, cluster, order).await;
-    outcome.and_then(|outcome| changed.map(|()| outcome))
+    match (outcome?, changed) {
+        // Status names the refused ConfigMap already, and must go on showing the other work.
+        (outcome, Err(error)) if error.is_refusal() && !outcome.rejected().is_empty() => {
+            Ok(outcome)
+        }
+        (outcome, changed) => changed.map(|()| outcome),
+    }
 }
 
 async fn change_access(
@@ -307,16 +323,16 @@ async fn pipeline(
     if size(desired, observed) > desired.replicas {
         observed.asked = declared(ctx, &desired.key).most_copies();
     }
-    observed.refused = ctx.refusals.of(&desired.key, Instant::now());
-    let plan = plan(desired, observed);
-    let outcome = Outcome::done(&plan);
-    let is_complete = plan.waiting.is_none();
-    apply(ctx, cluster, desired, observed, plan, recorded).await?;
-    if is_written || is_complete {
+    let now = Instant::now();
+    observed.refused = ctx.refusals.resizes.of(&key, now);
+    observed.rejected = ctx.refusals.writes.of(&key, now);
+    observed.receipts = ctx.refusals.receipts.of(&key, now);
+    let plan = apply(ctx, cluster, desired, observed, recorded).await?;
+    if is_written || (plan.waiting.is_none() && plan.rejected.is_empty()) {
         course.access = None;
     }
-    observed.refused = ctx.refusals.of(&desired.key, Instant::now());
-    Ok(outcome)
+    observed.refused = ctx.refusals.resizes.of(&key, Instant::now());
+    Ok(Outcome::done(&plan))
 }
 
 fn refused(invalid: &Invalid) -> Outcome {
@@ -355,7 +371,7 @@ fn next(outcome: &Outcome, after: &BrokerClusterStatus, opening: Option<Duration
     };
     let held =
         |waiting: &Waiting| HELD.contains(&waiting.reason) || waiting.reason == reasons::HIBERNATED;
-    if !changed && waiting.as_ref().is_some_and(held) {
+    if !changed && outcome.rejected().is_empty() && waiting.as_ref().is_some_and(held) {
         return opening.unwrap_or(RESYNC).min(RESYNC);
     }
     let is_waiting = waiting.is_some();

@@ -7,7 +7,7 @@ use millrace_crds::{
 };
 
 use super::desired::Desired;
-use super::facts::{Observed, Pod};
+use super::facts::{Observed, Pod, Rejection};
 use super::outdated::Wanted;
 use super::plan::{
     EMPTY_NODE, MOVE_VOLUME, Plan, RECOVER, REMOVE_POD, REPLACE_NODE, RESTART_POD, Record, Step,
@@ -22,6 +22,7 @@ mod crew;
 mod nodes;
 mod orphans;
 mod restore;
+mod stalls;
 mod storage;
 mod unapplied;
 mod verdicts;
@@ -39,6 +40,8 @@ pub enum Outcome {
         waiting: Option<Waiting>,
         /// Changes held back by `spec.reconcile: DryRun`, one line each.
         pending: Vec<String>,
+        /// Writes that the plan has left out, because the API server refuses them.
+        rejected: Vec<Rejection>,
     },
     /// The cluster is invalid, or a call failed.
     Failed {
@@ -57,6 +60,14 @@ impl Outcome {
             changed: plan.steps.iter().any(Step::is_change),
             waiting: plan.waiting.clone(),
             pending: plan.pending.clone(),
+            rejected: plan.rejected.clone(),
+        }
+    }
+
+    pub(super) fn rejected(&self) -> &[Rejection] {
+        match self {
+            Self::Done { rejected, .. } => rejected,
+            Self::Failed { .. } => &[],
         }
     }
 }
@@ -137,7 +148,8 @@ pub fn status(inputs: Inputs<'_>, now: Timestamp) -> BrokerClusterStatus {
         });
         status.orphans = orphans::orphans(answer);
     }
-    let verdicts = verdicts::verdicts(inputs, status.operation.as_ref());
+    let mut verdicts = verdicts::verdicts(inputs, status.operation.as_ref());
+    stalls::report(inputs, &mut verdicts, now);
     status.conditions = conditions(
         &inputs.previous.conditions,
         verdicts,

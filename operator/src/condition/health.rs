@@ -41,7 +41,8 @@ pub(super) fn summary(verdicts: &[Verdict]) -> Option<Verdict> {
     ))
 }
 
-fn stalls(reason: &str) -> bool {
+/// True if only a person can end what this reason reports.
+pub(crate) fn stalls(reason: &str) -> bool {
     let known = reasons::find(reason);
     known.is_some_and(|it| it.conditions.contains(&condition::STALLED))
         || OF_BROKERS.contains(&reason)

@@ -1,11 +1,13 @@
 //! A property test of the planner: whatever happens to a cluster, it becomes stable if a person
-//! does what its conditions say. Only if a shard has no copy left, it ends with `DataLost`.
+//! does what its conditions say. Only if a shard has no copy left, it ends with `DataLost`. While
+//! the API server refuses or changes writes, it comes to rest `Stable` or `Stalled`.
 //!
 //! `MILLRACE_SEEDS=100..2000` runs other histories.
 
+use millrace_operator::cluster::object::Kind;
 use serde_json::json;
 
-use crate::model::{BAD_CLASS, BAD_IMAGE, World};
+use crate::model::{BAD_CLASS, BAD_IMAGE, Rule, World};
 use crate::repairs::closed_window;
 
 /// SplitMix64, so that a seed means the same history with every version of every library.
@@ -19,6 +21,10 @@ impl Random {
         u32::try_from((mixed ^ (mixed >> 31)) % u64::from(end)).unwrap()
     }
 
+    fn index(&mut self, length: usize) -> usize {
+        self.below(length.try_into().unwrap()) as usize
+    }
+
     fn replicas(&mut self) -> u32 {
         [1, 2, 3, 3, 3, 4, 5, 5][self.below(8) as usize]
     }
@@ -26,6 +32,29 @@ impl Random {
 
 /// Seeds from this one on also hibernate, and change the StorageClass.
 const WITH_STORAGE: u64 = 1000;
+/// Seeds from this one on also have an API server that refuses and changes writes.
+const WITH_ADMISSION: u64 = 1_000_000;
+
+/// Adds a rule to the API server, and perhaps something that makes the operator write.
+fn add_rule(world: &mut World, random: &mut Random) {
+    let mut objects = world.fields();
+    let (object, mut fields) = objects.swap_remove(random.index(objects.len()));
+    let field = fields.swap_remove(random.index(fields.len()));
+    let others = ["delete pod", "delete PVC", "annotate PVC", "off PVC"];
+    world.add_rule(match random.below(7) {
+        0 | 1 => Rule::Refuse(object.title()),
+        2 => Rule::Refuse(others[random.index(others.len())].to_owned()),
+        3 => Rule::Remove(object.kind, field),
+        _ => Rule::Change(object.kind, field),
+    });
+    match random.below(4) {
+        // Only the StatefulSet shows that the class has changed, so without it no move begins.
+        0 if object.kind != Kind::StatefulSet => world.lose_object(&object),
+        1 => world.set("networkPolicy", json!({ "mode": "Managed" })),
+        2 => world.set("service", json!({ "type": "LoadBalancer" })),
+        _ => {}
+    }
+}
 
 fn history(seed: u64) {
     let mut random = Random(seed);
@@ -38,6 +67,9 @@ fn history(seed: u64) {
         );
     }
     for event in 0..2 + random.below(8) {
+        if seed >= WITH_ADMISSION && random.below(2) == 0 {
+            add_rule(&mut world, &mut random);
+        }
         let ordinal = random.below(world.status().replicas.unsigned_abs().max(1));
         match random.below(if seed < WITH_STORAGE { 14 } else { 22 }) {
             0 | 1 => world.set("image", json!(format!("millrace:{event}"))),
@@ -66,6 +98,18 @@ fn history(seed: u64) {
             }
         }
     }
+    if seed >= WITH_ADMISSION {
+        // What a person orders may be refused too, so the advice can stay the same for ever.
+        for _ in 0..20 {
+            world.settle();
+            if world.obey().is_none() {
+                break;
+            }
+        }
+        world.settle();
+        world.assert_stable_or_stalled();
+        world.lift_rules();
+    }
     world.repair();
     world.assert_repaired();
 }
@@ -80,6 +124,7 @@ fn every_history_ends_stable_if_a_person_follows_the_conditions() {
         // The single seeds have found dead ends.
         Err(_) => (0..20)
             .chain(WITH_STORAGE..WITH_STORAGE + 20)
+            .chain(WITH_ADMISSION..WITH_ADMISSION + 20)
             .chain([111, 364, 474])
             .collect(),
     };

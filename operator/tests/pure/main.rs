@@ -27,6 +27,7 @@ mod overrides;
 mod plans;
 mod reason_list;
 mod recoveries;
+mod rejections;
 mod repairs;
 mod replacements;
 mod restores;

@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::SignedDuration;
 use millrace_crds::BrokerClusterStatus;
 use millrace_operator::cluster::desired::Desired;
-use millrace_operator::cluster::facts::{self, Claim, Observed, Pod, PodTrouble, Said};
+use millrace_operator::cluster::facts::{self, Claim, Observed, Pod, PodTrouble, Rejection, Said};
 use millrace_operator::cluster::object::Kind;
 use millrace_operator::cluster::plan::{Record, Step, plan, question, replied};
 use millrace_operator::cluster::status::{Inputs, Outcome, recorded, status};
@@ -20,9 +20,11 @@ use crate::support::{
     FRESH_ID, claim_of, claimless, converged, node, pod_of, validated, volume, with_spec, words,
 };
 
+mod api_server;
 mod brokers;
 mod person;
 
+pub(crate) use api_server::Rule;
 use brokers::{Brokers, SHARDS};
 
 /// An image that cannot be pulled.
@@ -56,6 +58,8 @@ pub(crate) struct World {
     given_up: BTreeSet<String>,
     /// Uids of the claims that have been beyond `spec.replicas`.
     retained: BTreeSet<String>,
+    /// What the API server refuses and changes.
+    rules: Vec<Rule>,
     log: Vec<String>,
 }
 
@@ -80,6 +84,7 @@ impl World {
             next_id: 10,
             given_up: BTreeSet::new(),
             retained: BTreeSet::new(),
+            rules: Vec::new(),
             log: vec![format!(
                 "{replicas} brokers, own replication {own_replication}"
             )],
@@ -189,19 +194,16 @@ impl World {
             .extend(beyond.map(|(_, it)| it.claim.uid.clone()));
         self.run_brokers();
         self.observe();
-        let (observed, plan) = (self.observed.clone(), plan(&self.desired, &self.observed));
-        let mut outcome = Outcome::done(&plan);
-        for (done, (step, message)) in plan.steps.iter().zip(words(&plan)).enumerate() {
-            if done == steps_max {
-                return self.log.push("* the operator is killed".to_owned());
-            }
-            if self.apply(step).is_none() {
-                let reason = reasons::BROKER_UNAVAILABLE;
-                outcome = Outcome::Failed { reason, message };
-                break;
-            }
-            self.log.push(message);
+        let second = self.observed.now.as_second().unsigned_abs();
+        if second.is_multiple_of(Rejection::SECONDS) {
+            self.observed.rejected.clear();
         }
+        let mut observed = self.observed.clone();
+        let Some(outcome) = self.reconcile(&mut observed, steps_max) else {
+            self.observed.rejected.clear();
+            self.observed.receipts.clear();
+            return self.log.push("* the operator is killed".to_owned());
+        };
         let inputs = Inputs {
             previous: self.status(),
             generation: 1,
@@ -211,6 +213,35 @@ impl World {
             report: None,
         };
         self.observed.status = Some(status(inputs, observed.now));
+    }
+
+    /// Plans again after each refused write, as the operator does. `None` if it is killed.
+    fn reconcile(&mut self, observed: &mut Observed, steps_max: usize) -> Option<Outcome> {
+        let mut done = Vec::new();
+        'planning: loop {
+            let plan = plan(&self.desired, observed);
+            for (step, message) in plan.steps.iter().zip(words(&plan)) {
+                if done.contains(step) {
+                    continue;
+                }
+                if done.len() == steps_max {
+                    return None;
+                }
+                if let Some(rejection) = self.rejection(step) {
+                    let before = observed.rejected.insert(step.id(), rejection);
+                    assert_eq!(before, None, "a refused write is repeated at once");
+                    self.observed.rejected.clone_from(&observed.rejected);
+                    continue 'planning;
+                }
+                if self.apply(step).is_none() {
+                    let reason = reasons::BROKER_UNAVAILABLE;
+                    return Some(Outcome::Failed { reason, message });
+                }
+                self.log.push(message);
+                done.push(step.clone());
+            }
+            return Some(Outcome::done(&plan));
+        }
     }
 
     fn run_pods(&mut self) {
@@ -252,9 +283,9 @@ impl World {
                     (disk.claim.volume.given, disk.machine) = (0, Machine::Deleted);
                 }
                 let reason = match disk.machine {
-                    Machine::Runs => {
-                        (image == Some(BAD_IMAGE)).then_some(reasons::IMAGE_UNAVAILABLE)
-                    }
+                    Machine::Runs => image
+                        .is_some_and(|it| it.ends_with(BAD_IMAGE))
+                        .then_some(reasons::IMAGE_UNAVAILABLE),
                     Machine::Dead | Machine::Deleted => Some(reasons::POD_UNSCHEDULABLE),
                 };
                 let pod = Pod {
@@ -335,14 +366,7 @@ impl World {
     fn apply(&mut self, step: &Step) -> Option<()> {
         match step {
             Step::Record(record) => self.record(record),
-            Step::Apply(object) => {
-                let mut body = object.body.clone();
-                body["metadata"]["generation"] = json!(1);
-                body["status"] = json!({ "observedGeneration": 1 });
-                self.observed
-                    .objects
-                    .insert((object.kind, object.name.clone()), body);
-            }
+            Step::Apply(object) => self.store(object),
             Step::Adopt {
                 claim,
                 node_id,
@@ -375,6 +399,7 @@ impl World {
                     assert!(self.given_up.contains(&old), "shard {shard} begins empty");
                 }
             }
+            Step::Remake { object, .. } if self.can_update(object) => self.store(object),
             Step::Remake { object, .. } => {
                 self.observed
                     .objects

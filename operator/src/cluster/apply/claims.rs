@@ -113,7 +113,7 @@ pub(super) async fn resize(
             tracing::warn!(cluster = %desired.key, claim, error = message, "claim is not resized");
             let refusal = Refusal { bytes, message };
             let now = Instant::now();
-            ctx.refusals.note(&desired.key, uid, refusal, now);
+            ctx.refusals.resizes.note(&desired.key, uid, refusal, now);
             return Ok(());
         }
         Err(error) => return Err(error),

@@ -31,12 +31,19 @@ pub(in crate::cluster) async fn apply(
     step: &Step,
 ) -> kube::Result<()> {
     match step {
-        Step::CreateAuthority => create(ctx, desired).await,
+        Step::CreateAuthority => create(ctx, desired, PostParams::default()).await,
         Step::AmendAuthority(patch) => {
             let name = desired.key.authority_secret();
             annotate::<Secret>(&ctx.client, &desired.key, &name, patch).await
         }
-        Step::DeleteAuthority { uid } => delete(ctx, desired, uid.clone()).await,
+        Step::DeleteAuthority { uid } => {
+            let rehearsal = PostParams {
+                dry_run: true,
+                field_manager: None,
+            };
+            create(ctx, desired, rehearsal).await?;
+            delete(ctx, desired, uid.clone()).await
+        }
         Step::Certify {
             pod,
             node_id,
@@ -70,13 +77,13 @@ pub(in crate::cluster) async fn apply(
 }
 
 /// Creates the Secret with a new authority. Never overwrites one that was created in the meantime.
-async fn create(ctx: &Context, desired: &Desired) -> kube::Result<()> {
+async fn create(ctx: &Context, desired: &Desired, how: PostParams) -> kube::Result<()> {
     let authority = Authority::new(Timestamp::now());
     let authority = authority.map_err(|error| kube::Error::Service(Box::new(error)))?;
     let secret = build::authority_secret(desired, &authority);
     let parameters = PostParams {
         field_manager: Some(FIELD_MANAGER.to_owned()),
-        ..PostParams::default()
+        ..how
     };
     match secrets(ctx, desired).create(&parameters, &secret).await {
         Err(kube::Error::Api(status)) if status.is_already_exists() => return Ok(()),

@@ -103,9 +103,7 @@ pub(super) fn certificates(desired: &Desired, observed: &Observed) -> Vec<Step> 
     let mut steps = Vec::new();
     // Before the record, because the time that clients have begins with that.
     let for_clients = build::trusted_authorities(desired, &trusted);
-    let place = (Kind::ConfigMap, desired.key.authorities());
-    let there = observed.objects.get(&place);
-    if !there.is_some_and(|there| for_clients.is_in(there)) {
+    if !observed.has(&for_clients) {
         steps.push(Step::Apply(for_clients));
     }
     if recorded(observed) != Some(&status) {

@@ -54,5 +54,6 @@ pub(super) fn consent(desired: &Desired, observed: &Observed, plan: Plan) -> Pla
             message: format!("changes are pending, but spec.reconcile is {mode}"),
         }),
         pending,
+        rejected: Vec::new(),
     }
 }

@@ -11,6 +11,7 @@ use super::{
 use crate::cluster::desired::Desired;
 use crate::cluster::facts::{Act, Leader, Node, Observed, View};
 use crate::cluster::losses::{has_no_data, is_lost};
+use crate::cluster::object::Kind;
 use crate::reasons;
 
 /// Reasons of work that goes on beside a blocked replacement.
@@ -29,11 +30,7 @@ const OF_MAINTENANCE: [&str; 10] = [
 
 /// The next step of a repair or, if there is none, of the rolling restart.
 pub(super) fn or_roll(desired: &Desired, observed: &Observed) -> Plan {
-    let repair = total_loss(desired, observed)
-        .map(Plan::waiting)
-        .or_else(|| recover::recover(desired, observed))
-        .or_else(|| replace::replace(desired, observed));
-    match repair {
+    match next(desired, observed) {
         None => roll::roll(desired, observed),
         // The repair may wait for a broker that starts only after a change of its pod.
         Some(waits) if waits.steps.is_empty() => {
@@ -47,6 +44,30 @@ pub(super) fn or_roll(desired: &Desired, observed: &Observed) -> Plan {
         }
         Some(repair) => repair,
     }
+}
+
+/// The next step of a repair, while the API server refuses something that the pods need. Other
+/// operations wait, because the StatefulSet would create the same pods again.
+pub(super) fn without_changes(desired: &Desired, observed: &Observed) -> Plan {
+    let set = (Kind::StatefulSet, desired.key.stateful_set());
+    let can_repair =
+        observed.objects.contains_key(&set) && !desired.hibernates && is_founded(desired, observed);
+    let mut plan = can_repair
+        .then(|| next(desired, observed))
+        .flatten()
+        .unwrap_or_default();
+    plan.waiting.get_or_insert_with(|| Waiting {
+        reason: reasons::APPLYING,
+        message: "restarts and scaling wait for an object that the pods need".to_owned(),
+    });
+    plan
+}
+
+fn next(desired: &Desired, observed: &Observed) -> Option<Plan> {
+    total_loss(desired, observed)
+        .map(Plan::waiting)
+        .or_else(|| recover::recover(desired, observed))
+        .or_else(|| replace::replace(desired, observed))
 }
 
 /// Adds to a plan what holds up no other work: the removal of nodes that are gone, and reports of

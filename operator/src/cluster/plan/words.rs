@@ -9,9 +9,9 @@ impl Step {
         match self {
             Self::Record(_) => "write status".to_owned(),
             Self::CreateToken => "create the control Secret".to_owned(),
-            Self::Apply(object) => format!("apply {} {}", object.kind.name(), object.name),
+            Self::Apply(object) => format!("apply {}", object.title()),
             Self::Remake { object, .. } => {
-                format!("make {} {} anew", object.kind.name(), object.name)
+                format!("make {} anew", object.title())
             }
             Self::Resize { claim, message, .. } => format!("resize PVC {claim} {message}"),
             Self::Adopt { claim, .. } => format!("annotate PVC {claim}"),
@@ -38,6 +38,17 @@ impl Step {
                 format!("tell pod {pod} whether connections with it have to be encrypted")
             }
             Self::RestartPod { name, .. } => format!("delete pod {name}"),
+        }
+    }
+
+    /// Equal for repetitions of one write. A corrected object has another, and is tried at once.
+    #[must_use]
+    pub fn id(&self) -> String {
+        match self {
+            Self::Apply(object) | Self::Remake { object, .. } => {
+                format!("{} {}", self.words(), crate::hash::of_json(&object.body))
+            }
+            _ => self.words(),
         }
     }
 

@@ -13,6 +13,7 @@ use crate::fakes::{
 use crate::labels;
 
 mod access;
+mod refusals;
 
 const CLUSTER: &str = "/apis/millrace.dev/v1alpha1/namespaces/shop/brokerclusters/main";
 const SERVICE: &str = "/api/v1/namespaces/shop/services/main";
@@ -57,8 +58,8 @@ async fn status_says_what_failed_when_a_step_fails() {
     api.answer(
         Method::PATCH,
         SERVICE,
-        403,
-        failure(403, "Forbidden", "no right to services"),
+        503,
+        failure(503, "Unavailable", "shutting down"),
     );
 
     let (result, ready) = ready_after(&api).await;
@@ -66,7 +67,7 @@ async fn status_says_what_failed_when_a_step_fails() {
     assert!(result.is_err());
     let (reason, message) = ready.last().unwrap();
     assert_eq!(reason, reasons::API_FAILED);
-    assert_eq!(message, "cannot apply Service main: no right to services");
+    assert_eq!(message, "cannot apply Service main: shutting down");
 }
 
 #[tokio::test]
@@ -83,7 +84,7 @@ async fn what_is_wrong_with_an_object_is_told_also_when_merging_it_fails() {
     let (reason, message) = ready.last().unwrap();
     assert_eq!(reason, reasons::OBJECT_INVALID);
     assert!(
-        message.ends_with("a name must start with a letter"),
+        message.contains("a name must start with a letter"),
         "{message}"
     );
 }

@@ -138,6 +138,7 @@ fn is_failed_call(reason: &str) -> bool {
         reasons::API_FAILED,
         reasons::BROKER_UNAVAILABLE,
         reasons::OBJECT_INVALID,
+        reasons::OBJECT_REFUSED,
     ]
     .contains(&reason)
 }

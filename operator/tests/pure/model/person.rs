@@ -47,7 +47,7 @@ impl World {
         } else if let Some(id) = between("good, add ", " to spec.replaceNodes") {
             self.log.push(format!("* replace {id}"));
             self.desired.replace_nodes.push(id.to_owned());
-        } else if let Some(ordinal) = between("delete PVC data-orders-", " ") {
+        } else if let Some(ordinal) = between("good, delete PVC data-orders-", " ") {
             self.lose_volume(ordinal.parse().unwrap());
         } else if text.contains(reasons::IMAGE_UNAVAILABLE) {
             self.set("image", json!("millrace:corrected"));
@@ -88,7 +88,10 @@ impl World {
         assert_eq!(self.status().moving_to_storage_class, None);
         assert_eq!(self.pods.len(), self.desired.replicas as usize);
         for (ordinal, pod) in &self.pods {
-            assert!(pod.ready && pod.image == self.desired.image.name, "{pod:?}");
+            assert!(
+                pod.ready && pod.image.ends_with(&self.desired.image.name),
+                "{pod:?}"
+            );
             // A claim that was retained at a scale-down keeps its class.
             let claim = &self.disks[ordinal].claim;
             assert!(claim.class == self.desired.disk.class || self.retained.contains(&claim.uid));
