@@ -191,6 +191,10 @@ pub(crate) struct ReadyBrokers {
 impl ReadyBrokers {
     pub(crate) async fn of(ctx: &Context, cluster: &BrokerCluster) -> Result<Self, Hindrance> {
         let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
+        if cluster.spec.hibernate == Some(true) {
+            let message = format!("BrokerCluster {} hibernates", key.name);
+            return Err(Hindrance::new(reasons::HIBERNATED, message));
+        }
         let Some(token) = token(&ctx.client, &key).await? else {
             let message = "the cluster has no control token yet";
             return Err(Hindrance::new(reasons::BROKER_UNAVAILABLE, message));

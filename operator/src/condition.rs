@@ -2,13 +2,13 @@
 //! `status` does.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
-use k8s_openapi::jiff::Timestamp;
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use crate::reasons::{self, condition};
 
 mod health;
 
-pub(crate) use health::stalls;
+pub(crate) use health::{MISSING, PATIENCE, stalls};
 
 /// Reasons that last until a user acts or a maintenance window opens: polling every few seconds
 /// would be useless.
@@ -109,7 +109,7 @@ pub fn conditions(
     generation: i64,
     now: Timestamp,
 ) -> Vec<Condition> {
-    let health = health::summary(&verdicts);
+    let health = health::summary(&verdicts, untrue_for(previous, condition::READY, now));
     let stamped = verdicts.into_iter().chain(health).map(|verdict| {
         let status = verdict.truth.as_str();
         let before = previous
@@ -131,6 +131,16 @@ pub fn conditions(
 #[must_use]
 pub fn find<'a>(conditions: &'a [Condition], type_: &str) -> Option<&'a Condition> {
     conditions.iter().find(|condition| condition.type_ == type_)
+}
+
+/// For how long a condition has not been true; zero if it is true or absent.
+pub(crate) fn untrue_for(conditions: &[Condition], type_: &str, now: Timestamp) -> SignedDuration {
+    let untrue = find(conditions, type_).filter(|it| it.status != Truth::True.as_str());
+    // The default condition of a new resource has no real time.
+    let untrue = untrue.filter(|it| it.reason != reasons::NOT_RECONCILED);
+    untrue.map_or(SignedDuration::ZERO, |it| {
+        now.duration_since(it.last_transition_time.0)
+    })
 }
 
 /// Shortens a message to [`MESSAGE_BYTES_MAX`].
@@ -167,6 +177,25 @@ mod tests {
         assert_eq!(second[0].reason, "PodCrashing");
         assert_eq!(second[0].observed_generation, Some(2));
         assert_eq!(third[0].last_transition_time, Time(at(30)));
+    }
+
+    #[test]
+    fn what_another_manifest_may_bring_stalls_a_resource_after_five_minutes() {
+        for (reason, second, is_stalled) in [
+            ("TopicNotFound", 309, false),
+            ("TopicNotFound", 310, true),
+            ("TargetFull", 310, false),
+        ] {
+            let verdicts = || vec![ready(Truth::False, reason)];
+            let first = conditions(&[], verdicts(), 1, at(10));
+            let later = conditions(&first, verdicts(), 1, at(second));
+
+            assert_eq!(
+                find(&later, condition::STALLED).is_some(),
+                is_stalled,
+                "{reason}"
+            );
+        }
     }
 
     #[test]

@@ -34,6 +34,8 @@ pub struct Pod {
     pub image: String,
     /// True while Kubernetes deletes the pod.
     pub leaving: bool,
+    /// Time by which a pod that is being deleted should have stopped.
+    pub stops_by: Option<Timestamp>,
     /// True if all containers of the pod are ready, so that Services send clients to it.
     pub ready: bool,
     /// State of the broker's own container.
@@ -52,6 +54,8 @@ pub struct Pod {
     pub machine_address: Option<String>,
     /// True if Kubernetes or the operator has told the pod the zone of its machine.
     pub knows_zone: bool,
+    /// That zone, if the machine has one.
+    pub zone: Option<String>,
     /// Values of [`crate::labels::advertised`], by the name of the listener.
     pub advertised: BTreeMap<&'static str, String>,
 }

@@ -51,7 +51,8 @@ pub mod condition {
             "The cluster is not `Stable`, for that condition's reason, and waits neither for a \
              person nor for a window. The condition is absent otherwise.";
         STALLED = "Stalled", "all",
-            "A person has to act. The condition is absent otherwise.";
+            "A person has to act. The condition is absent otherwise. A missing cluster, topic, \
+             dead-letter queue, permission to subscribe or Secret counts after five minutes.";
         WARNING = "Warning", "BrokerCluster, BrokerBackup",
             "The spec is valid, but unwise. The condition is absent otherwise.";
     }
@@ -218,6 +219,11 @@ reasons! {
     EVEN_REPLICAS = "EvenReplicas", [WARNING],
         "The number of brokers is even. It survives no more failures than one broker less.",
         "Use an odd number of brokers.";
+    MAJORITY_TOGETHER = "MajorityTogether", [WARNING],
+        "Most brokers are on one machine or in one zone, although others are elsewhere. Its \
+         failure would stop the cluster.",
+        "Add a machine or zone if there are too few, and delete one of these pods. A local volume \
+         pins its pod: cordon the Node, delete the pod, and name its node in `spec.replaceNodes`.";
     UNAUTHENTICATED = "Unauthenticated", [WARNING],
         "The brokers check nobody: anyone who reaches the port for clients can publish, consume \
          and read.",
@@ -324,6 +330,10 @@ reasons! {
     POD_CRASHING = "PodCrashing", [READY, STALLED],
         "The broker exits again and again.",
         "Read its log with `kubectl logs --previous`.";
+    POD_STUCK = "PodStuck", [STABLE, STALLED],
+        "For five minutes, a broker pod has been refused, has not started, has crashed or has not \
+         stopped.",
+        "The message has the cause, and `Ready` any further advice.";
     POD_STOPPING = "PodStopping", [READY],
         "The broker pod is stopping.",
         "";
@@ -349,6 +359,12 @@ reasons! {
         "A broker pod has the disk of another cluster.",
         "Check which PVCs the broker pods use. If the disk is wanted, create the cluster with \
          the id that the message names, by the annotation `millrace.dev/cluster-id` of its PVCs.";
+    STANDBY = "Standby", [READY],
+        "A link copies the queue or topic from another cluster. It takes no publishes here.",
+        "Use the cluster that the message names, or promote the link.";
+    HANDED_OVER = "HandedOver", [READY],
+        "A promotion gives the queue or topic to another cluster. It takes no publishes here.",
+        "Use the other cluster. A link in the opposite direction makes this one its standby.";
     SYNCING = "Syncing", [READY, SYNCED],
         "The brokers have not applied the newest generation everywhere yet.",
         "";

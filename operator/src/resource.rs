@@ -19,7 +19,7 @@ use kube::{Api, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use crate::condition::{Truth, find};
+use crate::condition::{MISSING, PATIENCE, Truth, find};
 use crate::context::Context;
 use crate::events::Note;
 use crate::figures::Findings;
@@ -87,7 +87,13 @@ where
         announce(&ctx, &*resource, &previous, &after).await;
         announce_verdict(&ctx, &*resource, &previous, &after).await;
     }
-    Ok(Action::requeue(RESYNC))
+    let ready = find(&after.conditions, condition::READY);
+    Ok(Action::requeue(
+        match ready.is_some_and(|it| MISSING.contains(&it.reason.as_str())) {
+            true => PATIENCE.unsigned_abs(),
+            false => RESYNC,
+        },
+    ))
 }
 
 /// Writes the complete status. The uid protects a resource that was created again under the same

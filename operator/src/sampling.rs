@@ -3,7 +3,7 @@
 //!
 //! Promises: the figures of a resource are written at most once in [`EVERY`] and only if they have
 //! changed noticeably. `Allowance` limits the writes for all resources together. While the
-//! brokers do not answer, the figures stay as they are, and the verdict becomes unknown.
+//! brokers do not answer, figures and verdict are unknown.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -74,7 +74,7 @@ pub(crate) async fn reconcile(
         // The topology controller reports brokers that do not answer.
         Err(error) => {
             tracing::debug!(cluster = %key, %error, "no broker reports figures");
-            ctx.samples.without_verdicts(&key)
+            ctx.samples.unanswered(&key)
         }
     };
     let shown = shown(&ctx, &key);

@@ -20,6 +20,9 @@ data:
       return health("Degraded", found.Stalled)
     elseif holds(found.Reconciling) then
       return health("Progressing", found.Reconciling)
+    elseif found.Ready.reason == "Hibernated" then
+      -- With any other health, the sync would never end, and the commit that wakes the cluster never be applied.
+      return health("Healthy", found.Ready)
     elseif not holds(found.Ready) then
       return health("Progressing", found.Ready)
     elseif found.Stable ~= nil and not holds(found.Stable) then

@@ -22,6 +22,7 @@ mod crew;
 mod nodes;
 mod orphans;
 mod restore;
+mod spread;
 mod stalls;
 mod storage;
 mod unapplied;

@@ -5,13 +5,15 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use millrace_crds::{SharedSubscriptionsStatus, VerdictStatus};
+use millrace_crds::SharedSubscriptionsStatus;
 
 use super::door::Door;
 use super::findings::Findings;
+use super::rounded::Figures;
 use super::shared;
 use super::worth::write_reason;
 use crate::names::ClusterKey;
+use crate::topology::declared::ResourceKind;
 
 /// The last figures of one queue or topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,14 +96,16 @@ impl Samples {
         sampled.objects.extend(objects);
     }
 
-    /// The last figures of a cluster with unknown verdicts, for a look that has got no answer.
-    pub(crate) fn without_verdicts(&self, key: &ClusterKey) -> BTreeMap<String, Findings> {
+    /// Unknown findings for all objects of a cluster, for a look that has got no answer.
+    pub(crate) fn unanswered(&self, key: &ClusterKey) -> BTreeMap<String, Findings> {
         let samples = self.lock();
         let objects = samples.get(key).into_iter().flat_map(|it| &it.objects);
         let unknown = objects.map(|(address, sample)| {
-            let figures = sample.findings.figures.clone();
-            let verdict = VerdictStatus::default();
-            (address.clone(), Findings { figures, verdict })
+            let kind = match sample.findings.figures {
+                Figures::Backlog(_) => ResourceKind::Queue,
+                Figures::Content(_) => ResourceKind::Topic,
+            };
+            (address.clone(), Findings::unknown(kind))
         });
         unknown.collect()
     }
@@ -191,7 +195,6 @@ mod tests {
 
     use super::*;
     use crate::figures::named;
-    use crate::topology::declared::ResourceKind;
 
     fn said(addresses: &[&str]) -> BTreeMap<String, Findings> {
         let nothing = || Findings::nothing(ResourceKind::Queue);
@@ -246,7 +249,7 @@ mod tests {
         let written = samples.of(&key, "b").unwrap().findings;
         assert!(written.figures.is_unknown());
         assert_eq!(written.verdict.name, "NoLeader");
-        assert!(samples.without_verdicts(&key)["a"].is_doubtful());
+        assert!(samples.unanswered(&key)["a"].is_doubtful());
     }
 
     #[test]

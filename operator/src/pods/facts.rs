@@ -27,11 +27,13 @@ pub(super) fn pod_facts(pod: &KubePod) -> Pod {
         let address = annotations?.get(&labels::advertised(kind.name))?;
         Some((kind.name, address.clone()))
     };
+    let zone = pod.labels().get(labels::ZONE);
+    let zone = zone.or_else(|| pod.annotations().get(labels::MACHINE_ZONE));
     Pod {
         machine: pod.spec.as_ref().and_then(|it| it.node_name.clone()),
         machine_address: pod.status.as_ref().and_then(|it| it.host_ip.clone()),
-        knows_zone: pod.labels().contains_key(labels::ZONE)
-            || pod.annotations().contains_key(labels::MACHINE_ZONE),
+        knows_zone: zone.is_some(),
+        zone: zone.filter(|it| !it.is_empty()).cloned(),
         advertised: LISTENERS.iter().filter_map(advertised).collect(),
         name: meta.name.clone().unwrap_or_default(),
         uid: meta.uid.clone().unwrap_or_default(),
@@ -41,6 +43,7 @@ pub(super) fn pod_facts(pod: &KubePod) -> Pod {
         restarted_at: annotations.and_then(|a| a.get(labels::RESTARTED_AT).cloned()),
         image: broker_image(pod).unwrap_or_default(),
         leaving: meta.deletion_timestamp.is_some(),
+        stops_by: meta.deletion_timestamp.as_ref().map(|at| at.0),
         ready,
         container: container(pod),
         address: pod

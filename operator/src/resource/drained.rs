@@ -1,21 +1,26 @@
 //! Decides the condition `Drained`: whether a queue is empty. Pure.
 
-use super::ClusterLookup;
-use crate::condition::{Truth, Verdict};
+use super::{ClusterLookup, Standing};
+use crate::condition::{Truth, Verdict, find};
 use crate::figures::Figures;
 use crate::reasons::{self, condition};
 use crate::topology::report::BrokerContact;
 
-/// The condition `Drained`; `None` for topics, and while the contents of the queue are unknown.
-pub(super) fn drained(figures: &Figures, place: &ClusterLookup) -> Option<Verdict> {
-    let is_drained = figures.is_drained()?;
+/// The condition `Drained`; `None` for topics, and if brokers that answer report no figures.
+pub(super) fn drained(
+    figures: &Figures,
+    place: &ClusterLookup,
+    before: Option<&Standing>,
+) -> Option<Verdict> {
     let verdict = |truth, reason: &str, message: String| {
         Some(Verdict::new(condition::DRAINED, truth, reason, message))
     };
     if let Some(reason) = unanswered(place) {
+        find(&before?.conditions, condition::DRAINED)?;
         let message = "no broker can report what it holds".to_owned();
         return verdict(Truth::Unknown, reason, message);
     }
+    let is_drained = figures.is_drained()?;
     match figures {
         Figures::Backlog(_) if is_drained => {
             let message = "it held no message when the brokers were asked last";

@@ -2,7 +2,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta};
 use k8s_openapi::jiff::Timestamp;
-use millrace_crds::{Queue, Topic, VerdictStatus};
+use millrace_crds::{Queue, Topic};
 use serde::Serialize;
 
 use super::drained::{drained, unanswered};
@@ -12,7 +12,7 @@ use crate::figures::{Figures, Findings};
 use crate::names::ClusterKey;
 use crate::reasons::{self, condition};
 use crate::topology::declared::{Declares, Duplicate};
-use crate::topology::report::{BrokerContact, ObjectOnBroker, Report};
+use crate::topology::report::{BrokerContact, ObjectOnBroker, Problem, Report};
 use crate::topology::resolve::NO_CLUSTER;
 
 /// Status of a Queue or Topic; both have the same fields.
@@ -105,7 +105,7 @@ pub(crate) fn standing<K: Declares>(
         let findings = findings.or_else(said);
         let mut findings = findings.unwrap_or_else(|| Findings::unknown(K::KIND));
         if unanswered(place).is_some() {
-            findings.verdict = VerdictStatus::default();
+            findings = Findings::unknown(K::KIND);
         }
         return decided(meta, address, place, findings, before, now);
     };
@@ -154,7 +154,7 @@ fn decided(
             }
         },
     };
-    verdicts.extend(drained(&findings.figures, place));
+    verdicts.extend(drained(&findings.figures, place, before));
     let applied = held.filter(|held| held.applied && !held.orphaned);
     let applied = applied.map(|held| held.generation);
     Standing {
@@ -222,19 +222,21 @@ fn in_cluster(
         reasons::READY,
         "every shard has applied this generation",
     );
-    let ready = match held.problems.first() {
+    // Neither is a fault, and neither may hold up the sync that promotes a link.
+    let is_role = |it: &&Problem| [reasons::STANDBY, reasons::HANDED_OVER].contains(&&*it.reason);
+    let (roles, problems): (Vec<_>, Vec<_>) = held.problems.iter().partition(is_role);
+    let (reason, message) = match roles.first() {
+        Some(role) => (&*role.reason, &*role.message),
+        None => (reasons::READY, "it works as declared"),
+    };
+    let ready = match problems.first() {
         None if !report.serves => Verdict::new(
             condition::READY,
             Truth::False,
             reasons::BROKER_UNAVAILABLE,
             "the broker pod is not ready",
         ),
-        None => Verdict::new(
-            condition::READY,
-            Truth::True,
-            reasons::READY,
-            "it works as declared",
-        ),
+        None => Verdict::new(condition::READY, Truth::True, reason, message),
         Some(first) => {
             let messages: Vec<&str> = held.problems.iter().map(|p| p.message.as_str()).collect();
             let message = messages.join("; ");
@@ -263,7 +265,7 @@ mod tests {
 
     use super::*;
     use crate::condition::find;
-    use crate::topology::report::{BrokerTopology, Problem, Refused};
+    use crate::topology::report::{BrokerTopology, Refused};
     use crate::topology::resolve::Unresolved;
 
     fn meta() -> ObjectMeta {
@@ -486,7 +488,22 @@ mod tests {
             ("False", reasons::BROKER_UNAVAILABLE)
         );
         assert_eq!(after.applied_generation, Some(3));
-        assert_eq!(after.findings.verdict.name, "Unknown");
+        assert_eq!(after.findings, Findings::unknown(Queue::KIND));
+    }
+
+    #[test]
+    fn a_queue_that_takes_no_publishes_here_says_so_and_is_no_failure() {
+        for reason in [reasons::STANDBY, reasons::HANDED_OVER] {
+            let (reason, message) = (reason.to_owned(), "read-only here".to_owned());
+            let problems = vec![Problem {
+                reason: reason.clone(),
+                message,
+            }];
+
+            let standing = within(holding(ObjectOnBroker { problems, ..held() }));
+
+            assert_eq!(says(&standing, "Ready"), ("True", &*reason));
+        }
     }
 
     #[test]

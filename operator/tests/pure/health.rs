@@ -27,6 +27,8 @@ fn every_reason_has_a_health() {
         "Copying",
         "Promoted",
         "InForce",
+        "Standby",
+        "HandedOver",
     ];
     let chosen = ["Paused", "RestartPending", "AwaitingWindow"];
     let mut lines = Vec::new();
@@ -38,6 +40,11 @@ fn every_reason_has_a_health() {
             false => ("Progressing", Truth::False),
         };
         if has(condition::READY) {
+            let health = if name == reasons::HIBERNATED {
+                "Healthy"
+            } else {
+                health
+            };
             lines.push(format!("{health} {}\n", derived((truth, name), None)));
         }
         if has(condition::STABLE) {

@@ -35,6 +35,7 @@ mod rolls;
 mod shards;
 mod shrinks;
 mod sizes;
+mod stalls;
 mod statuses;
 mod storage_classes;
 mod support;

@@ -63,7 +63,12 @@ func TestFluxAndArgoAgreeOnEveryReason(t *testing.T) {
 				it := resource(kind, generation, fields[1:])
 				flux, err := status.Compute(&unstructured.Unstructured{Object: it})
 				must(t, err)
-				if argo := run(t, script, it); argo != expected || words[flux.Status] != expected {
+				ofFlux := expected
+				if fields[1] == "Ready=False/Hibernated" {
+					// kstatus knows no resource that is at rest and not ready.
+					ofFlux = "Progressing"
+				}
+				if argo := run(t, script, it); argo != expected || words[flux.Status] != ofFlux {
 					t.Errorf("%s %d, %s: %s, %s", kind, generation, line, flux.Status, argo)
 				}
 			}

@@ -2,25 +2,49 @@
 
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
-use super::Inputs;
-use crate::condition::{Truth, Verdict, find, stalls};
+use super::{Inputs, Outcome};
+use crate::cluster::facts::Pod;
+use crate::condition::{PATIENCE, Truth, Verdict, stalls, untrue_for};
 use crate::reasons::{self, condition};
 
 /// How long a refusal may last before it stalls the cluster. The same commit may raise the quota,
 /// and a webhook may be restarting.
 const REFUSED_FOR: SignedDuration = SignedDuration::from_secs(60);
 
-/// Adds to the verdicts what the API server refuses.
+/// Adds to the verdicts what the API server refuses, and pods that are stuck.
 pub(super) fn report(inputs: Inputs<'_>, verdicts: &mut [Verdict], now: Timestamp) {
-    let stable = find(&inputs.previous.conditions, condition::STABLE);
-    let unstable = stable.filter(|it| it.status != Truth::True.as_str());
-    let unstable_for = unstable.map(|it| now.duration_since(it.last_transition_time.0));
+    let unstable_for = untrue_for(&inputs.previous.conditions, condition::STABLE, now);
+    let stuck = stuck_pod(inputs, now).filter(|_| unstable_for >= PATIENCE);
+    // `Stalled` takes the reason of `Ready` then, which says more.
+    let is_known = |it: &Verdict| it.type_ == condition::READY && stalls(&it.reason);
+    let stuck = stuck.filter(|_| !verdicts.iter().any(is_known));
     for verdict in verdicts {
         add_rejection(inputs, verdict);
-        if verdict.reason == reasons::OBJECT_REFUSED && unstable_for < Some(REFUSED_FOR) {
+        let is_open = verdict.type_ == condition::STABLE && !stalls(&verdict.reason);
+        if let Some(stuck) = stuck.as_ref().filter(|_| is_open) {
+            also(verdict, reasons::POD_STUCK, stuck);
+        }
+        if verdict.reason == reasons::OBJECT_REFUSED && unstable_for < REFUSED_FOR {
             reasons::API_FAILED.clone_into(&mut verdict.reason);
         }
     }
+}
+
+/// What has kept a pod from serving for too long; `None` while the operator may be mending it.
+fn stuck_pod(inputs: Inputs<'_>, now: Timestamp) -> Option<String> {
+    let is_idle = matches!(inputs.outcome, Outcome::Done { changed: false, .. });
+    let observed = inputs.observed.filter(|_| is_idle)?;
+    let is_long_ago =
+        |at: Option<Timestamp>| at.is_some_and(|at| now.duration_since(at) >= PATIENCE);
+    let of_pod = |pod: &Pod| match &pod.trouble {
+        _ if is_long_ago(pod.stops_by) => Some(format!("pod {} does not stop", pod.name)),
+        Some(it) if !pod.leaving && is_long_ago(pod.created_at) => Some(it.message.clone()),
+        _ => None,
+    };
+    let missing = observed.missing.values().map(|it| it.message.clone());
+    missing
+        .chain(observed.pods.iter().filter_map(of_pod))
+        .next()
 }
 
 fn add_rejection(inputs: Inputs<'_>, verdict: &mut Verdict) {
@@ -53,8 +77,10 @@ fn also(stable: &mut Verdict, reason: &str, message: &str) {
     stable.truth = Truth::False;
     if stalls(&stable.reason) {
         stable.message = format!("{}; also: {message}", stable.message);
-    } else {
-        reason.clone_into(&mut stable.reason);
+        return;
+    }
+    reason.clone_into(&mut stable.reason);
+    if !stable.message.contains(message) {
         stable.message = format!("{message}; also: {}", stable.message);
     }
 }

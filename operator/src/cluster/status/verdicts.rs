@@ -5,7 +5,7 @@ use millrace_crds::OperationStatus;
 
 use super::crew::{Crew, crew, remedy};
 use super::unapplied::unapplied;
-use super::{Inputs, Outcome, certificates, restore, storage};
+use super::{Inputs, Outcome, certificates, restore, spread, storage};
 use crate::cluster::facts::PodTrouble;
 use crate::cluster::listeners;
 use crate::cluster::plan::{
@@ -356,6 +356,8 @@ fn warnings(inputs: Inputs<'_>) -> Vec<(&'static str, String)> {
         );
         warnings.push((reasons::EVEN_REPLICAS, message));
     }
+    let together = observed.and_then(|it| spread::majority_together(desired, it));
+    warnings.extend(together.map(|it| (reasons::MAJORITY_TOGETHER, it)));
     warnings
 }
 
