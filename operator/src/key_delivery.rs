@@ -18,6 +18,7 @@ use kube::api::ListParams;
 use kube::runtime::controller::Action;
 use kube::{Api, Client, ResourceExt as _};
 use millrace_crds::BrokerCluster;
+use millrace_crds::access::Mode;
 use millrace_crds::listeners::ListenerKind;
 
 use crate::access_keys::secret::{KeyRules, Unusable, cluster_of};
@@ -53,14 +54,17 @@ pub(crate) async fn reconcile(
     let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
     let is_meant = |secret: &Secret| cluster_of(secret).as_ref() == Some(&key);
     let secrets = ctx.stores.access_keys.state_filter(is_meant);
-    let has_port = !cluster.spec.listeners.0.is_empty();
-    if secrets.is_empty() && !has_port {
+    // KEDA logs in with a key on the port for gRPC, which every cluster has. Brokers that check
+    // clients also need an empty list: it revokes the last key.
+    let mode = cluster.status.as_ref().and_then(|it| it.auth_mode);
+    let is_in_use = !secrets.is_empty() || !cluster.spec.listeners.0.is_empty();
+    if !is_in_use && mode.is_none_or(|it| it == Mode::Open) {
         return Ok(Action::await_change());
     }
     let Some(accounts) = accounts(&ctx, cluster, &secrets).await? else {
         return Ok(Action::requeue(SOON));
     };
-    let rules = KeyRules { has_port, accounts };
+    let rules = KeyRules { accounts };
     let mut verdicts = rules.judge(secrets, Timestamp::now());
     if cluster.spec.listeners.any(ListenerKind::is_for_kafka) {
         let all = &ctx.stores.access_keys;
@@ -68,7 +72,7 @@ pub(crate) async fn reconcile(
     }
     let keys = verdicts.iter().filter_map(|(_, key)| key.as_ref().ok());
     let keys: Vec<SigningKeys> = keys.filter(|it| !it.days.is_empty()).cloned().collect();
-    let is_delivered = !has_port || deliver(&ctx, &key, &keys).await?;
+    let is_delivered = deliver(&ctx, &key, &keys).await?;
     let is_filling = is_delivered && filling::fill(&ctx, cluster, &mut verdicts).await?;
     let is_news = |(_, key): &&(_, Result<_, Unusable>)| is_delivered || key.is_err();
     let news: Vec<_> = verdicts.iter().filter(is_news).collect();
@@ -76,10 +80,12 @@ pub(crate) async fn reconcile(
         .notices
         .publish(&ctx.events, &ctx.stores.access_keys, &key, &news);
     let is_unsettled = published.await || is_filling;
-    Ok(Action::requeue(match is_delivered && !is_unsettled {
-        true => EVERY,
-        false => SOON,
-    }))
+    Ok(Action::requeue(
+        match (is_delivered || !is_in_use) && !is_unsettled {
+            true => EVERY,
+            false => SOON,
+        },
+    ))
 }
 
 /// The names of the ServiceAccounts in each namespace that has one of the Secrets and may use the

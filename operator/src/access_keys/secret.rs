@@ -35,8 +35,6 @@ const KEPT_BYTES_MAX: usize = 1_024;
 pub(crate) enum Unusable {
     #[error("the cluster's spec.tenancy.allowedNamespaces does not allow this namespace")]
     Namespace,
-    #[error("the cluster has no port for access keys: set one of its spec.listeners")]
-    NoPort,
     #[error("the annotation {SERVICE_ACCOUNT} is missing: it names the ServiceAccount")]
     Unnamed,
     #[error("the annotation {SERVICE_ACCOUNT} names no ServiceAccount of this namespace")]
@@ -60,8 +58,6 @@ pub(crate) type KeyVerdict = (Arc<Secret>, Result<SigningKeys, Unusable>);
 
 /// What decides about the Secrets of one cluster.
 pub(crate) struct KeyRules {
-    /// Whether the cluster has a port whose clients use access keys.
-    pub(crate) has_port: bool,
     /// Names of the ServiceAccounts, by the namespaces that may use the cluster.
     pub(crate) accounts: BTreeMap<String, BTreeSet<String>>,
 }
@@ -92,9 +88,6 @@ impl KeyRules {
     fn key(&self, secret: &Secret, now: Timestamp) -> Result<SigningKeys, Unusable> {
         let namespace = secret.namespace().unwrap_or_default();
         let accounts = self.accounts.get(&namespace).ok_or(Unusable::Namespace)?;
-        if !self.has_port {
-            return Err(Unusable::NoPort);
-        }
         let account = secret.annotations().get(SERVICE_ACCOUNT);
         let account = account.ok_or(Unusable::Unnamed)?;
         if !accounts.contains(account) {

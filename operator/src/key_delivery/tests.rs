@@ -52,7 +52,6 @@ fn with_data(name: &str, value: &str) -> Arc<Secret> {
 fn rules(namespaces: impl IntoIterator<Item = String>) -> KeyRules {
     let partner = |namespace| (namespace, BTreeSet::from(["partner".to_owned()]));
     KeyRules {
-        has_port: true,
         accounts: namespaces.into_iter().map(partner).collect(),
     }
 }
@@ -334,15 +333,21 @@ async fn brokers_keep_their_keys_while_the_operator_does_not_know_enough() {
 }
 
 #[tokio::test]
-async fn a_cluster_without_the_port_costs_no_call_and_refuses_keys() {
+async fn a_cluster_with_grpc_only_gets_keys_and_loses_the_last_one() {
     let mut it = KeyedCluster::new();
     it.cluster["spec"] = json!({});
+    it.cluster["status"]["authMode"] = json!("Open");
     assert_eq!(it.reconcile().await.unwrap(), Action::await_change());
     assert_eq!(it.api.asked(&Method::GET), []);
 
-    it.has(&secret("shop", "good", |_| {}));
+    it.cluster["status"]["authMode"] = json!("Enforce");
+    let good = secret("shop", "good", |_| {});
+    it.has(&good);
+    it.reconcile().await.unwrap();
+    it.secrets
+        .apply_watcher_event(&Event::Delete((*good).clone()));
     it.reconcile().await.unwrap();
 
-    assert_eq!(it.events(), ["good AccessKeyUnusable"]);
-    assert_eq!(it.delivered().len(), 0);
+    assert_eq!(it.events(), ["good AccessKeyAccepted"]);
+    assert_eq!(it.delivered(), [vec!["shop.good"], vec![]]);
 }
