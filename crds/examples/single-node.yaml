@@ -10,7 +10,7 @@ spec:
     size: 20Gi
   resources:
     requests:
-      cpu: 500m
+      cpu: 100m
       memory: 512Mi
     limits:
       memory: 1Gi

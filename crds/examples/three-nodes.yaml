@@ -10,5 +10,5 @@ spec:
   storage:
     size: 20Gi
   resources:
-    requests: { cpu: 500m, memory: 512Mi }
+    requests: { cpu: 100m, memory: 512Mi }
     limits: { memory: 1Gi }

@@ -14,7 +14,7 @@
 {{- end }}
 
 {{- define "cluster.metadata" -}}
-namespace: {{ .Release.Namespace }}
+namespace: {{ .Release.Namespace | quote }}
 labels:
   {{- include "cluster.labels" . | nindent 2 }}
 {{- with .Values.commonAnnotations }}

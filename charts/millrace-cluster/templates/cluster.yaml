@@ -4,7 +4,7 @@
 apiVersion: millrace.dev/v1alpha1
 kind: BrokerCluster
 metadata:
-  name: {{ include "cluster.name" . }}
+  name: {{ include "cluster.name" . | quote }}
   {{- include "cluster.metadata" . | nindent 2 }}
 spec:
   {{- include "cluster.spec" $spec | nindent 2 }}

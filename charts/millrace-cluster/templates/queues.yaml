@@ -4,7 +4,7 @@
 apiVersion: millrace.dev/v1alpha1
 kind: Queue
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   {{- include "cluster.metadata" $ | nindent 2 }}
 spec:
   {{- include "cluster.spec" (merge (dict) (default (dict) $spec) $cluster) | nindent 2 }}

@@ -3,8 +3,8 @@
 apiVersion: millrace.dev/v1alpha1
 kind: BrokerBackup
 metadata:
-  name: daily
-  namespace: system
+  name: "daily"
+  namespace: "system"
   labels:
     app.kubernetes.io/instance: main
     app.kubernetes.io/managed-by: Helm
@@ -23,8 +23,8 @@ spec:
 apiVersion: millrace.dev/v1alpha1
 kind: BrokerCluster
 metadata:
-  name: main
-  namespace: system
+  name: "main"
+  namespace: "system"
   labels:
     app.kubernetes.io/instance: main
     app.kubernetes.io/managed-by: Helm
@@ -43,8 +43,8 @@ spec:
 apiVersion: millrace.dev/v1alpha1
 kind: Queue
 metadata:
-  name: billing
-  namespace: system
+  name: "billing"
+  namespace: "system"
   labels:
     app.kubernetes.io/instance: main
     app.kubernetes.io/managed-by: Helm
@@ -65,8 +65,8 @@ spec:
 apiVersion: millrace.dev/v1alpha1
 kind: Topic
 metadata:
-  name: orders
-  namespace: system
+  name: "orders"
+  namespace: "system"
   labels:
     app.kubernetes.io/instance: main
     app.kubernetes.io/managed-by: Helm
