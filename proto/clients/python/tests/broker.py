@@ -9,12 +9,15 @@ import signal
 import socket
 import subprocess
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Literal
 
 import grpc
 
 from millrace_client import _wire
+
+Advertised = Literal["own", "next", "nobody"]
 
 # A lease of the queue `patient` outlasts every test, however late a client connects again.
 TOPOLOGY = """
@@ -27,6 +30,11 @@ apiVersion: millrace.dev/v1alpha1
 kind: Queue
 metadata: {name: patient}
 spec: {delivery: {ackDeadline: 10m}}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: small}
+spec: {limits: {maxMessages: 10}}
 ---
 apiVersion: millrace.dev/v1alpha1
 kind: Topic
@@ -93,7 +101,7 @@ class Cluster:
     answers.
     """
 
-    def __init__(self, place: Path, advertise: Literal["own", "next", "nobody"]) -> None:
+    def __init__(self, place: Path, advertise: Advertised) -> None:
         ports = [free_port() for _ in range(3)]
         peers = ",".join(f"127.0.0.1:{port}" for port in ports)
         self.brokers = [
@@ -147,6 +155,13 @@ class Cluster:
                 reply.FromString,
             )
             return call(request, timeout=10)
+
+
+def wait_until(is_true: Callable[[], object]) -> None:
+    end = time.monotonic() + 60
+    while not is_true():
+        assert time.monotonic() < end, "the condition did not come true"
+        time.sleep(0.01)
 
 
 def free_port() -> int:

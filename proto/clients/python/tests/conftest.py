@@ -2,11 +2,11 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from broker import Broker
+from broker import Advertised, Broker, Cluster
 
 
 @pytest.fixture
@@ -17,6 +17,21 @@ def broker(tmp_path: Path) -> Iterator[Broker]:
     started.start()
     yield started
     started.kill()
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Callable[[Advertised], Cluster]]:
+    if "MILLRACE_BIN" not in os.environ:
+        pytest.skip("MILLRACE_BIN names no broker")
+    started: list[Cluster] = []
+
+    def start(advertise: Advertised) -> Cluster:
+        started.append(Cluster(tmp_path, advertise))
+        return started[0]
+
+    yield start
+    for one in started:
+        one.kill()
 
 
 @pytest.fixture(autouse=True)

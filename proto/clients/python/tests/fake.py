@@ -25,7 +25,7 @@ class FakeQueue(grpc.GenericRpcHandler):
         self.url = f"http://127.0.0.1:{self._server.add_insecure_port('127.0.0.1:0')}"
         self._server.start()
 
-    def stop(self) -> None:
+    def close(self) -> None:
         self._server.stop(None)
 
     def service(self, details: Any) -> Any:

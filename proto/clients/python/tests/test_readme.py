@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import re
 import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
 from broker import Broker
+
+from millrace_client import sync
 
 CERTIFICATE = (
     "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=broker "
@@ -64,3 +68,20 @@ def test_the_examples_work_with_tls_and_a_token(
 
     asyncio.run(asyncio.wait_for(story(), 60))
     assert printed == [("giving up after", 2, "failures"), ("saw", "7 EUR")]
+
+
+def test_the_worker_of_the_guide_on_transactions_commits(broker: Broker) -> None:
+    guide = Path(__file__).parents[4] / "docs/guides/transactions.md"
+    (program,) = re.findall(r"```python\n(.*?)```", guide.read_text(), re.DOTALL)
+    program = program.replace("queue/payments", "queue/patient").replace("invoices", "billing")
+    environment = {**os.environ, "MILLRACE_SERVER": broker.url}
+    with (
+        sync.Client(broker.url) as client,
+        subprocess.Popen([sys.executable, "-c", program], env=environment) as worker,
+    ):
+        try:
+            client.publish("queue/patient", "5 EUR")
+            invoices = [it.payload for it in client.consume("queue/billing", limit=1, wait=60)]
+        finally:
+            worker.terminate()
+    assert (invoices, worker.returncode) == ([b"invoice for 5 EUR"], 0)

@@ -2,35 +2,18 @@
 
 from __future__ import annotations
 
-import os
+import contextlib
 import signal
+import threading
 import time
-from collections.abc import Callable, Iterator
-from pathlib import Path
-from typing import Literal
+from collections.abc import Callable
 
 import pytest
-from broker import Cluster
+from broker import Advertised, Cluster
 
-from millrace_client import sync
+from millrace_client import Delivery, MillraceError, sync
 
 QUEUE = "queue/default/billing"
-Advertised = Literal["own", "next", "nobody"]
-
-
-@pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[Callable[[Advertised], Cluster]]:
-    if "MILLRACE_BIN" not in os.environ:
-        pytest.skip("MILLRACE_BIN names no broker")
-    started: list[Cluster] = []
-
-    def start(advertise: Advertised) -> Cluster:
-        started.append(Cluster(tmp_path, advertise))
-        return started[0]
-
-    yield start
-    for one in started:
-        one.kill()
 
 
 def use(client: sync.Client, count: int = 10) -> float:
@@ -63,6 +46,45 @@ def test_a_leader_that_stands_still_is_left_soon(
         brokers[0].send(signal.SIGSTOP)
         # An election takes a second or two. The loss of the connection would be noticed after ten.
         assert use(client) < 8
+
+
+def test_requests_and_replies_leave_the_only_configured_broker_when_it_stands_still(
+    cluster: Callable[[Advertised], Cluster],
+) -> None:
+    server, stop = cluster("own").leader_first(QUEUE)[1], threading.Event()
+
+    def look_up(question: Delivery) -> None:
+        question.reply("1.08").result()
+
+    with sync.Client(server.url) as client:
+        use(client)
+        working = threading.Thread(target=lambda: client.work(QUEUE, look_up, until=stop))
+        working.start()
+        try:
+            client.request(QUEUE, "EUR")
+            server.send(signal.SIGSTOP)
+            # The broker never returns, so only another one can bring an answer.
+            end, answer = time.monotonic() + 30, None
+            while answer is None and time.monotonic() < end:
+                with contextlib.suppress(MillraceError):
+                    answer = client.request(QUEUE, "EUR", timeout=1)
+            assert answer is not None
+        finally:
+            stop.set()
+            working.join()
+
+
+def test_a_commit_leaves_a_leader_that_stands_still(
+    cluster: Callable[[Advertised], Cluster], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("millrace_client._stream._KEEPALIVE_MS", 600_000)
+    brokers = cluster("own").leader_first("queue/default/patient")
+    with sync.Client(brokers[1].url, timeout=30) as client:
+        client.publish("queue/patient", "order")
+        for order in client.consume("queue/patient", limit=1):
+            brokers[0].send(signal.SIGSTOP)
+            client.commit().accept(order).publish(QUEUE, "invoice").send()
+        assert [it.payload for it in client.consume(QUEUE, limit=1, wait=30)] == [b"invoice"]
 
 
 @pytest.mark.parametrize("advertised", ["next", "nobody"])

@@ -8,6 +8,7 @@ import time
 from pathlib import Path
 
 import pytest
+from broker import wait_until
 from fake import FakeQueue
 
 from millrace_client import MillraceError, _token, sync
@@ -38,6 +39,27 @@ def test_a_token_is_read_again_and_kept_if_its_file_is_gone(file: Path) -> None:
         assert tokens.read() == text
     file.unlink()
     assert tokens.read() == "second"
+
+
+def test_each_client_can_have_its_own_token(file: Path, tmp_path: Path) -> None:
+    file.write_text("of-the-process")
+    (tmp_path / "own").write_text("of-a-file")
+    queue = FakeQueue()
+    for client in (
+        sync.Client(queue.url, token="given"),
+        sync.Client(queue.url, token=lambda: "asked"),
+        sync.Client(queue.url, token_file=tmp_path / "own"),
+    ):
+        with client:
+            count = len(queue.opened)
+            session = client._consuming("queue/billing", None, None, None, None)
+            wait_until(lambda: len(queue.opened) > count)  # noqa: B023 - it is called at once
+            session.close().result()
+    shown = {header for header, _ in queue.opened}
+    queue.close()
+    assert shown == {"Bearer given", "Bearer asked", "Bearer of-a-file"}
+    with pytest.raises(ValueError, match=r"^token: want one line of ASCII$"):
+        sync.Client(token="two\nlines")
 
 
 def test_streams_are_replaced_in_the_last_fifth_of_a_tokens_life() -> None:
@@ -79,4 +101,4 @@ def test_a_session_goes_on_with_the_next_token(file: Path, monkeypatch: pytest.M
             order.accept().result()
     assert [shown for shown, _ in queue.opened] == [f"Bearer {first}", f"Bearer {second}"]
     assert (queue.opened[1][1].session, list(queue.opened[1][1].held)) == (b"s", [b"held"])
-    queue.stop()
+    queue.close()

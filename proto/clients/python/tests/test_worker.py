@@ -12,7 +12,7 @@ import pytest
 from fake import FakeQueue
 
 from millrace_client import Client, Delivery, sync
-from millrace_client._consumer import ACCEPT, RELEASE, RETRY
+from millrace_client._delivery import ACCEPT, RELEASE, RETRY
 
 
 def work(outcome: int, *, is_async: bool, timeout: float | None = None) -> None:
@@ -37,7 +37,7 @@ def work(outcome: int, *, is_async: bool, timeout: float | None = None) -> None:
         # What arrives after the end goes back. It would otherwise keep its lease for 20 seconds.
         assert time.monotonic() - begun < 8
         assert queue.settled == [(outcome, b"held"), (RELEASE, b"late")]
-        queue.stop()
+        queue.close()
 
     asyncio.run(story())
 
@@ -66,7 +66,7 @@ def test_a_blocking_worker_whose_handlers_all_hang_ends_after_its_grace() -> Non
         client.work("queue/billing", hang, until=stop, grace=0.1)
     over.set()
     assert (RELEASE, b"held") in queue.settled
-    queue.stop()
+    queue.close()
 
 
 def test_an_unknown_order_is_named() -> None:
@@ -92,7 +92,7 @@ def test_a_signal_ends_all_workers() -> None:
             await asyncio.wait_for(asyncio.gather(*workers), 30)
         for queue in queues:
             assert (RELEASE, b"held") in queue.settled
-            queue.stop()
+            queue.close()
 
     asyncio.run(story())
 
@@ -107,7 +107,7 @@ def test_a_delay_of_a_wrong_type_fails_its_handler_and_not_the_worker() -> None:
     with sync.Client(queue.url) as client:
         client.work("queue/billing", handler, until=stop)
     assert queue.settled[0] == (RETRY, b"held")
-    queue.stop()
+    queue.close()
 
 
 @pytest.mark.parametrize(

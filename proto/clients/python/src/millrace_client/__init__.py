@@ -4,12 +4,12 @@
 """
 
 from ._commit import Committed
-from ._consumer import Delivery
 from ._core import Outcome
+from ._delivery import Delivery
 from ._group import GroupOptions
 from ._health import Health
 from .client import Client, Commit, Publisher
-from .errors import MillraceError, PublishError, Reject, Retry
+from .errors import MillraceError, PublishError, Refused, Reject, Retry
 from .message import Answer, Death, Event, Origin, Receipt
 
 __all__ = [
@@ -28,6 +28,7 @@ __all__ = [
     "PublishError",
     "Publisher",
     "Receipt",
+    "Refused",
     "Reject",
     "Retry",
 ]

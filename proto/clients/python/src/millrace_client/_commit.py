@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from . import _address, _wire, errors
-from ._consumer import ACCEPT, Delivery
 from ._core import Core
+from ._delivery import ACCEPT, Delivery
 from .errors import MillraceError
 from .message import Event, Fields, Payload, encode
 
@@ -45,7 +45,7 @@ class BaseCommit:
         self._is_sending = False
 
     def accept(self, delivery: Delivery) -> Self:
-        """Accepts a delivery of a queue with the commit."""
+        """Accepts a delivery with the commit. Its handler fails unless the commit succeeds."""
         self._check_unsent()
         if delivery.is_settled:
             raise RuntimeError("the message is settled already")
@@ -53,6 +53,7 @@ class BaseCommit:
             self._request.settlements.add(outcome=ACCEPT)
         self._request.settlements[0].tags.append(delivery._tag)
         self._deliveries.append(delivery)
+        delivery._is_in_commit = True
         return self
 
     def publish(self, address: str, payload: Payload | None, **fields: Unpack[Fields]) -> Self:
@@ -77,6 +78,7 @@ class BaseCommit:
             next=event.offset + 1,
         )
         self._events.append(event)
+        event._is_in_commit = True
         return self
 
     def _check_unsent(self) -> None:

@@ -1,183 +1,45 @@
 """A consumer's session, which survives lost connections.
 
-The client extends the leases of all messages of the session. A message that the program does not
-take from the buffer for half a lease returns to the queue. Settlements of one turn of the event
-loop are sent in one frame.
+The client extends the leases of all messages of the session. Messages that the program does not
+take from the buffer soon return to the queue. Settlements of one turn of the event loop are sent in
+one frame.
 """
 
 from __future__ import annotations
 
 import asyncio
 import concurrent.futures
+import contextlib
 import logging
 import math
 import threading
 import time
 from collections import deque
-from datetime import datetime
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 
-from . import _arguments, _requests, _wire, errors
-from ._backoff import REFUSAL_PAUSE_SECONDS, Backoff, wait_until
+from . import _level, _requests, _wire, errors
+from ._backoff import Backoff, wait_until
 from ._core import Core, Outcome
+from ._deadline import Callers
+from ._delivery import EXTEND, RELEASE, Delivery
+from ._demand import Demand
 from ._mailbox import Mailbox
 from ._stream import Stream
 from .errors import MillraceError
-from .message import Content, Fields, Payload, encode
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 log = logging.getLogger("millrace_client")
 
-ACCEPT, RELEASE, RETRY, REJECT, EXTEND = 1, 2, 3, 4, 5
-
-_AHEAD_SECONDS = 0.2
-"""The buffer has as many messages as the program handles within this time."""
-_PREFETCH = (2, 4096)
+_WAIT_SECONDS = 0.5
+"""Time for which a message waits in the buffer before other consumers get it."""
 _WINDOW_BYTES = 16 << 20
 _SETTLEMENTS_MAX = 1_000
 _OUTCOMES_MAX = 100
 _NOTE_BYTES_MAX = 1_024
+_DELAY_SECONDS_MAX = 12 * 3600.0
+"""The longest delay of a release that all brokers accept."""
 _SLOW_SECONDS = 300.0
 _CLOSE_SECONDS = 5.0
-
-
-class Delivery(Content):
-    """A message that is leased to this client until it is settled.
-
-    `async with delivery:` or `with delivery:` around the work accepts the message at the end. After
-    an exception, the message is delivered again.
-    """
-
-    __slots__ = (
-        "_begun_at",
-        "_expires_at",
-        "_is_settled",
-        "_may_commit_later",
-        "_session",
-        "_slow_at",
-        "_tag",
-        "_wire",
-        "is_lost",
-    )
-
-    def __init__(self, session: Session, delivery: Any, tag: bytes, slow_at: float) -> None:
-        super().__init__(delivery.message)
-        self._session = session
-        self._wire = delivery
-        self._tag = tag
-        self._begun_at = 0.0
-        self._expires_at = math.inf
-        if delivery.HasField("time_left"):
-            self._expires_at = time.monotonic() + _wire.seconds(delivery.time_left)
-        self._is_settled = False
-        self._may_commit_later = False
-        self._slow_at = slow_at
-        self.is_lost = False
-        """Whether the lease ended before the message was settled. Another consumer may have it."""
-
-    @property
-    def offset(self) -> int:
-        """Offset of the message in its queue."""
-        return int(self._wire.offset)
-
-    @property
-    def attempts(self) -> int:
-        """Number of failed deliveries so far; 0 at the first delivery."""
-        return int(self._wire.attempts)
-
-    @property
-    def last_attempt(self) -> bool:
-        """True if one more failure ends the deliveries. False if the broker does not report it."""
-        return bool(self._wire.last_attempt)
-
-    @property
-    def enqueued_at(self) -> datetime:
-        """Time at which the queue received the message."""
-        return _wire.time(self._wire.enqueued_at)
-
-    @property
-    def is_settled(self) -> bool:
-        """Whether the program has settled the message with one of the methods below."""
-        return self._is_settled
-
-    def accept(self) -> Outcome[None]:
-        """Deletes the message from the queue, because it was handled.
-
-        The result can be awaited to know that the broker has confirmed this.
-        """
-        return self._settle(ACCEPT, None, "")
-
-    def release(self, delay: float | None = None) -> Outcome[None]:
-        """Returns the message to the queue. This does not count as a failure."""
-        return self._settle(RELEASE, delay, "")
-
-    def retry(self, delay: float | None = None, reason: str = "") -> Outcome[None]:
-        """Reports a failure. The message returns after `delay` seconds or the queue's backoff."""
-        return self._settle(RETRY, delay, reason)
-
-    def reject(self, reason: str = "") -> Outcome[None]:
-        """Turns the message into a dead letter, because handling it can never succeed."""
-        return self._settle(REJECT, None, reason)
-
-    def reply(self, payload: Payload | None, **fields: Unpack[Fields]) -> Outcome[bool]:
-        """Publishes the answer to this message, if it is a request. Settle the message afterwards.
-
-        `fields` are those of `message.Fields`. The result can be awaited; it is False if
-        nobody waits for the answer any more.
-        """
-        if not self.reply_to:
-            raise ValueError("the message asks for no answer: it has no reply_to")
-        fields["correlation_id"] = self.correlation_id
-        answer = encode(payload, **fields)
-        return self._session.reply(self.reply_to, answer)
-
-    def finish(self, error: BaseException | None) -> bool:
-        """Settles the message after its handler has ended. Returns whether the error is handled."""
-        if self._is_settled:
-            return isinstance(error, (errors.Reject, errors.Retry))
-        if error is None:
-            self.accept()
-        elif isinstance(error, errors.Reject):
-            self.reject(str(error))
-        elif isinstance(error, errors.Retry):
-            self.retry(error.delay, str(error))
-        elif isinstance(error, Exception) and self._may_commit_later:
-            log.warning("a message of %s waits for its commit: %s", self._session.address, error)
-            self.release(REFUSAL_PAUSE_SECONDS)
-        elif isinstance(error, Exception):
-            log.error("a message of %s failed", self._session.address, exc_info=error)
-            self.retry(reason=f"{type(error).__name__}: {error}")
-        else:
-            # The program ends or the task was cancelled, so this is no failure of the message.
-            self.release()
-            return False
-        return True
-
-    async def __aenter__(self) -> Delivery:
-        return self
-
-    async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> bool:
-        return self.finish(error)
-
-    def __enter__(self) -> Delivery:
-        return self
-
-    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool:
-        return self.finish(error)
-
-    def __repr__(self) -> str:
-        return f"<Delivery {self._session.address} offset={self.offset} {self.payload[:40]!r}>"
-
-    def _settle(self, outcome: int, delay: float | None, note: str) -> Outcome[None]:
-        if self._is_settled:
-            raise RuntimeError("the message is settled already")
-        delay = _arguments.seconds("delay", delay)
-        self._is_settled = True
-        # The reason may be an exception, or name a file whose name is not valid Unicode.
-        text = str(note or "").encode(errors="replace").decode()
-        return self._session.settle(self, outcome, delay, text)
 
 
 class _Settlement:
@@ -204,14 +66,22 @@ class Session:
     """Any thread may use `settle` and the mailbox. Other methods run on the client's thread."""
 
     def __init__(
-        self, core: Core, address: str, *, name: str, limit: int | None, prefetch: int | None
+        self,
+        core: Core,
+        address: str,
+        *,
+        name: str,
+        limit: int | None,
+        demand: Demand,
+        selector: str,
     ) -> None:
         self.address = address
-        self.mailbox: Mailbox[Delivery] = Mailbox(self._wake, self._begin)
+        self.mailbox: Mailbox[Delivery] = Mailbox(self.wake, self._begin)
+        self.demand = demand
+        self.callers = Callers()
         self._core = core
         self._name = name
-        self._prefetch = prefetch
-        self._size = min(_PREFETCH[0], prefetch or _PREFETCH[0])
+        self._selector = selector
         self._left = limit
         self._lock = threading.Lock()
         self._inbox: list[_Settlement] = []
@@ -228,7 +98,11 @@ class Session:
         self._sequence = 0
         self._expected = 0
         self._owed_bytes = 0
-        self._measured = (time.monotonic(), 0, 0.0)
+        self._is_catching_up = False
+        """Whether the credit was withdrawn with a drain that the broker has not ended yet."""
+        self._last_returned = b""
+        """Tag of the last message that was released after a drain."""
+        self._asking_level: asyncio.Task[None] | None = None
         self._lease = 30.0
         self._extend_at = 0.0
         self._pong_due = False
@@ -251,48 +125,52 @@ class Session:
         answer: Outcome[None] = Outcome(self._core)
         with self._lock:
             self._inbox.append(_Settlement(delivery, outcome, delay, note, answer))
-        self._wake()
+        self.wake()
         return answer
 
-    def reply(self, address: str, answer: Any) -> Outcome[bool]:
+    def reply(self, address: str, answer: Any, awaited_until: float) -> Outcome[bool]:
         """Publishes an answer in the background."""
         outcome: Outcome[bool] = Outcome(self._core)
-        self._core.submit(_requests.reply(self._core, address, answer, outcome))
+        self._core.submit(_requests.reply(self._core, address, answer, outcome, awaited_until))
         return outcome
 
     def stop_taking(self) -> concurrent.futures.Future[None]:
         """Releases buffered messages, and ends the session when all others are settled.
 
-        The result does not wait for messages that the program still has.
+        The result does not wait for messages that the program still has, nor long for a broker.
         """
+        return self._ending(self._stop)
+
+    def close(self) -> concurrent.futures.Future[None]:
+        """Sends settlements, releases all other messages, and ends the session within seconds."""
+        return self._ending(self._close)
+
+    def _ending(
+        self, end: Callable[[concurrent.futures.Future[None]], None]
+    ) -> concurrent.futures.Future[None]:
         future: concurrent.futures.Future[None] = concurrent.futures.Future()
         try:
-            self._core.call_soon(self._stop, future)
+            self._core.call_soon(end, future)
         except MillraceError:
             # The client was already closed, and the session with it.
             future.set_result(None)
         return future
 
-    def close(self) -> concurrent.futures.Future[None]:
-        """Sends settlements, releases all other messages, and ends the session."""
-        future: concurrent.futures.Future[None] = concurrent.futures.Future()
-        self._core.call_soon(self._close, future)
-        return future
-
     def _begin(self, delivery: Delivery) -> bool:
         """Returns False for a message that has expired in the buffer, and releases it."""
         now = time.monotonic()
-        if now >= delivery._expires_at:
+        if now >= min(delivery._expires_at, delivery._awaited_until):
             delivery._is_settled = True
             with self._lock:
                 self._expired.append(delivery)
-            self._wake()
+            self.wake()
             return False
         delivery._begun_at = now
         self._begun.append(delivery)
         return True
 
-    def _wake(self) -> None:
+    def wake(self) -> None:
+        """Lets the session look at its settlements and its demand."""
         if not self._is_woken:
             self._is_woken = True
             self._core.call_soon(self._woken)
@@ -318,9 +196,13 @@ class Session:
         is_over = self._task is None or self._task.done()
         if is_over or (self._close_by is None and self._in_hand()):
             self._tell_closed()
+        elif self._close_by is None:
+            asyncio.get_running_loop().call_later(_CLOSE_SECONDS, _complete, future)
 
     def _close(self, future: concurrent.futures.Future[None]) -> None:
-        self._close_by = time.monotonic() + _CLOSE_SECONDS
+        if self._close_by is None and self._task is not None:
+            self._close_by = time.monotonic() + _CLOSE_SECONDS
+            asyncio.get_running_loop().call_later(_CLOSE_SECONDS, self._task.cancel)
         self._woken()
         self._stop(future)
         self._give_back(self._in_hand())
@@ -343,9 +225,13 @@ class Session:
                 self._answer(settlement, MillraceError(errors.CLOSED, "the consumer is closed"))
             return
         self._due.extend(inbox)
-        self._give_back(expired)
-        if self._left is not None:
-            self._left += len(expired)
+        for delivery in expired:
+            # With the delay, the queue expires the message and delivers it to nobody else.
+            delay = min(delivery._expires_at - time.monotonic(), _DELAY_SECONDS_MAX)
+            if delay > 0:
+                log.warning("%r is skipped, because its caller has given up", delivery)
+            self._due.append(_Settlement(delivery, RELEASE, delay if delay > 0 else None, "", None))
+        self._ask_again(len(expired))
         if self._changed is not None:
             self._changed.set()
 
@@ -356,6 +242,8 @@ class Session:
         backoff = Backoff()
         end = MillraceError(errors.CLOSED, "the consumer is closed")
         try:
+            if self._selector:
+                await _level.wait_for(self._core, "selector", _level.SELECTORS_LEVEL)
             while not self._is_finished():
                 stream, error = await self._attempt()
                 if self._is_finished():
@@ -376,6 +264,8 @@ class Session:
                     return
                 if stream is not None and (error is not None or not stream.is_outdated):
                     await self._core.routing.pause(stream.route, backoff.delay())
+        except MillraceError as error:
+            end = error
         except Exception as error:  # a taker must never wait for nothing
             log.exception("the consumer of %s ended", self.address)
             end = MillraceError("PROTOCOL", repr(error), applied="unknown")
@@ -387,8 +277,7 @@ class Session:
     def _tell_closed(self) -> None:
         closed, self._closed = self._closed, []
         for future in closed:
-            if future.set_running_or_notify_cancel():
-                future.set_result(None)
+            _complete(future)
 
     async def _attempt(self) -> tuple[Stream | None, MillraceError | None]:
         """Runs the session on one stream until that ends. Returns the stream and its error."""
@@ -410,11 +299,13 @@ class Session:
 
     def _opening(self) -> Any:
         self._expected, self._draining, self._pong_due = 0, False, False
+        self._is_catching_up = False
         waiting = sum(delivery._wire.ByteSize() for delivery in self._held.values())
         self._owed_bytes = 0
         frame = _wire.ConsumeFrame()
         frame.open.address = self.address
         frame.open.consumer = self._name
+        frame.open.selector = self._selector
         frame.open.session = self._id
         frame.open.held.extend(self._held)
         self._begun = [delivery for delivery in self._held.values() if delivery._begun_at]
@@ -440,7 +331,7 @@ class Session:
                 # Without messages, the server does not have to wait for this client.
                 await stream.finish()
             if not stream.has_ended:
-                await wait_until(changed, self._extend_at)
+                await wait_until(changed, min(self._extend_at, self._share_at()))
         if stream.error is not None:
             raise stream.error
 
@@ -462,6 +353,11 @@ class Session:
             self._pong_due = False
             frame.pong.SetInParent()
             return frame
+        if self._share_at() <= time.monotonic() and self._may_drain():
+            # Without a drain, the broker would deliver the released messages here again at once.
+            self._is_catching_up = True
+            frame.drain.SetInParent()
+            return frame
         messages = 0 if self._is_stopping or self._draining else self._ask()
         if messages or self._owed_bytes > _WINDOW_BYTES // 2:
             frame.credit.messages = messages
@@ -475,35 +371,62 @@ class Session:
 
     def _ask(self) -> int:
         """Returns the number of messages to request now, and counts them as expected."""
-        self._adjust()
-        if self._is_paused and not self.mailbox.is_wanted:
+        is_wanted = self.mailbox.is_wanted
+        if self._is_sharing() or (self._is_paused and not is_wanted):
             return 0
         self._is_paused = False
-        ahead = len(self.mailbox) + self._expected
-        self.mailbox.low = self._size // 2
-        if ahead * 2 > self._size:
+        allowed, (taken, waiting) = self.demand.allowed, self.mailbox.counts()
+        free = int(is_wanted) if allowed is None else max(allowed - taken, 0)
+        size, coming = free + self.demand.ahead, waiting + self._expected
+        self.mailbox.low = size // 2
+        if coming >= free and coming * 2 > size:
             return 0
-        messages = self._size - ahead
+        messages = size - coming
         if self._left is not None:
             messages = min(messages, self._left)
             self._left -= messages
         self._expected += messages
         return messages
 
-    def _adjust(self) -> None:
-        """Adapts the size of the buffer to the speed of the program. At most doubles it."""
-        if self._prefetch is not None:
-            self._size = self._prefetch
-            return
-        since, taken, idle = self._measured
-        count = self.mailbox.taken - taken
-        now = time.monotonic()
-        if count == 0 or (count < self._size // 4 and now - since < _AHEAD_SECONDS):
-            return
-        busy = max(now - since - (self.mailbox.idle_seconds - idle), 1e-6)
-        wanted = int(count * _AHEAD_SECONDS / busy)
-        self._size = max(_PREFETCH[0], min(wanted, self._size * 2, _PREFETCH[1]))
-        self._measured = (now, self.mailbox.taken, self.mailbox.idle_seconds)
+    def _ask_again(self, count: int) -> None:
+        """Notes that requested messages do not reach the program, and so not count for `limit`."""
+        if self._left is not None:
+            self._left += count
+
+    def _is_sharing(self) -> bool:
+        """Whether the buffer is on its way back to the queue. Credit would disturb the order."""
+        return self._is_catching_up or self._last_returned in self._held
+
+    def _share_at(self) -> float:
+        """When the buffer returns to the queue, unless the program takes a message before."""
+        is_old = self._asking_level is not None and not self._has_drains()
+        if self.demand.is_fixed or is_old or self._is_sharing():
+            return math.inf
+        return self.mailbox.oldest() + _WAIT_SECONDS
+
+    def _has_drains(self) -> bool:
+        return self._core.routing.feature_level >= _level.DRAINS_LEVEL
+
+    def _may_drain(self) -> bool:
+        """Asks once if the level is not known. Below it, messages wait for half a lease."""
+
+        async def ask() -> None:
+            with contextlib.suppress(MillraceError):
+                await _level.require(self._core, "drain", _level.DRAINS_LEVEL)
+            self._woken()
+
+        if not self._has_drains():
+            self._asking_level = asyncio.get_running_loop().create_task(ask())
+        return self._has_drains()
+
+    def _caught_up(self) -> None:
+        """Releases the whole buffer at the end of a drain, which has also ended the credit."""
+        waiting = self.mailbox.remove(lambda _since, _delivery: True)
+        self._give_back(waiting)
+        self._ask_again(len(waiting) + self._expected)
+        self.demand.slow_down()
+        self._expected, self._is_catching_up, self._is_paused = 0, False, True
+        self._last_returned = waiting[-1]._tag if waiting else b""
 
     def _write_settlements(self, batch: Any) -> None:
         groups: dict[tuple[int, float | None, str], Any] = {}
@@ -533,8 +456,7 @@ class Session:
         old = now - self._lease / 2
         stale = [] if self.mailbox.is_wanted else self.mailbox.remove(lambda since, _: since < old)
         self._give_back(stale)
-        if self._left is not None:
-            self._left += len(stale)
+        self._ask_again(len(stale))
         self._is_paused = self._is_paused or bool(stale)
         for delivery in self._held.values():
             if not delivery._is_settled:
@@ -560,6 +482,8 @@ class Session:
             self._lost(reply.lost.tags)
         elif kind == "drain":
             self._draining = True
+        elif kind == "caught_up":
+            self._caught_up()
 
     def _delivered(self, deliveries: Any) -> None:
         new = []
@@ -567,8 +491,7 @@ class Session:
         for wire in deliveries:
             tag = wire.tag
             if tag in self._held:
-                if self._left is not None:
-                    self._left += 1
+                self._ask_again(1)
                 continue
             delivery = Delivery(self, wire, tag, slow_at)
             self._held[tag] = delivery
@@ -618,8 +541,7 @@ class Session:
             if delivery is not None:
                 delivery.is_lost = True
         withdrawn = self.mailbox.remove(lambda _, delivery: delivery.is_lost)
-        if self._left is not None:
-            self._left += len(withdrawn)
+        self._ask_again(len(withdrawn))
 
     def _resend(self) -> None:
         """Prepares unconfirmed settlements for the next stream."""
@@ -629,8 +551,7 @@ class Session:
                 if settlement.outcome != EXTEND:
                     self._due.appendleft(settlement)
         self._sent.clear()
-        if self._left is not None:
-            self._left += self._expected
+        self._ask_again(self._expected)
         self._expected = 0
 
     def _forget(self, error: MillraceError) -> None:
@@ -641,8 +562,12 @@ class Session:
             delivery.is_lost = True
         self._held.clear()
         again = self.mailbox.remove(lambda _since, _delivery: True)
-        if self._left is not None:
-            self._left += len(again)
+        self._ask_again(len(again))
         due, self._due = self._due, deque()
         for settlement in due:
             self._answer(settlement, error.with_applied("unknown"))
+
+
+def _complete(future: concurrent.futures.Future[None]) -> None:
+    if not future.done() and future.set_running_or_notify_cancel():
+        future.set_result(None)

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from . import errors
 from ._backoff import Backoff
 from ._routing import Options, Routing
-from ._stream import ask
+from ._stream import Call
 from .errors import MillraceError
 
 if TYPE_CHECKING:
@@ -103,6 +103,7 @@ class Core:
             thread.join()
 
     async def _end(self) -> None:
+        self.routing.watchdog.close()
         tasks = asyncio.all_tasks() - {asyncio.current_task()}
         for task in tasks:
             # Those of gRPC itself, which are no coroutines of Python, end with their calls. If they
@@ -134,8 +135,10 @@ class Core:
             route = (
                 await self.routing.to(*about) if about is not None else self.routing.configured()
             )
+            call = Call(route, method, request, reply, end - loop.time())
+            self.routing.watchdog.watch(route, call.lose)
             try:
-                answer = await ask(route, method, request, reply, end - loop.time())
+                answer = await call.answer()
             except MillraceError as error:
                 # After the failure of a leader, the configured server can forward the call.
                 is_detour = self.routing.failed(route, error)
@@ -147,6 +150,8 @@ class Core:
             else:
                 self.routing.succeeded(route)
                 return answer
+            finally:
+                self.routing.watchdog.forget(route)
             await self.routing.pause(route, pause)
 
 

@@ -8,11 +8,15 @@ from typing import Any
 from . import _wire
 from ._backoff import Backoff
 from ._core import Core
-from ._routing import FIELDS_LEVEL
 from .errors import MillraceError
 
+FIELDS_LEVEL = 3
+"""The lowest feature level at which brokers support all fields of a message."""
 GROUPS_LEVEL = 4
 """The lowest feature level with consumer groups."""
+SELECTORS_LEVEL = 5
+DRAINS_LEVEL = 5
+"""The lowest feature level at which a consumer can withdraw its credit."""
 
 _FIRST_FIELDS = frozenset([*range(1, 11), 20])
 """Numbers of the fields that version 0.1.0 supports."""
@@ -45,8 +49,21 @@ async def require(core: Core, field: str, level: int = FIELDS_LEVEL) -> None:
                 metadata={"field": field, "feature_level": str(level)},
             )
         if has:
-            core.routing.knows_new_fields = True
+            core.routing.reached_level(has)
             return
         if loop.time() >= end:
             raise MillraceError("SHARD_UNAVAILABLE", "not every node has said yet what it can do")
+        await asyncio.sleep(backoff.delay())
+
+
+async def wait_for(core: Core, field: str, level: int) -> None:
+    """Like `require`, but tries for as long as no broker answers."""
+    backoff = Backoff()
+    while core.routing.feature_level < level:
+        try:
+            await require(core, field, level)
+            return
+        except MillraceError as error:
+            if not (error.passes() or error.retryable or error.reason == "DEADLINE_EXCEEDED"):
+                raise
         await asyncio.sleep(backoff.delay())

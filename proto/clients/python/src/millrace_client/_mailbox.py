@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import concurrent.futures
+import math
 import threading
 import time
 from collections import deque
@@ -30,8 +31,6 @@ class Mailbox(Generic[T]):
         """`wants_more` is called if this many messages are left, or fewer."""
         self.taken = 0
         """Number of messages taken so far."""
-        self.idle_seconds = 0.0
-        """Total time in seconds that the program has waited for messages."""
 
     def __len__(self) -> int:
         return len(self._items)
@@ -39,7 +38,18 @@ class Mailbox(Generic[T]):
     @property
     def is_wanted(self) -> bool:
         """Whether the program waits for a message."""
-        return any(not taker.cancelled() for taker in self._takers)
+        with self._lock:
+            return any(not taker.cancelled() for taker in self._takers)
+
+    def counts(self) -> tuple[int, int]:
+        """Numbers of the messages that were taken and of those that wait, at one moment."""
+        with self._lock:
+            return self.taken, len(self._items)
+
+    def oldest(self) -> float:
+        """When the first message was added; infinite without one."""
+        with self._lock:
+            return self._items[0][0] if self._items else math.inf
 
     @property
     def has_ended(self) -> bool:
@@ -74,8 +84,8 @@ class Mailbox(Generic[T]):
                 raise self._end
             else:
                 waiting: concurrent.futures.Future[None] = concurrent.futures.Future()
-                started = time.monotonic()
-                waiting.add_done_callback(lambda _: self._waited(started))
+                while self._takers and self._takers[-1].cancelled():
+                    self._takers.pop()
                 self._takers.append(waiting)
         self._wants_more()
         return waiting if item is None else item
@@ -107,6 +117,3 @@ class Mailbox(Generic[T]):
             if taker.set_running_or_notify_cancel():
                 taker.set_result(None)
                 count -= 1
-
-    def _waited(self, started: float) -> None:
-        self.idle_seconds += time.monotonic() - started

@@ -19,6 +19,7 @@ from typing import Any
 from . import _level, _wire, errors
 from ._backoff import REFUSAL_PAUSE_SECONDS, Backoff, wait_until
 from ._core import Core
+from ._delivery import NOT_COMMITTED
 from ._group import GroupSettings
 from ._held import HeldPartitions, Partition
 from ._reader import log_gap
@@ -121,7 +122,7 @@ class Member:
     async def _link(self) -> None:
         """Opens one stream after the other, until the member has left or an error is final."""
         try:
-            await self._require_groups()
+            await _level.wait_for(self._core, "a consumer group", _level.GROUPS_LEVEL)
             backoff = Backoff()
             while not await self._attempt(backoff):
                 pass
@@ -129,16 +130,6 @@ class Member:
             self._finish(error)
         except Exception as error:  # the caller must never wait for nothing
             self._finish(MillraceError("PROTOCOL", repr(error), applied="unknown"))
-
-    async def _require_groups(self) -> None:
-        backoff = Backoff()
-        while True:
-            try:
-                return await _level.require(self._core, "a consumer group", _level.GROUPS_LEVEL)
-            except MillraceError as error:
-                if _is_final(error) and error.reason != "DEADLINE_EXCEEDED":
-                    raise
-            await asyncio.sleep(backoff.delay())
 
     async def _attempt(self, backoff: Backoff) -> bool:
         """Uses one stream until it ends. Returns whether the member has left."""
@@ -231,6 +222,7 @@ class Member:
                 return
             partition, event = turn
             event._member, event._epoch = self._settings.opening.open, partition.epoch
+            event._is_in_commit = event._may_commit_later = False
             done = functools.partial(self._call_soon, self._settle, partition)
             self._running[partition] = self._launch(event, done)
 
@@ -243,9 +235,13 @@ class Member:
         if self._is_cancelled:
             # The result of a handler that was interrupted says nothing about the message.
             return
-        if error is not None and partition.begun is not None and partition.begun._is_committed:
+        event = partition.begun
+        assert event is not None
+        if error is not None and event._is_committed:
             log.error("a handler of %s failed after its commit", self._address, exc_info=error)
             error = None
+        elif error is None and event._is_in_commit and not event._is_committed:
+            error = RuntimeError(NOT_COMMITTED)
         if error is None:
             self._held.succeed(partition)
             self._handled += 1
@@ -253,8 +249,7 @@ class Member:
             is_due = not partition.waiting or self._handled >= _COMMIT_MESSAGES
             due = 0.0 if is_due else time.monotonic() + _COMMIT_SECONDS
             self._commit_at = min(self._commit_at, due)
-        elif partition.begun is not None and partition.begun._may_commit_later:
-            partition.begun._may_commit_later = False
+        elif event._may_commit_later:
             log.warning("a message of %s waits for its commit: %s", self._address, error)
             self._pause(partition, REFUSAL_PAUSE_SECONDS)
         else:

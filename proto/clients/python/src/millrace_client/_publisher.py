@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
+import contextlib
 import os
 import threading
 import time
@@ -15,8 +16,9 @@ import google_crc32c
 from . import _level, _wire, errors
 from ._backoff import Backoff, wait_until
 from ._core import Core, Outcome, TracedOutcome
+from ._refusals import Refusals
 from ._stream import Stream
-from .errors import MillraceError, PublishError
+from .errors import MillraceError
 from .message import Receipt, key_of
 
 _ROOM_BYTES = 16 << 20
@@ -31,7 +33,6 @@ _ALONE_BYTES = 64 << 10
 """A message of at least this size gets its own batch, as a broker refuses whole batches."""
 _IDLE_SECONDS = 10.0
 """Time for which a stream without messages stays open."""
-_FAILURES_KEPT_MAX = 1_000
 
 _DURABILITY: dict[int, Literal["synced", "replicated", "received"]] = {
     1: "synced",
@@ -43,7 +44,7 @@ _DURABILITY: dict[int, Literal["synced", "replicated", "received"]] = {
 class _Item:
     """A message without an answer."""
 
-    __slots__ = ("alone", "key", "named", "outcome", "record", "since")
+    __slots__ = ("alone", "index", "is_given_up", "key", "named", "outcome", "record", "since")
 
     def __init__(self, message: Any, outcome: Outcome[Receipt], *, has_place: bool) -> None:
         body: bytes = message.SerializeToString()
@@ -53,6 +54,8 @@ class _Item:
         self.named = bool(message.dedup_id)
         """Has a dedup id. Repeats are recognised by it, not by the number of the batch."""
         self.alone = self.named or len(body) >= _ALONE_BYTES
+        self.index = 0
+        self.is_given_up = False
         self.outcome = outcome
         self.since = time.monotonic()
 
@@ -72,14 +75,19 @@ class _Batch:
     def size(self) -> int:
         return sum(len(item.record) for item in self.items)
 
+    def is_given_up(self) -> bool:
+        return all(item.is_given_up for item in self.items)
+
 
 class Publisher:
-    """Publishes to one address. `add`, `obstacle` and `flush` may be called from any thread."""
+    """Publishes to one address. Its public methods may be called from any thread."""
 
     def __init__(
         self, core: Core, address: str, timeout: float, partition: int | None = None
     ) -> None:
         self.address = address
+        self.refusals: Refusals | None = None
+        """None if each caller learns of its own refusal, so that `flush` reports none."""
         self._partition = partition
         self._core = core
         self._timeout = timeout
@@ -87,6 +95,8 @@ class Publisher:
         self._lock = threading.Lock()
         self._inbox: deque[_Item] = deque()
         self._is_woken = False
+        self._is_drop_due = False
+        self._added = 0
         self._room = _ROOM_BYTES
         self._blocked: deque[concurrent.futures.Future[None]] = deque()
         # These are used only by the client's thread.
@@ -104,12 +114,30 @@ class Publisher:
         """The first transient refusal on the stream. Later ones only keep the order."""
         self._has_decided = False
         self._idle: list[concurrent.futures.Future[None]] = []
-        self._failures: list[MillraceError] = []
 
     # The next methods may be called from any thread.
 
     def add(self, message: Any) -> Outcome[Receipt]:
         """Adds a message to the buffer, even if that has no room left."""
+        return self._add(message).outcome
+
+    def call(self, message: Any) -> concurrent.futures.Future[Receipt]:
+        """Like `add`. Cancelling the future withdraws the message, unless it is on its way."""
+        item = self._add(message)
+
+        def ended(future: concurrent.futures.Future[Receipt]) -> None:
+            item.is_given_up = future.cancelled()
+            if item.is_given_up and not self._is_drop_due:
+                self._is_drop_due = True
+                # A client that is closed sends nothing any more.
+                with contextlib.suppress(MillraceError):
+                    self._core.call_soon(self._drop_given_up)
+
+        future = item.outcome._future()
+        future.add_done_callback(ended)
+        return future
+
+    def _add(self, message: Any) -> _Item:
         outcome: Outcome[Receipt]
         if self._core.tracing is None:
             outcome = Outcome(self._core)
@@ -118,15 +146,16 @@ class Publisher:
         item = _Item(message, outcome, has_place=self._partition is not None)
         with self._lock:
             self._room -= len(item.record) + _ITEM_COST_BYTES
+            item.index, self._added = self._added, self._added + 1
             self._inbox.append(item)
             is_woken, self._is_woken = self._is_woken, True
         if not is_woken:
             self._core.call_soon(self._take)
-        return outcome
+        return item
 
     def obstacle(self, message: Any) -> concurrent.futures.Future[None] | None:
         """Returns a future to wait for before the message is added; None if it can be added now."""
-        if not self._core.routing.knows_new_fields:
+        if self._core.routing.feature_level < _level.FIELDS_LEVEL:
             field = _level.newer_field(message) if self._partition is None else "ignore_keys"
             if field is not None:
                 return self._core.submit(_level.require(self._core, field))
@@ -163,6 +192,25 @@ class Publisher:
         if self._changed is not None:
             self._changed.set()
 
+    def _drop_given_up(self) -> None:
+        """A batch that was sent before cannot change, so it is dropped only as a whole."""
+        self._is_drop_due = False
+        self._take()
+        error = MillraceError(errors.CLOSED, "the caller has given up")
+        again, self._again = self._again, []
+        for batch in again:
+            if batch.is_given_up():
+                self._refused(batch, error)
+            else:
+                self._again.append(batch)
+        waiting, self._waiting = self._waiting, deque()
+        for item in waiting:
+            if item.is_given_up:
+                self._fail([item], error)
+            else:
+                self._waiting.append(item)
+        self._tell_idle()
+
     def _has_work(self) -> bool:
         return bool(self._waiting or self._again or self._sent)
 
@@ -175,6 +223,7 @@ class Publisher:
                 if self._has_decided:
                     backoff.reset()
                 self._lost(error)
+                self._drop_given_up()
                 is_renewed = stream is not None and stream.is_outdated and error is None
                 if self._has_work() and stream is not None and not is_renewed:
                     refusal = self._refusal or error
@@ -365,8 +414,8 @@ class Publisher:
     def _fail(self, items: list[_Item], error: MillraceError) -> None:
         for item in items:
             item.outcome.decide(None, error)
-            if len(self._failures) < _FAILURES_KEPT_MAX:
-                self._failures.append(error)
+            if self.refusals is not None:
+                self.refusals.add(item.index, item.record, error)
         self._free(items)
 
     def _free(self, items: list[_Item]) -> None:
@@ -406,15 +455,17 @@ class Publisher:
             self._fail([self._waiting.popleft()], error.with_applied("no"))
 
     def _tell_idle(self) -> None:
-        if self._has_work() or self._inbox or not self._idle:
+        if not self._idle or self._inbox or self._waiting or self._again:
             return
-        idle, self._idle = self._idle, []
-        failures, self._failures = self._failures, []
+        if not all(batch.is_given_up() for batches in self._sent.values() for batch in batches):
+            return
+        idle = [future for future in self._idle if future.set_running_or_notify_cancel()]
+        self._idle, error = [], None
+        if idle and self.refusals is not None:
+            error, self.refusals = self.refusals.error(), Refusals()
         for future in idle:
-            if not future.set_running_or_notify_cancel():
-                continue
-            if failures:
-                future.set_exception(PublishError(failures))
+            if error is not None:
+                future.set_exception(error)
             else:
                 future.set_result(None)
 

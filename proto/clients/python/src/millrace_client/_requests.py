@@ -8,16 +8,18 @@ import uuid
 from collections.abc import Coroutine
 from typing import Any
 
-from . import _wire, errors
+from . import _level, _wire, errors
 from ._backoff import Backoff
 from ._core import Core, Outcome
 from ._publisher import Publisher
-from ._stream import Stream
+from ._stream import Route, Stream
 from .errors import MillraceError
 from .message import Answer
 
 _REPLY_SECONDS = 5.0
 """Time for which an answer is published again while brokers restart."""
+_LATE_REPLY_SECONDS = 1.0
+"""The same after the deadline of the request."""
 _REPLACED_SECONDS = 10.0
 """Time in which a server ends a stream that another one has replaced."""
 
@@ -25,7 +27,8 @@ _REPLACED_SECONDS = 10.0
 class _Address:
     """An address for answers, with the requests that name it."""
 
-    def __init__(self, opened: Any) -> None:
+    def __init__(self, opened: Any, route: Route) -> None:
+        self.route = route
         self.name: str = opened.address
         self.session: bytes = opened.session
         self.ttl = _wire.seconds(opened.session_ttl)
@@ -33,7 +36,8 @@ class _Address:
         self.lost_at: float | None = None
         self.requests: dict[str, asyncio.Future[Answer]] = {}
         self.is_left = False
-        """Whether its broker stops."""
+        """Whether its broker stops or stands still."""
+        self.changed = asyncio.Event()
         self.ended = asyncio.Event()
         """Set when a request has ended."""
 
@@ -42,6 +46,11 @@ class _Address:
         request = self.requests.get(reply.answer.message.correlation_id)
         if request is not None and not request.done():
             request.set_result(Answer(reply.answer.message))
+
+    def leave(self) -> None:
+        """Lets new requests use another address. Those that wait here can still get answers."""
+        self.is_left = True
+        self.changed.set()
 
     def lose(self) -> None:
         """Fails all requests, because no answer can arrive any more."""
@@ -70,10 +79,6 @@ class Requests:
 
     async def ask(self, publisher: Publisher, message: Any, timeout: float) -> Answer:
         """Publishes a request, and returns its answer."""
-        if not message.HasField("ttl"):
-            # A queue does not deliver a request that nobody waits for any more.
-            message.ttl.SetInParent()
-            _wire.set_seconds(message.ttl, timeout)
         try:
             return await asyncio.wait_for(self._ask(publisher, message), timeout)
         except asyncio.TimeoutError:
@@ -87,11 +92,12 @@ class Requests:
         message.reply_to, message.correlation_id = address.name, str(uuid.uuid4())
         answer: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
         address.requests[message.correlation_id] = answer
+        self._watch(address)
         published: asyncio.Future[Any] | None = None
         try:
             while (obstacle := publisher.obstacle(message)) is not None:
                 await asyncio.wrap_future(obstacle)
-            published = asyncio.ensure_future(publisher.add(message))
+            published = asyncio.wrap_future(publisher.call(message))
             await asyncio.wait([answer, published], return_when=asyncio.FIRST_COMPLETED)
             if not answer.done():
                 published.result()
@@ -101,6 +107,12 @@ class Requests:
                 published.cancel()
             del address.requests[message.correlation_id]
             address.ended.set()
+
+    def _watch(self, address: _Address) -> None:
+        # The watch outlasts a request, whose timeout may be shorter than a probe.
+        self._core.routing.watchdog.watch(
+            address.route, address.leave, lambda: not address.requests
+        )
 
     async def _open(self) -> _Address:
         loop = asyncio.get_running_loop()
@@ -130,9 +142,8 @@ class Requests:
                     routing.ended(stream, error)
             self._error = error
             self._closed()
-            if self._is_gone(error):
-                continue
-            if stream is None or (self._address is None and not error.passes()):
+            is_gone = self._is_gone(error)
+            if not is_gone and (stream is None or (self._address is None and not error.passes())):
                 self._refused(error)
                 return
             await asyncio.sleep(backoff.delay())
@@ -142,13 +153,16 @@ class Requests:
         session = b"" if self._address is None else self._address.session
         await stream.send(_wire.OpenAnswersRequest(session=session))
         await stream.finish()
-        address = self._opened(await stream.first())
+        address = self._opened(await stream.first(), stream.route)
         backoff.reset()
-        changed = asyncio.Event()
+        changed = address.changed
+        if address.requests:
+            self._watch(address)
 
         def hear(reply: Any) -> None:
             address.is_left = address.is_left or reply.HasField("drain")
             address.hear(reply)
+            self._core.routing.watchdog.heard(stream.route)
 
         hearing = stream.listen(hear, changed)
         while not (stream.has_ended or stream.is_outdated or address.is_left):
@@ -157,7 +171,7 @@ class Requests:
         if stream.error is not None:
             raise stream.error
         if address.is_left:
-            # Look for another address, because the broker of this one stops.
+            # Look for another address, because the broker of this one stops or stands still.
             self._address = None
             self._closed()
             self._core.routing.failed(stream.route, MillraceError("DRAINING", "it shuts down"))
@@ -174,15 +188,15 @@ class Requests:
         self._leaving.add(task)
         task.add_done_callback(self._leaving.discard)
 
-    def _opened(self, reply: Any) -> _Address:
+    def _opened(self, reply: Any, route: Route) -> _Address:
         if reply is None or not reply.HasField("opened"):
             raise MillraceError("PROTOCOL", "the first reply opens no address", applied="unknown")
         # Brokers open addresses from the feature level on at which they know all fields.
-        self._core.routing.knows_new_fields = True
+        self._core.routing.reached_level(_level.FIELDS_LEVEL)
         self._error = None
         if self._address is None:
-            self._address = _Address(reply.opened)
-        self._address.lost_at = None
+            self._address = _Address(reply.opened, route)
+        self._address.route, self._address.lost_at = route, None
         if self._opening is not None and not self._opening.done():
             self._opening.set_result(self._address)
         return self._address
@@ -202,7 +216,8 @@ class Requests:
         # A delayed attempt to resume can end a stream that was accepted later. The address exists
         # then, and the next attempt tells.
         is_refused = error.reason == "SESSION_EXPIRED" and not was_open
-        if not is_refused and time.monotonic() - address.lost_at < address.ttl:
+        # Without requests, a new address is as good, and does not need the broker of this one.
+        if address.requests and not is_refused and time.monotonic() - address.lost_at < address.ttl:
             return False
         self._address = None
         address.lose()
@@ -235,17 +250,24 @@ async def _leave(stream: Stream, hearing: asyncio.Task[None], address: _Address)
         address.lose()
 
 
-async def reply(core: Core, address: str, message: Any, outcome: Outcome[bool]) -> None:
+async def reply(
+    core: Core, address: str, message: Any, outcome: Outcome[bool], awaited_until: float
+) -> None:
     """Publishes an answer. The outcome is False if nobody waits for it any more."""
     request = _wire.PublishRequest(address=address, messages=[message])
+    # The broker of the caller may stand still, and then the next request should not wait.
+    seconds = min(max(awaited_until - time.monotonic(), _LATE_REPLY_SECONDS), _REPLY_SECONDS)
     try:
         call = core.call("Publisher/Publish", request, _wire.PublishResponse)
-        response = await asyncio.wait_for(call, _REPLY_SECONDS)
+        response = await asyncio.wait_for(call, seconds)
         (result,) = response.results
         if result.HasField("refused"):
             raise errors.from_wire(result.refused)
         outcome.decide(True)
     except asyncio.TimeoutError:
+        if seconds < _REPLY_SECONDS:
+            outcome.decide(False)
+            return
         text = f"the answer was not confirmed within {_REPLY_SECONDS:g} s"
         outcome.decide(None, MillraceError(errors.CONNECTION_LOST, text, applied="unknown"))
     except MillraceError as error:

@@ -8,11 +8,12 @@ their token ends. Everything runs on the client's thread.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import math
 import random
 import time
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
@@ -21,17 +22,16 @@ import grpc.aio
 
 from . import _wire, errors
 from ._backoff import Backoff
+from ._listener import Listener
 from ._proxy import ForwardProxy
 from ._stream import Route, Stream, ask, connect
 from ._tls import Tls
-from ._token import TokenFile, seconds_to_renewal
+from ._token import seconds_to_renewal
 from ._view import Node, View
+from ._watchdog import SILENT_SECONDS, Watchdog, answers
 from .errors import MillraceError
 
 log = logging.getLogger("millrace_client")
-
-FIELDS_LEVEL = 3
-"""The lowest feature level at which brokers support all fields of a message."""
 
 _STREAMS_MAX = 900
 """Upper bound for the streams of one connection. A broker allows 1000 calls of all kinds."""
@@ -41,9 +41,10 @@ _CONNECT_SECONDS = 1.0
 """Time for which a call waits for the first connection to a leader. After that, it is forwarded."""
 _GREET_SECONDS = 5.0
 """Time limit for this connection, which is opened in the background."""
-_SILENT_SECONDS = 0.25
-"""Time for which a stream may stay silent after another node became the leader. A node that notices
-the change ends its streams within this time."""
+_RETURN_SECONDS = 1.0
+"""Pause between the probes of a configured server that is away."""
+_LOSS_SECONDS = 1.0
+"""Time after a failure at which the program is told, if no connection is open then."""
 _DETOUR_SECONDS_MIN = 1.0
 """A stream is not replaced sooner than this, so that contradicting reports do no harm."""
 _OTHER_SECONDS = (2.0, 60.0)
@@ -65,6 +66,8 @@ class Options:
     servers: tuple[str, ...]
     tls: Tls
     proxy: ForwardProxy
+    token: Callable[[], str | None]
+    listener: Listener
     call_seconds: float
     direct: bool = True
     """Whether the client connects to the leaders. If not, the configured server forwards all."""
@@ -84,12 +87,14 @@ class Routing:
     """The connections of a client, and what it knows about its cluster."""
 
     def __init__(self, options: Options) -> None:
-        self.knows_new_fields = False
-        """Whether the cluster is known to support all fields of a message; see `_level`."""
+        self.feature_level = 0
+        """The highest level that the cluster is known to have; see `_level`."""
+        self.watchdog = Watchdog(self)
         self._options = options
-        self._tokens = TokenFile()
         self._channels: dict[str, grpc.aio.Channel] = {}
         self._server = 0
+        self._away: set[str] = set()
+        """Configured servers that have failed, and have not answered a probe since."""
         self._view = View()
         self._streams: set[Stream] = set()
         self._timer: asyncio.TimerHandle | None = None
@@ -103,6 +108,10 @@ class Routing:
         self._is_detour_told = False
         self._heard_at: float | None = None
         """Time of the last reply on streams that have ended."""
+
+    def reached_level(self, level: int) -> None:
+        """Notes the feature level of the cluster, which never falls."""
+        self.feature_level = max(self.feature_level, level)
 
     def is_connected(self) -> bool:
         """Whether a connection is open. If none is, starts to connect to the configured servers."""
@@ -120,9 +129,32 @@ class Routing:
         return max([*times, self._heard_at or 0.0]) or None
 
     def configured(self) -> Route:
-        """The route to the configured server in use."""
-        url = self._options.servers[self._server]
-        return Route(url, self._channel(url), self._tokens.read(), server=self._server)
+        """The route to the configured server in use; while that is away, to any known node."""
+        if self._options.servers[self._server] in self._away:
+            for name, node in self._view.nodes.items():
+                if node.is_ready and name != self._view.configured[0]:
+                    return self._direct(name, node)
+        return self._to_server(self._server)
+
+    def has_others(self) -> bool:
+        """Whether the client knows of more than one broker."""
+        return len(self._options.servers) > 1 or self._view.has_several_nodes()
+
+    def others(self, route: Route) -> list[Route]:
+        """Routes to the brokers that could stand in for the one on this route."""
+        routes = [self._to_server(server) for server in range(len(self._options.servers))]
+        routes += [
+            self._direct(name, one) for name, one in self._view.nodes.items() if one.is_ready
+        ]
+        place = self._place(route)
+        routes = [one for one in routes if place is None or self._place(one) != place]
+        return [one for one in routes if one.url != route.url]
+
+    def has_moved(self, route: Route) -> bool:
+        """Whether another node leads than the first one that was known for a route."""
+        leader = None if route.shard is None else self._view.leaders.get(route.shard)
+        route.leader = route.leader or leader
+        return leader not in (None, route.leader)
 
     async def to(self, address: str, partition: int = 0) -> Route:
         """Chooses the route to the leader of a queue, or of a partition of a topic."""
@@ -151,6 +183,10 @@ class Routing:
         stream = Stream(route, method, frame, reply, self.succeeded)
         stream.renew_at = stream.opened_at + seconds_to_renewal(route.token)
         self._streams.add(stream)
+        self.watchdog.watch(route, stream.lose)
+        if about is not None and route.shard is None:
+            # No report about leaders will end this stream.
+            stream.on_send = lambda: self.watchdog.watch(route, stream.lose, lambda: True)
         sharing = (one.route.channel is route.channel for one in self._streams)
         if len(self._streams) >= _STREAMS_MAX and sum(sharing) >= _STREAMS_MAX:
             self._disconnect(route)
@@ -172,6 +208,7 @@ class Routing:
         if stream.has_answered:
             self._heard_at = max(self._heard_at or 0.0, stream.heard_at)
         self._streams.discard(stream)
+        self.watchdog.forget(stream.route)
 
     def succeeded(self, route: Route) -> None:
         """Notes that a server has answered."""
@@ -179,6 +216,8 @@ class Routing:
         if node is not None:
             node.succeeded()
         self._is_lost = False
+        self.watchdog.forget(route)
+        self._options.listener.tell(True)
 
     def failed(self, route: Route, error: MillraceError, *, has_answered: bool = False) -> bool:
         """Notes that a call has failed. The next one goes elsewhere if the server may be the cause.
@@ -194,15 +233,45 @@ class Routing:
         if route.server is None and (node is None or (has_answered and not is_away)):
             return False
         self._disconnect(route)
-        if is_away and error.reason != "DRAINING" and not self._is_lost:
-            self._is_lost = True
-            log.warning("no connection to %s, trying again: %s", route.url, error.message)
+        if is_away and error.reason != "DRAINING":
+            self._lost(route, error)
         if node is not None and node.is_ready:
             # Several calls may notice the same failure. It counts once.
             node.avoid(time.monotonic())
         elif route.server == self._server:
-            self._server = (self._server + 1) % len(self._options.servers)
+            self._next_server()
         return route.server is None
+
+    def _lost(self, route: Route, error: MillraceError) -> None:
+        if not self._is_lost:
+            self._is_lost = True
+            log.warning("no connection to %s, trying again: %s", route.url, error.message)
+        if self._options.listener.awaits_loss:
+            asyncio.get_running_loop().call_later(_LOSS_SECONDS, self._tell_loss)
+        urls = self._options.servers
+        if self.has_others() and route.url in urls and route.url not in self._away:
+            self._away.add(route.url)
+            self.spawn(self._await_return(urls.index(route.url)))
+            if route.url == urls[self._server]:
+                self._next_server()
+
+    def _tell_loss(self) -> None:
+        if self._options.listener.awaits_loss and not self.is_connected():
+            self._options.listener.tell(False)
+
+    def _next_server(self) -> None:
+        """Turns to the next configured server; if possible, to one that is not away."""
+        urls = self._options.servers
+        turns = [(self._server + step) % len(urls) for step in range(1, len(urls) + 1)]
+        self._server = next((one for one in turns if urls[one] not in self._away), turns[0])
+
+    async def _await_return(self, server: int) -> None:
+        # If the token cannot be read, the calls of the program report it.
+        with contextlib.suppress(MillraceError):
+            while not await answers(route := self._to_server(server)):
+                self._disconnect(route)
+                await asyncio.sleep(_RETURN_SECONDS)
+        self._away.discard(self._options.servers[server])
 
     async def pause(self, route: Route, seconds: float) -> None:
         """Waits before the next attempt. Returns early when another node is known to lead."""
@@ -215,6 +284,7 @@ class Routing:
 
     async def close(self) -> None:
         """Closes all connections."""
+        self._options.listener.close()
         if self._timer is not None:
             self._timer.cancel()
         for channel in self._channels.values():
@@ -237,12 +307,16 @@ class Routing:
         if self._channels.get(route.url) is route.channel:
             del self._channels[route.url]
 
+    def _to_server(self, server: int) -> Route:
+        url = self._options.servers[server]
+        return Route(url, self._channel(url), self._options.token(), server=server)
+
     def _direct(self, name: str, node: Node) -> Route:
         """The route to a node that the cluster has reported."""
         scheme = urlsplit(self._options.servers[self._server]).scheme
         url = f"{scheme}://{node.address}"
         recipient = f"{name}@{_escaped(self._view.cluster)}"
-        token = self._tokens.read()
+        token = self._options.token()
         return Route(url, self._channel(url), token, node=name, recipient=recipient)
 
     def _place(self, route: Route) -> str | None:
@@ -256,12 +330,13 @@ class Routing:
         """Starts to watch the cluster, and waits briefly for the first report."""
         if self._learn_by is None:
             self._learn_by = time.monotonic() + _LEARN_SECONDS
-            self._spawn(self._watch_configured())
-            self._spawn(self._watch_other())
+            self.spawn(self._watch_configured())
+            self.spawn(self._watch_other())
         while not self._has_learned and (left := self._learn_by - time.monotonic()) > 0:
             await self._hear_news(left)
 
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Runs a coroutine in the background, at most until the client is closed."""
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -273,7 +348,7 @@ class Routing:
         while True:
             pause = 0.0
             try:
-                route = self.configured()
+                route = self._to_server(self._server)
                 try:
                     await self._watch(route, backoff)
                 except MillraceError as error:
@@ -318,7 +393,7 @@ class Routing:
         def hear(state: Any) -> None:
             backoff.reset()
             self._view.update(state, route.server)
-            self.knows_new_fields = self.knows_new_fields or state.feature_level >= FIELDS_LEVEL
+            self.reached_level(state.feature_level)
             self._has_learned = True
             self._tell_news()
             self._look()
@@ -389,7 +464,7 @@ class Routing:
         """Starts to connect to a node, unless this goes on already."""
         greeting = self._greetings.get(name)
         if greeting is None:
-            greeting = self._greetings[name] = self._spawn(self._connect(name, node))
+            greeting = self._greetings[name] = self.spawn(self._connect(name, node))
             greeting.add_done_callback(lambda _: self._greetings.pop(name))
         return greeting
 
@@ -460,7 +535,7 @@ class Routing:
             route.leader = leader
         if leader != route.leader:
             stream.moved_at = stream.moved_at or now
-            silent_at = max(stream.moved_at, stream.heard_at) + _SILENT_SECONDS
+            silent_at = max(stream.moved_at, stream.heard_at) + SILENT_SECONDS
             if now >= silent_at:
                 self._streams.discard(stream)
                 stream.lose()
@@ -487,7 +562,7 @@ class Routing:
 
     def _has_new_token(self, stream: Stream) -> bool:
         try:
-            return self._tokens.read() != stream.route.token
+            return self._options.token() != stream.route.token
         except MillraceError:
             return False
 

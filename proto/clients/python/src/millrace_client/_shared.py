@@ -4,23 +4,28 @@ from __future__ import annotations
 
 import atexit
 import concurrent.futures
-import contextlib
 import logging
 import os
 import socket
 import weakref
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from . import _address, _arguments, _cancel, _group, _routing
-from ._consumer import Delivery, Session
+from . import _address, _arguments, _cancel, _deadline, _group, _routing
+from ._consumer import Session
 from ._core import Core
+from ._demand import Demand
 from ._health import Health, observe
+from ._listener import Listener
 from ._member import Launch, Member
 from ._proxy import ForwardProxy
 from ._publisher import Publisher as Publishing
 from ._reader import Position, Reading
+from ._refusals import Refusals
 from ._requests import Requests
+from ._schedule import Plan, Schedule
 from ._tls import File, Tls
+from ._token import token_source
 from .errors import MillraceError, PublishError
 from .message import Answer, Fields, Payload, Receipt, encode
 
@@ -31,12 +36,6 @@ log = logging.getLogger("millrace_client")
 
 _EXIT_SECONDS = 5.0
 """Time that a program without `close` has at its end to send what it has published or settled."""
-
-BEHIND_MAX = 10
-"""Upper bound for messages that wait for an earlier one with the same key, per concurrent handler.
-Other consumers can handle the rest."""
-
-_NO_SPAN = contextlib.nullcontext()
 
 
 class Base:
@@ -52,6 +51,9 @@ class Base:
         timeout: float = 60.0,
         direct: bool = True,
         tracer: Tracer | None = None,
+        token: str | Callable[[], str] | None = None,
+        token_file: str | os.PathLike[str] | None = None,
+        on_connection: Callable[[bool], object] | None = None,
     ) -> None:
         """Creates a client, which connects when it is first used.
 
@@ -63,6 +65,13 @@ class Base:
         certificate and its key, by which the client proves who it is. Files are read again when
         they change. `timeout` is the time in seconds for which a publish or call is retried while
         no server accepts it.
+
+        The client logs in with `token`, or with the content of `token_file`; by default with the
+        file in `MILLRACE_TOKEN_FILE`, or the pod's token. A function as `token` is asked for each
+        call on the client's thread, and must not block.
+
+        `on_connection` is called with True when a broker answers, and with False when none has been
+        connected for a second. It runs in a thread of its own, once for each change.
 
         The client connects to the broker that leads a queue or partition. If that cannot be
         reached, or without `direct`, the given server forwards the calls.
@@ -82,7 +91,9 @@ class Base:
             from ._tracing import Tracing  # noqa: PLC0415 (OpenTelemetry is optional)
 
             tracing = Tracing(tracer)
-        self._core = Core(_routing.Options(servers, tls, ForwardProxy(), timeout, direct), tracing)
+        tokens, listener = token_source(token, token_file), Listener(on_connection)
+        options = _routing.Options(servers, tls, ForwardProxy(), tokens, listener, timeout, direct)
+        self._core = Core(options, tracing)
         self._publishing: dict[str, Publishing] = {}
         self._sessions: set[Session] = set()
         self._requests = Requests(self._core)
@@ -112,23 +123,49 @@ class Base:
         kinds = ("queue", "topic") if partition is None else ("topic",)
         whole = _address.complete(address, self._namespace, kinds=kinds)
         publishing = Publishing(self._core, whole, self._timeout, partition)
+        publishing.refusals = Refusals()
         self._publishers.add(publishing)
         return publishing
 
+    def _consuming(
+        self,
+        address: str,
+        name: str | None,
+        limit: int | None,
+        prefetch: int | None,
+        selector: str | None,
+    ) -> Session:
+        _arguments.count("prefetch", prefetch, least=0)
+        return self._session(address, name, limit, Demand(prefetch), selector)
+
+    def _schedule(
+        self, address: str, plan: Plan, name: str | None, prefetch: int | None, selector: str | None
+    ) -> Schedule:
+        _arguments.count("prefetch", prefetch, least=0)
+        demand = Demand(prefetch, plan.concurrency)
+        demand.allowed = plan.concurrency * plan.size
+        return Schedule(self._session(address, name, None, demand, selector), plan)
+
     def _session(
-        self, address: str, name: str | None, limit: int | None, prefetch: int | None
+        self,
+        address: str,
+        name: str | None,
+        limit: int | None,
+        demand: Demand,
+        selector: str | None,
     ) -> Session:
         whole = _address.complete(address, self._namespace, kinds=("queue",))
-        _arguments.count("prefetch", prefetch)
         _arguments.count("limit", limit, least=0)
-        if not isinstance(name, (str, type(None))):
-            raise _arguments.wrong("name", name, "text")
+        for argument, text in (("name", name), ("selector", selector)):
+            if not isinstance(text, (str, type(None))):
+                raise _arguments.wrong(argument, text, "text")
         session = Session(
             self._core,
             whole,
             name=name or f"{socket.gethostname()}/{os.getpid()}",
             limit=limit,
-            prefetch=prefetch,
+            demand=demand,
+            selector=selector or "",
         )
         self._sessions.difference_update(
             [known for known in self._sessions.copy() if known.mailbox.has_ended]
@@ -160,6 +197,7 @@ class Base:
             raise ValueError(f"timeout {timeout}: more than 0")
         publisher = self._publisher_of(address)
         message = encode(payload, **fields)
+        _deadline.write(message, timeout)
         return self._core.submit(self._requests.ask(publisher, message, timeout))
 
     def _cancelling(self, address: str, receipt: Receipt | int) -> concurrent.futures.Future[bool]:
@@ -179,27 +217,11 @@ class Base:
         return [*closing, *(session.close() for session in self._sessions.copy())]
 
 
-def check_work(handler: object, concurrency: int, order_by: str | None) -> None:
-    """Raises `TypeError` or `ValueError` for settings with which no worker can run."""
-    if not callable(handler):
-        raise _arguments.wrong("handler", handler, "a function")
-    _arguments.count("concurrency", concurrency)
-    if order_by not in (None, "key"):
-        raise ValueError(f'order_by {order_by!r}: "key" or None')
-
-
-def handler_span(delivery: Delivery) -> contextlib.AbstractContextManager[None]:
-    """Returns the span for the handler of a message, if the client has a tracer."""
-    session = delivery._session
-    tracing = session._core.tracing
-    return _NO_SPAN if tracing is None else tracing.process(session.address, delivery.traceparent)
-
-
 def _report(flushing: concurrent.futures.Future[None]) -> None:
     """Logs the refusals that no `flush` of the program has reported."""
     error = flushing.exception()
     if isinstance(error, PublishError):
-        log.error("%d messages of a publisher were refused: %s", len(error.failures), error)
+        log.error("%d messages of a publisher were refused: %s", error.count, error)
 
 
 _open_clients: set[Base] = set()

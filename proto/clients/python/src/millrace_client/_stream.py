@@ -75,15 +75,41 @@ def connect(url: str, tls: Tls, proxy: ForwardProxy) -> grpc.aio.Channel:
     return grpc.aio.insecure_channel(f"{host}:{port}", options=options)
 
 
+class Call:
+    """A call with a single reply."""
+
+    def __init__(self, route: Route, method: str, request: Any, reply: Any, seconds: float) -> None:
+        call = route.channel.unary_unary(
+            f"/millrace.v1.{method}", type(request).SerializeToString, reply.FromString
+        )
+        self._call = call(request, timeout=max(seconds, 0.001), metadata=route.metadata())
+        self._is_lost = False
+
+    async def answer(self) -> Any:
+        """Returns the reply."""
+        try:
+            return await self._call
+        except grpc.aio.AioRpcError as failure:
+            raise _error(failure) from None
+        except asyncio.CancelledError:
+            if not self._is_lost:
+                raise
+            raise stands_still() from None
+
+    def lose(self) -> None:
+        """Ends the call as if its connection was lost, because the server stands still."""
+        self._is_lost = self._call.cancel()
+
+
 async def ask(route: Route, method: str, request: Any, reply: Any, seconds: float) -> Any:
     """Calls a method with a single reply, and returns it."""
-    call = route.channel.unary_unary(
-        f"/millrace.v1.{method}", type(request).SerializeToString, reply.FromString
-    )
-    try:
-        return await call(request, timeout=max(seconds, 0.001), metadata=route.metadata())
-    except grpc.aio.AioRpcError as failure:
-        raise _error(failure) from None
+    return await Call(route, method, request, reply, seconds).answer()
+
+
+def stands_still() -> MillraceError:
+    """The error of calls that the client has ended, because their server is silent."""
+    text = "the server stands still, and another one takes over"
+    return MillraceError(errors.CONNECTION_LOST, text, applied="unknown")
 
 
 class Stream:
@@ -111,6 +137,8 @@ class Stream:
         self.has_ended = False
         self.error: MillraceError | None = None
         """Why the stream has ended, unless the server ended it normally."""
+        self.on_send: Callable[[], None] | None = None
+        """Called before each frame. With it, `answered` is called after each reply."""
         self._changed: asyncio.Event | None = None
         self._hearing: asyncio.Task[None] | None = None
         self._lost: MillraceError | None = None
@@ -121,6 +149,8 @@ class Stream:
 
     async def send(self, frame: Any) -> None:
         """Sends a frame."""
+        if self.on_send is not None:
+            self.on_send()
         try:
             await self._call.write(frame)
         except grpc.aio.AioRpcError as failure:
@@ -168,8 +198,7 @@ class Stream:
 
     def lose(self) -> None:
         """Ends the call as if its connection was lost, because the server stands still."""
-        text = "the server stands still, and another one leads"
-        self._lost = MillraceError(errors.CONNECTION_LOST, text, applied="unknown")
+        self._lost = stands_still()
         self._call.cancel()
 
     async def _listen(self, hear: Callable[[Any], object], changed: asyncio.Event) -> None:
@@ -200,7 +229,7 @@ class Stream:
                 raise self._lost or await self._end()
             return None
         self.heard_at = time.monotonic()
-        if not self.has_answered:
+        if not self.has_answered or self.on_send is not None:
             self.has_answered = True
             self._answered(self.route)
         return reply

@@ -8,8 +8,10 @@ import math
 import os
 import random
 import time
+from collections.abc import Callable
 from pathlib import Path
 
+from . import _arguments
 from .errors import MillraceError
 
 _PATH = "/var/run/secrets/millrace.dev/token"
@@ -20,10 +22,42 @@ that clients that started together do not return together."""
 _RENEWED_SECONDS_MIN = 10.0
 
 
-class TokenFile:
-    """The file that MILLRACE_TOKEN_FILE names, or that of the pod."""
+def token_source(
+    token: str | Callable[[], str] | None, file: str | os.PathLike[str] | None
+) -> Callable[[], str | None]:
+    """Returns the function that has the current token. Errors never show a token."""
+    if token is None:
+        return TokenFile(file).read
+    if file is not None:
+        raise ValueError("token and token_file: a client can have only one of them")
+    if not callable(token):
+        text = _checked(token)
+        return lambda: text
 
-    def __init__(self) -> None:
+    def ask() -> str:
+        try:
+            return _checked(token())
+        except Exception as error:
+            text = f"the function for the token failed with {type(error).__name__}"
+            raise MillraceError("UNAUTHENTICATED", text) from error
+
+    return ask
+
+
+def _checked(token: object) -> str:
+    if not isinstance(token, str):
+        raise _arguments.wrong("token", type(token), "text, or a function that returns it")
+    text = token.strip()
+    if not (text and text.isascii() and text.isprintable()):
+        raise ValueError("token: want one line of ASCII")
+    return text
+
+
+class TokenFile:
+    """The given file, or the one that MILLRACE_TOKEN_FILE names, or that of the pod."""
+
+    def __init__(self, path: str | os.PathLike[str] | None = None) -> None:
+        self._path = None if path is None else Path(path)
         self._last: str | None = None
 
     def read(self) -> str | None:
@@ -31,7 +65,7 @@ class TokenFile:
 
         If the file cannot be read any more, returns the last token.
         """
-        named = os.environ.get("MILLRACE_TOKEN_FILE")
+        named = self._path or os.environ.get("MILLRACE_TOKEN_FILE")
         path = Path(named or _PATH)
         if not named and not path.exists():
             return self._last

@@ -5,23 +5,23 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import contextlib
-import inspect
 import signal
-from collections import deque
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
-from . import _arguments
+from . import _arguments, _handlers
 from . import message as _message
 from ._commit import BaseCommit, Committed
-from ._consumer import Delivery, Session
 from ._core import Outcome
+from ._delivery import Delivery
 from ._group import GroupOptions
 from ._mailbox import Mailbox
 from ._member import Done
 from ._publisher import Publisher as Publishing
 from ._reader import Position
-from ._shared import BEHIND_MAX, Base, check_work, handler_span
+from ._schedule import Job, Plan, Schedule
+from ._shared import Base
 from .message import Answer, Event, Fields, Payload, Receipt
 
 if TYPE_CHECKING:
@@ -29,6 +29,9 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 Handler = Callable[[Delivery], Awaitable[object] | object]
+
+_LAST_SECONDS = 1.0
+"""Time that handlers have after they were cancelled."""
 
 
 class Client(Base):
@@ -59,12 +62,12 @@ class Client(Base):
         """Publishes a message, and returns when it is stored.
 
         `fields` are those of `message.Fields`, such as key, subject, headers, type, priority, ttl
-        and delay.
+        and delay. Cancelling the call withdraws the message, unless it is on its way already.
         """
         publishing = self._publisher_of(address)
         encoded = _message.encode(payload, **fields)
         await _ready(publishing, encoded)
-        return await publishing.add(encoded)
+        return await asyncio.wrap_future(publishing.call(encoded))
 
     async def cancel(self, address: str, receipt: Receipt | int) -> bool:
         """Removes a message that was never delivered, such as a delayed one, or that is parked.
@@ -87,6 +90,7 @@ class Client(Base):
         """Publishes a request, and returns its answer. `fields` as for `publish`.
 
         Raises `MillraceError` with the reason `NO_ANSWER` if none comes within `timeout` seconds.
+        After that time, workers skip the request, unless it has a `ttl` of its own.
         """
         return await asyncio.wrap_future(self._asking(address, payload, timeout, fields))
 
@@ -109,13 +113,15 @@ class Client(Base):
         wait: float | None = None,
         prefetch: int | None = None,
         name: str | None = None,
+        selector: str | None = None,
     ) -> AsyncIterator[Delivery]:
         """Yields messages of a queue. Each is leased to this client until it is settled.
 
         Ends after `limit` messages, or if none arrives for `wait` seconds. `prefetch` is the number
         of messages that the client buffers; by default, as many as are handled within 0.2 s.
+        With `selector`, such as `region = 'eu'`, only matching messages arrive.
         """
-        session = self._session(address, name, limit, prefetch)
+        session = self._consuming(address, name, limit, prefetch, selector)
         count = 0
         try:
             while limit is None or count < limit:
@@ -125,6 +131,7 @@ class Client(Base):
                     return
                 count += 1
                 yield delivery
+                session.demand.handled(1, time.monotonic() - delivery._begun_at)
         finally:
             await asyncio.wrap_future(session.stop_taking())
 
@@ -139,6 +146,8 @@ class Client(Base):
         until: signal.Signals | Iterable[signal.Signals] | asyncio.Event | None = None,
         grace: float = 25.0,
         name: str | None = None,
+        prefetch: int | None = None,
+        selector: str | None = None,
     ) -> None:
         """Calls `handler` for each message of a queue. `concurrency` handlers run at a time.
 
@@ -149,19 +158,47 @@ class Client(Base):
         a dead letter. After `Retry`, it is delivered again after the given delay; after any other
         exception, after the queue's backoff. With `order_by="key"`, messages with the same key are
         handled one after the other. A handler that takes longer than `timeout` seconds is
-        cancelled, and its message is delivered again.
+        cancelled, and its message is delivered again. A message that was given to a commit is
+        accepted only by that commit. `prefetch` and `selector` are as in `consume`.
 
         `until` is an event, or one or more signals such as SIGTERM. When it occurs, the worker
         takes no more messages, running handlers have `grace` seconds to finish, and all other
         messages return to the queue.
         """
-        check_work(handler, concurrency, order_by)
-        timeout = _arguments.seconds("timeout", timeout)
-        grace = _arguments.seconds("grace", grace) or 0.0
-        session = self._session(address, name, None, None)
-        worker = _Worker(session, handler, concurrency, order_by == "key", timeout)
+        _handlers.check(handler)
+        limits = _arguments.seconds("timeout", timeout), _arguments.seconds("grace", grace) or 0.0
         with _stopping(until) as stop:
-            await worker.run(stop, grace)
+            schedule = self._schedule(
+                address, Plan(concurrency, order_by), name, prefetch, selector
+            )
+            await _Worker(schedule, lambda batch: handler(batch[0]), *limits).run(stop)
+
+    async def work_batches(
+        self,
+        address: str,
+        handler: Callable[[list[Delivery]], Awaitable[object] | object],
+        *,
+        size: int = 100,
+        wait: float = 0.05,
+        concurrency: int = 1,
+        timeout: float | None = None,
+        until: signal.Signals | Iterable[signal.Signals] | asyncio.Event | None = None,
+        grace: float = 25.0,
+        name: str | None = None,
+        prefetch: int | None = None,
+        selector: str | None = None,
+    ) -> None:
+        """Like `work`, but calls `handler` with a list of up to `size` messages.
+
+        The first message of a list waits up to `wait` seconds for more. The handler may settle
+        single messages; its ending settles all others.
+        """
+        _handlers.check(handler)
+        plan = Plan(concurrency, size=size, wait=_arguments.seconds("wait", wait) or 0.0)
+        limits = _arguments.seconds("timeout", timeout), _arguments.seconds("grace", grace) or 0.0
+        with _stopping(until) as stop:
+            schedule = self._schedule(address, plan, name, prefetch, selector)
+            await _Worker(schedule, handler, *limits).run(stop)
 
     async def read(
         self,
@@ -205,14 +242,15 @@ class Client(Base):
         the member commits and leaves, so that the next owner begins with the first message that
         was not handled.
         """
-        check_work(handler, 1, None)
+        _handlers.check(handler)
         loop = asyncio.get_running_loop()
 
         async def handle(event: Event, done: Done) -> None:
             try:
-                if inspect.isawaitable(handling := handler(event)):
-                    await handling
-            except (Exception, asyncio.CancelledError) as error:
+                await _handlers.call(handler, event)
+            except (KeyboardInterrupt, GeneratorExit):
+                raise
+            except BaseException as error:
                 done(error)
             else:
                 done(None)
@@ -272,94 +310,106 @@ class Publisher:
 
 
 class _Worker:
-    """Passes messages to handlers."""
+    """Runs each job in a task."""
 
     def __init__(
         self,
-        session: Session,
-        handler: Handler,
-        concurrency: int,
-        by_key: bool,
+        schedule: Schedule,
+        handler: Callable[[list[Delivery]], object],
         timeout: float | None,
+        grace: float,
     ) -> None:
-        self._session = session
+        self._schedule = schedule
         self._handler = handler
-        self._concurrency = concurrency
-        self._by_key = by_key
         self._timeout = timeout
+        self._grace = grace
         self._tasks: set[asyncio.Task[None]] = set()
-        self._behind: dict[bytes | None, deque[Delivery]] = {}
-        """For each key that is being handled, the messages that wait for it."""
+        self._timed_out: set[Job] = set()
+        self._is_cancelled = False
+        self._is_over = False
+        """Whether the grace period has ended."""
 
-    async def run(self, stop: asyncio.Event, grace: float) -> None:
+    async def run(self, stop: asyncio.Event) -> None:
         stopped = asyncio.ensure_future(stop.wait())
-        taking: asyncio.Task[Delivery] | None = None
         try:
             while not stop.is_set():
-                if taking is None and self._has_room():
-                    taking = asyncio.ensure_future(_take(self._session.mailbox))
-                waiting = [stopped, *self._tasks, *([taking] if taking else [])]
-                await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
-                self._tasks = {task for task in self._tasks if not task.done()}
-                if taking is not None and taking.done():
-                    self._hand_over(taking.result())
-                    taking = None
+                step = self._schedule.next()
+                if isinstance(step, Job):
+                    self._start(step)
+                    # A handler that blocks the loop must not keep further messages from others.
+                    await asyncio.sleep(0)
+                    continue
+                waiting: list[asyncio.Future[Any]] = [asyncio.wrap_future(step), stopped]
+                patience = self._schedule.patience()
+                await asyncio.wait(waiting, timeout=patience, return_when=asyncio.FIRST_COMPLETED)
+                step.cancel()
+        except asyncio.CancelledError:
+            self._is_cancelled = True
+            raise
         finally:
             stopped.cancel()
-            if taking is not None and not taking.cancel() and taking.exception() is None:
-                taking.result().release()
-            closing = self._session.stop_taking()
-            await self._finish(grace)
-            await asyncio.wrap_future(closing)
+            await self._finish()
 
-    def _has_room(self) -> bool:
-        behind = sum(len(waiting) for waiting in self._behind.values())
-        return len(self._tasks) < self._concurrency and behind < BEHIND_MAX * self._concurrency
+    def _start(self, job: Job) -> None:
+        task = asyncio.ensure_future(self._work(job))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
 
-    def _hand_over(self, delivery: Delivery) -> None:
-        key = delivery.key_bytes if self._by_key else None
-        if key in self._behind:
-            self._behind[key].append(delivery)
-            return
-        if key is not None:
-            self._behind[key] = deque()
-        self._tasks.add(asyncio.ensure_future(self._work(delivery, key)))
-
-    async def _work(self, delivery: Delivery, key: bytes | None) -> None:
+    async def _work(self, job: Job) -> None:
+        error: BaseException | None = None
         try:
-            while True:
-                async with delivery:
-                    with handler_span(delivery):
-                        await self._handle(delivery)
-                if key is None or not self._behind[key]:
-                    return
-                delivery = self._behind[key].popleft()
+            with job.span():
+                await self._handle(job)
+        except (KeyboardInterrupt, GeneratorExit):
+            raise
+        except asyncio.CancelledError as ending:
+            # A program that ends cancels all its tasks. The worker learns that within one turn.
+            await asyncio.sleep(0)
+            if self._is_cancelled:
+                return
+            error = ending
+        except BaseException as ending:
+            error = ending
+        # The ending of a handler that was interrupted says nothing about its messages.
+        if not self._is_over:
+            failure = None if error is None else _handlers.failure(error)
+            if (following := self._schedule.end(job, failure)) is not None:
+                self._start(following)
+
+    async def _handle(self, job: Job) -> None:
+        handling = _handlers.call(self._handler, job.deliveries.copy())
+        task = asyncio.current_task()
+        if self._timeout is None or task is None:
+            return await handling
+
+        def interrupt() -> None:
+            self._timed_out.add(job)
+            task.cancel()
+
+        timer = asyncio.get_running_loop().call_later(self._timeout, interrupt)
+        try:
+            await handling
         finally:
-            for waiting in self._behind.pop(key, ()):
-                waiting.release()
+            timer.cancel()
+            if job in self._timed_out:
+                self._timed_out.remove(job)
+                raise TimeoutError(f"the handler took longer than {self._timeout:g} s") from None
 
-    async def _handle(self, delivery: Delivery) -> None:
-        handling = self._handler(delivery)
-        if not inspect.isawaitable(handling):
-            # An ordinary function has done its work already.
-            return
-        task = asyncio.ensure_future(handling)
+    async def _finish(self) -> None:
+        self._schedule.stop()
         try:
-            await asyncio.wait_for(task, self._timeout)
-        except asyncio.TimeoutError:
-            if not task.cancelled():
-                raise
-            raise TimeoutError(f"the handler took longer than {self._timeout:g} s") from None
-
-    async def _finish(self, grace: float) -> None:
-        for waiting in self._behind.values():
-            while waiting:
-                waiting.popleft().release()
-        if self._tasks:
-            _, late = await asyncio.wait(self._tasks, timeout=grace)
-            for task in late:
-                task.cancel()
-            await asyncio.gather(*late, return_exceptions=True)
+            if self._tasks:
+                await asyncio.wait(self._tasks, timeout=self._grace)
+        finally:
+            self._is_over = True
+            try:
+                for task in self._tasks:
+                    task.cancel()
+                if self._tasks:
+                    await asyncio.wait(self._tasks, timeout=_LAST_SECONDS)
+            finally:
+                closing = self._schedule.session.close()
+        await asyncio.wrap_future(closing)
 
 
 async def _take(mailbox: Mailbox[T]) -> T:

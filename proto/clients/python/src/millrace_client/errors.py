@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Any, Literal
 
 from . import _arguments, _wire
+from .message import Content
 
 Applied = Literal["no", "yes", "unknown"]
 """Whether an operation that returned an error has taken effect."""
@@ -86,15 +88,35 @@ class MillraceError(Exception):
         )
 
 
-class PublishError(MillraceError):
-    """Some messages of a publisher were not stored. `failures` has the errors."""
+@dataclass(frozen=True, slots=True)
+class Refused:
+    """A message of a publisher that was not stored, or whose outcome is unknown."""
 
-    def __init__(self, failures: list[MillraceError]) -> None:
+    index: int
+    """Number of the `send` on its publisher, counted from 0."""
+    error: MillraceError
+    message: Content | None
+    """None once the refused messages of one flush have more than 16 MiB."""
+
+
+class PublishError(MillraceError):
+    """`count` messages of a publisher were not stored.
+
+    `refused` names them in the order of sending, up to a million. `failures` has their errors.
+    """
+
+    def __init__(
+        self,
+        failures: list[MillraceError],
+        refused: list[Refused] | None = None,
+        count: int | None = None,
+    ) -> None:
         first = failures[0]
-        count = len(failures)
-        others = f" (and {count - 1} more)" if count > 1 else ""
+        self.count = count or len(failures)
+        others = f" (and {self.count - 1} more)" if self.count > 1 else ""
         super().__init__(first.reason, first.message + others, applied=first.applied)
         self.failures = failures
+        self.refused = refused or []
 
 
 class Reject(Exception):  # noqa: N818 - an instruction, not an error

@@ -340,6 +340,7 @@ class Event(Content):
     __slots__ = (
         "_epoch",
         "_is_committed",
+        "_is_in_commit",
         "_may_commit_later",
         "_member",
         "offset",
@@ -356,6 +357,7 @@ class Event(Content):
         """The `SubscribeOpen` of the group's member that has read the message."""
         self._epoch = 0
         self._is_committed = False
+        self._is_in_commit = False
         self._may_commit_later = False
 
     def __repr__(self) -> str:

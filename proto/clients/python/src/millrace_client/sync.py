@@ -7,21 +7,21 @@ import contextlib
 import signal
 import threading
 import time
-from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
-from . import _arguments
+from . import _arguments, _handlers
 from . import message as _message
 from ._commit import BaseCommit, Committed
-from ._consumer import Delivery, Session
 from ._core import Outcome
+from ._delivery import Delivery
 from ._group import GroupOptions
 from ._mailbox import Mailbox
 from ._member import Done
 from ._publisher import Publisher as Publishing
 from ._reader import Position
-from ._shared import BEHIND_MAX, Base, check_work, handler_span
+from ._schedule import Job, Plan, Schedule
+from ._shared import Base
 from .message import Answer, Event, Fields, Payload, Receipt
 
 if TYPE_CHECKING:
@@ -31,6 +31,9 @@ T = TypeVar("T")
 Handler = Callable[[Delivery], object]
 
 _FIRST = concurrent.futures.FIRST_COMPLETED
+
+_calls: dict[threading.Thread, concurrent.futures.Future[Any]] = {}
+"""The publish or request for which each thread waits."""
 
 
 class Client(Base):
@@ -58,7 +61,7 @@ class Client(Base):
         publishing = self._publisher_of(address)
         encoded = _message.encode(payload, **fields)
         _ready(publishing, encoded)
-        return publishing.add(encoded).result()
+        return _result(publishing.call(encoded))
 
     def cancel(self, address: str, receipt: Receipt | int) -> bool:
         """Removes a message that was never delivered, like `cancel` of the asyncio client."""
@@ -73,11 +76,7 @@ class Client(Base):
         **fields: Unpack[Fields],
     ) -> Answer:
         """Publishes a request, and returns its answer, like `request` of the asyncio client."""
-        asking = self._asking(address, payload, timeout, fields)
-        try:
-            return asking.result()
-        finally:
-            asking.cancel()
+        return _result(self._asking(address, payload, timeout, fields))
 
     def commit(self) -> Commit:
         """Returns an empty commit. Sending it needs feature level 5."""
@@ -98,12 +97,14 @@ class Client(Base):
         wait: float | None = None,
         prefetch: int | None = None,
         name: str | None = None,
+        selector: str | None = None,
     ) -> Iterator[Delivery]:
         """Yields messages of a queue. Each is leased to this client until it is settled.
 
-        Ends after `limit` messages, or if none arrives for `wait` seconds.
+        Ends after `limit` messages, or if none arrives for `wait` seconds. The other arguments are
+        as in the asyncio client.
         """
-        session = self._session(address, name, limit, prefetch)
+        session = self._consuming(address, name, limit, prefetch, selector)
         count = 0
         try:
             while limit is None or count < limit:
@@ -112,6 +113,7 @@ class Client(Base):
                     break
                 count += 1
                 yield delivery
+                session.demand.handled(1, time.monotonic() - delivery._begun_at)
             session.stop_taking().result()
         finally:
             session.stop_taking()
@@ -126,17 +128,44 @@ class Client(Base):
         until: signal.Signals | Iterable[signal.Signals] | threading.Event | None = None,
         grace: float = 25.0,
         name: str | None = None,
+        prefetch: int | None = None,
+        selector: str | None = None,
     ) -> None:
         """Calls `handler` for each message of a queue, in `concurrency` threads.
 
-        Works like `work` of the asyncio client. `until` can only have signals in the main thread.
+        Works like `work` of the asyncio client, but refuses an `async def` handler. `until` can
+        only have signals in the main thread.
         If a handler still runs after `grace` seconds, its message returns to the queue.
         """
-        check_work(handler, concurrency, order_by)
+        _handlers.check_blocking(handler)
         grace = _arguments.seconds("grace", grace) or 0.0
-        session = self._session(address, name, None, None)
         with _stopping(until) as stop:
-            _Worker(session, handler, concurrency, order_by == "key").run(stop, grace)
+            schedule = self._schedule(
+                address, Plan(concurrency, order_by), name, prefetch, selector
+            )
+            _Worker(schedule, lambda batch: handler(batch[0])).run(stop, grace)
+
+    def work_batches(
+        self,
+        address: str,
+        handler: Callable[[list[Delivery]], object],
+        *,
+        size: int = 100,
+        wait: float = 0.05,
+        concurrency: int = 1,
+        until: signal.Signals | Iterable[signal.Signals] | threading.Event | None = None,
+        grace: float = 25.0,
+        name: str | None = None,
+        prefetch: int | None = None,
+        selector: str | None = None,
+    ) -> None:
+        """Calls `handler` with lists of messages, like `work_batches` of the asyncio client."""
+        _handlers.check_blocking(handler)
+        plan = Plan(concurrency, size=size, wait=_arguments.seconds("wait", wait) or 0.0)
+        grace = _arguments.seconds("grace", grace) or 0.0
+        with _stopping(until) as stop:
+            schedule = self._schedule(address, plan, name, prefetch, selector)
+            _Worker(schedule, handler).run(stop, grace)
 
     def read(
         self,
@@ -170,19 +199,20 @@ class Client(Base):
         `until` can only have signals in the main thread. A handler that still runs after `grace`
         seconds cannot be cancelled, and the next owner gets its message again.
         """
-        check_work(handler, 1, None)
+        _handlers.check_blocking(handler)
 
         def handle(event: Event, done: Done) -> None:
             try:
-                handler(event)
+                _handlers.call_blocking(handler, event)
             except BaseException as error:  # SystemExit would end only this thread
                 done(error)
             else:
                 done(None)
 
         def launch(event: Event, done: Done) -> Callable[[], object]:
-            threading.Thread(target=handle, args=(event, done), daemon=True).start()
-            return lambda: None
+            thread = threading.Thread(target=handle, args=(event, done), daemon=True)
+            thread.start()
+            return lambda: _give_up(thread)
 
         member = self._member(address, group, launch, options)
         with _stopping(until) as stop:
@@ -231,88 +261,66 @@ class Publisher:
 
 
 class _Worker:
-    """Calls the handler in several threads."""
+    """Runs each job in a thread, and those that waited for its key after it."""
 
-    def __init__(self, session: Session, handler: Handler, concurrency: int, by_key: bool) -> None:
-        self._session = session
+    def __init__(self, schedule: Schedule, handler: Callable[[list[Delivery]], object]) -> None:
+        self._schedule = schedule
         self._handler = handler
-        self._by_key = by_key
-        self._concurrency = concurrency
-        self._lock = threading.Lock()
-        self._behind: dict[bytes | None, deque[Delivery]] = {}
-        self._in_work: dict[threading.Thread, Delivery] = {}
-        self._room: concurrent.futures.Future[None] | None = None
-        """Completed when a handler ends, while the worker waits for room."""
+        self._threads: set[threading.Thread] = set()
 
     def run(self, stop: concurrent.futures.Future[None], grace: float) -> None:
         try:
             while not stop.done():
-                if (room := self._lack_of_room()) is not None:
-                    concurrent.futures.wait([room, stop], return_when=_FIRST)
-                    continue
-                delivery = _take_until(self._session.mailbox, stop)
-                if delivery is None:
-                    break
-                self._hand_over(delivery)
-        finally:
-            closing = self._session.stop_taking()
-            self._finish(time.monotonic() + grace)
-            closing.result()
-
-    def _lack_of_room(self) -> concurrent.futures.Future[None] | None:
-        """Returns a future to wait for; None if the worker may take a message now."""
-        with self._lock:
-            behind = sum(len(waiting) for waiting in self._behind.values())
-            if len(self._in_work) < self._concurrency and behind < BEHIND_MAX * self._concurrency:
-                return None
-            self._room = concurrent.futures.Future()
-            return self._room
-
-    def _hand_over(self, delivery: Delivery) -> None:
-        key = delivery.key_bytes if self._by_key else None
-        with self._lock:
-            if key in self._behind:
-                self._behind[key].append(delivery)
-                return
-            if key is not None:
-                self._behind[key] = deque()
-            thread = threading.Thread(target=self._work, args=(delivery, key), daemon=True)
-            self._in_work[thread] = delivery
-        thread.start()
-
-    def _work(self, delivery: Delivery, key: bytes | None) -> None:
-        thread = threading.current_thread()
-        next_one: Delivery | None = delivery
-        while next_one is not None:
-            with next_one, handler_span(next_one):
-                self._handler(next_one)
-            with self._lock:
-                waiting = self._behind.get(key)
-                next_one = waiting.popleft() if waiting else None
-                if next_one is None:
-                    self._behind.pop(key, None)
-                    self._in_work.pop(thread, None)
+                step = self._schedule.next()
+                if isinstance(step, Job):
+                    thread = threading.Thread(target=self._work, args=(step,), daemon=True)
+                    self._threads.add(thread)
+                    thread.start()
                 else:
-                    self._in_work[thread] = next_one
-                room, self._room = self._room, None
-            if room is not None:
-                room.set_result(None)
+                    concurrent.futures.wait([step, stop], self._schedule.patience(), _FIRST)
+                    step.cancel()
+        finally:
+            self._finish(time.monotonic() + grace)
+
+    def _work(self, job: Job | None) -> None:
+        while job is not None:
+            failure = None
+            try:
+                with job.span():
+                    _handlers.call_blocking(self._handler, job.deliveries.copy())
+            except BaseException as error:  # SystemExit would end only this thread
+                failure = _handlers.failure(error)
+            job = self._schedule.end(job, failure)
+        self._threads.discard(threading.current_thread())
 
     def _finish(self, end: float) -> None:
-        with self._lock:
-            behind = [delivery for waiting in self._behind.values() for delivery in waiting]
-            for waiting in self._behind.values():
-                waiting.clear()
-            threads = list(self._in_work)
-        for delivery in behind:
-            delivery.release()
-        for thread in threads:
-            thread.join(max(end - time.monotonic(), 0.0))
-        with self._lock:
-            late = list(self._in_work.values())
-        for delivery in late:
-            if not delivery.is_settled:
-                delivery.release()
+        self._schedule.stop()
+        try:
+            for thread in self._threads.copy():
+                if thread.is_alive():
+                    thread.join(max(end - time.monotonic(), 0.0))
+        finally:
+            closing = self._schedule.session.close()
+        closing.result()
+        for thread in self._threads.copy():
+            _give_up(thread)
+
+
+def _result(call: concurrent.futures.Future[T]) -> T:
+    """Waits for a call, and gives it up if the wait is interrupted."""
+    thread = threading.current_thread()
+    _calls[thread] = call
+    try:
+        return call.result()
+    finally:
+        _calls.pop(thread, None)
+        call.cancel()
+
+
+def _give_up(handler: threading.Thread) -> None:
+    """Ends the call of a handler that has outlasted the grace period, which `close` would await."""
+    if (call := _calls.get(handler)) is not None:
+        call.cancel()
 
 
 def _take(mailbox: Mailbox[T], wait: float | None) -> T | None:
@@ -332,19 +340,9 @@ def _take(mailbox: Mailbox[T], wait: float | None) -> T | None:
             raise
 
 
-def _take_until(mailbox: Mailbox[T], stop: concurrent.futures.Future[None]) -> T | None:
-    while not stop.done():
-        taken = mailbox.take()
-        if not isinstance(taken, concurrent.futures.Future):
-            return taken
-        concurrent.futures.wait([taken, stop], return_when=_FIRST)
-        taken.cancel()
-    return None
-
-
 def _ready(publishing: Publishing, message: Any) -> None:
     while (waiting := publishing.obstacle(message)) is not None:
-        waiting.result()
+        _result(waiting)
 
 
 @contextlib.contextmanager
