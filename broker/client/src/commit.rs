@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_proto::v1::{self, Message};
 use tokio::time::{Instant, sleep};
-use tonic::Code;
+use tonic::{Code, Status};
 
 use crate::backoff::Backoff;
 use crate::client::Client;
@@ -21,10 +21,16 @@ use crate::routing::Route;
 
 /// How long a commit is repeated. Brokers know its outcome for five minutes.
 const REPEAT_FOR: Duration = Duration::from_secs(120);
+const SILENT: &str = "the server stands still, and another one leads";
 /// Time until a handler gets its message again after a temporary refusal of its commit.
 pub(crate) const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
+/// Why a handler that has returned `Ok` counts as failed.
+pub(crate) const NOT_COMMITTED: &str = "the handler returned, but its commit has not succeeded";
 
 /// The parts of a commit. Nothing happens before [`Commit::send`].
+///
+/// A worker never accepts a message that was given to a commit. If its handler returns before the
+/// commit has succeeded, the handler has failed.
 #[derive(Debug)]
 pub struct Commit<'a> {
     client: &'a Client,
@@ -53,6 +59,7 @@ pub struct Committed {
 struct GroupClaim {
     member: Arc<v1::SubscribeOpen>,
     epoch: u32,
+    is_in_commit: AtomicBool,
     is_committed: AtomicBool,
     may_commit_later: AtomicBool,
 }
@@ -73,11 +80,17 @@ impl ClaimedMessage {
         let claim = Arc::new(GroupClaim {
             member,
             epoch,
+            is_in_commit: AtomicBool::new(false),
             is_committed: AtomicBool::new(false),
             may_commit_later: AtomicBool::new(false),
         });
         claims().insert(claim_key(&message), Arc::clone(&claim));
         Self { message, claim }
+    }
+
+    /// True if the message was given to a commit, whether or not that was sent.
+    pub(crate) fn is_in_commit(&self) -> bool {
+        self.claim.is_in_commit.load(Ordering::Relaxed)
     }
 
     /// True if the group's cursor is known to have passed the message.
@@ -133,6 +146,7 @@ impl<'a> Commit<'a> {
 
     /// Settles a message in any way but [`Settle::Extend`].
     pub fn settle(&mut self, delivery: &'a Delivery, settle: &Settle) -> &mut Self {
+        delivery.is_in_commit.store(true, Ordering::Relaxed);
         self.deliveries.push(delivery);
         self.settle_tag(delivery.tag.clone(), settle)
     }
@@ -161,6 +175,7 @@ impl<'a> Commit<'a> {
             self.mistake = Some("the message is not that of a running handler of a group");
             return self;
         };
+        claim.is_in_commit.store(true, Ordering::Relaxed);
         let member = &claim.member;
         let all = self
             .request
@@ -250,7 +265,15 @@ impl<'a> Commit<'a> {
             self.doubtful_since.get_or_insert_with(Instant::now);
             let ask = |route: Route| {
                 let request = self.request.clone();
-                async move { route.committer().commit(request).await }
+                let mut leader_watch = self.client.leader_watch(&route);
+                async move {
+                    let mut committer = route.committer();
+                    tokio::select! {
+                        biased;
+                        answer = committer.commit(request) => answer,
+                        () = leader_watch.silent() => Err(Status::unavailable(SILENT)),
+                    }
+                }
             };
             let error = match self
                 .client

@@ -13,6 +13,7 @@ mod driver;
 mod leases;
 mod prefetch;
 mod settlements;
+mod sharing;
 mod worker;
 
 use std::future::poll_fn;
@@ -24,13 +25,14 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_proto::v1::{ConsumeCredit, Message};
+use millrace_proto::v1::Message;
 use tokio::sync::{mpsc, oneshot};
 
 pub use self::worker::{Failure, WorkOptions};
 
 use self::buffer::{ConsumerEnd, buffer};
 use self::driver::{Command, SessionDriver};
+use self::prefetch::Prefetch;
 use crate::client::Client;
 use crate::error::{Applied, Error};
 use crate::health::Cohort;
@@ -49,7 +51,8 @@ pub struct ConsumerOptions {
     pub in_flight_bytes_max: u64,
     /// Upper bound for messages that wait in the consumer's buffer, 4 096 by default. A slow
     /// consumer gets fewer, so that other consumers get the rest: as many as it handles in a fifth
-    /// of a second, and at least 2.
+    /// of a second, and at least 2. A worker of [`Client::work`] has no such minimum: with long
+    /// jobs, or with 0, it requests a message only for a handler that is free.
     pub prefetch_messages: u32,
     /// Upper bound for the bytes in the buffer. A single message may exceed it.
     pub prefetch_bytes: u64,
@@ -95,14 +98,23 @@ impl Consumer {
         lease: Option<Duration>,
         selector: String,
     ) -> Self {
+        let prefetch = Prefetch::new(options.prefetch_messages);
+        Self::with_prefetch(client, address, options, lease, selector, prefetch)
+    }
+
+    fn with_prefetch(
+        client: Client,
+        address: String,
+        options: ConsumerOptions,
+        lease: Option<Duration>,
+        selector: String,
+        prefetch: Prefetch,
+    ) -> Self {
         // The channel stays bounded by the messages in flight: each delivery has at most one
         // settlement and one extension in it.
         let (commands, inbox) = mpsc::unbounded_channel();
-        let prefetch = ConsumeCredit {
-            messages: options.prefetch_messages,
-            bytes: options.prefetch_bytes,
-        };
-        let (filling, deliveries) = buffer(prefetch, options.messages_max.unwrap_or(u64::MAX));
+        let left = options.messages_max.unwrap_or(u64::MAX);
+        let (filling, deliveries) = buffer(prefetch, options.prefetch_bytes, left);
         let queue = Arc::from(address.as_str());
         let driver = SessionDriver::new(client.clone(), address, options, inbox, filling);
         task::spawn(driver.with_lease(lease).with_selector(selector).run());
@@ -134,6 +146,7 @@ impl Consumer {
             },
             received,
             queue: Arc::clone(&self.address),
+            is_in_commit: AtomicBool::new(false),
             may_commit_later: AtomicBool::new(false),
             client: Arc::clone(&self.client),
         })
@@ -143,11 +156,12 @@ impl Consumer {
     /// leased messages to the queue, without counting a failure. Deliveries that are still in use
     /// can no longer be settled.
     pub async fn close(self) {
-        self.close_after(async {}).await;
+        self.close_after(async {}, Duration::MAX).await;
     }
 
     /// As `close`, but deliveries that are in use can be settled until `finishing` resolves.
-    async fn close_after(self, finishing: impl Future<Output = ()>) {
+    /// After that, waits for the server at most for `limit`.
+    async fn close_after(self, finishing: impl Future<Output = ()>, limit: Duration) {
         let Self {
             deliveries,
             commands,
@@ -159,7 +173,7 @@ impl Consumer {
         let (done, closed) = oneshot::channel();
         if commands.send(Command::Close { done }).is_ok() {
             // An error means that the driver has ended already.
-            drop(closed.await);
+            drop(tokio::time::timeout(limit, closed).await);
         }
     }
 }
@@ -180,6 +194,8 @@ impl futures::Stream for Consumer {
 pub struct Delivery {
     received: Received,
     pub(crate) queue: Arc<str>,
+    /// True if the message was given to a commit, whether or not that was sent.
+    pub(crate) is_in_commit: AtomicBool,
     /// True if the last commit of the message has failed for a temporary reason.
     pub(crate) may_commit_later: AtomicBool,
     handle: Handle,

@@ -30,7 +30,7 @@ use tonic::Code;
 
 pub(crate) use self::stream_pool::StreamPool;
 
-use self::batch::Item;
+use self::batch::{Item, OnDrop};
 use self::driver::PublishDriver;
 use crate::client::Client;
 use crate::error::{Applied, Error};
@@ -181,6 +181,10 @@ impl Publisher {
     /// When the message is larger than any server accepts, or has a field that not all brokers of
     /// the cluster know.
     pub async fn send(&self, message: &Message) -> Result<Pending, Error> {
+        self.hand_over(message, OnDrop::Send).await
+    }
+
+    async fn hand_over(&self, message: &Message, on_drop: OnDrop) -> Result<Pending, Error> {
         let newer = message.newer_field();
         if let Some(field) = newer.or(self.partition.map(|_| "partition")) {
             let known = self
@@ -217,6 +221,7 @@ impl Publisher {
             since: Instant::now(),
             alone: false,
             named: !message.dedup_id.is_empty(),
+            on_drop,
             answer,
         };
         let sent = self.inbox.send(item);
@@ -224,16 +229,17 @@ impl Publisher {
         Ok(Pending(decided))
     }
 
-    /// Sends a message and waits for its acknowledgement.
+    /// Sends a message and waits for its acknowledgement. If the future is dropped, the message is
+    /// withdrawn unless it is on its way already.
     ///
     /// # Errors
     /// When the message was refused, or its outcome is not known: see `Error::applied`.
     pub async fn publish(&self, message: Message) -> Result<Ack, Error> {
-        self.send(&message).await?.await
+        self.hand_over(&message, OnDrop::Withdraw).await?.await
     }
 
     /// Waits until every message that was handed over so far has an outcome. Calls of `send` in the
-    /// meantime wait, too.
+    /// meantime wait, too. The [`Pending`] of each message tells whether it was refused.
     pub async fn flush(&self) {
         drop(self.room.acquire_many(self.room_bytes).await);
     }

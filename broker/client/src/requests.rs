@@ -6,6 +6,7 @@
 //! in between. An answer counts for one request only; a second one is ignored.
 
 mod awaited;
+mod deadline;
 mod driver;
 
 use std::collections::BTreeMap;
@@ -18,20 +19,20 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 
+pub(crate) use self::deadline::Callers;
+
 use self::awaited::{Awaited, Expected};
+use self::deadline::with_deadline;
 use self::driver::{AddressState, AnswerDriver};
 use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::error::{Applied, Error};
-use crate::message::wire_duration;
 use crate::publisher::{Publisher, PublisherOptions};
 use crate::routing::Route;
 use crate::task;
 
 /// Upper bound for the publishers that are kept for later requests, each for one address.
 const PUBLISHERS_MAX: usize = 64;
-/// Upper bound for the time to live that requests get from their time limit.
-const TTL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How long an answer is published again while brokers restart.
 const REPLY_WITHIN: Duration = Duration::from_secs(5);
 /// Beginning of the addresses that clients open for answers.
@@ -65,7 +66,7 @@ enum Progress {
 impl Client {
     /// Publishes a request to a queue or topic, and waits for its answer. The request gets the
     /// `reply_to` and `correlation_id` of this client. Unless it has a time to live, it gets
-    /// `limit`.
+    /// `limit`, and the header `millrace-deadline`, by which workers skip it after that time.
     ///
     /// # Errors
     /// `NO_ANSWER` if none came in time, or none can come any more: the request may have been
@@ -78,7 +79,12 @@ impl Client {
     ) -> Result<Message, Error> {
         let answering = self.answering();
         let mut progress = Progress::Opening;
-        let asked = self.ask(&answering, address, with_ttl(request, limit), &mut progress);
+        let asked = self.ask(
+            &answering,
+            address,
+            with_deadline(request, limit),
+            &mut progress,
+        );
         let answer = timeout(limit, asked).await;
         answer.unwrap_or_else(|_| Err(answering.late(progress, limit)))
     }
@@ -190,14 +196,6 @@ impl Client {
         publishers.insert(address.to_owned(), publisher.clone());
         publisher
     }
-}
-
-/// A queue does not deliver a request that nobody waits for any more.
-fn with_ttl(request: Message, limit: Duration) -> Message {
-    let ttl = request
-        .ttl
-        .or_else(|| Some(wire_duration(limit.min(TTL_MAX))));
-    Message { ttl, ..request }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

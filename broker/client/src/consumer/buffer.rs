@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_proto::v1::ConsumeCredit;
+use millrace_proto::v1::{self, ConsumeCredit};
 use prost::Message as _;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::prefetch::Prefetch;
 use crate::error::Error;
 use crate::queue::Received;
+use crate::requests::Callers;
 
 /// Upper bound for the record of one earlier death. A server of version 0.1.0 stores a message with
 /// its whole history, but sends only the last death. The client returns credit for all of them,
@@ -24,6 +25,12 @@ const DEATH_BYTES_MAX: u64 = 2048;
 
 /// Assumed lease if the server does not report its length: such a server ends leases by itself.
 const LEASE_UNKNOWN: Duration = Duration::from_secs(24 * 3600);
+
+/// How long a message waits in the buffer of a worker before other workers get it.
+const WORKER_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// The longest delay of a release that all brokers accept.
+const DELAY_MAX: Duration = Duration::from_hours(12);
 
 /// The driver's end of the buffer. Dropping it ends the consumer's end, too.
 #[derive(Debug)]
@@ -45,8 +52,9 @@ struct Shared {
 #[derive(Debug)]
 struct BufferState {
     waiting: VecDeque<BufferedDelivery>,
-    /// Tags of messages that have expired in the buffer, until the driver releases them.
-    expired: Vec<Bytes>,
+    /// Tags of messages that have expired in the buffer, until the driver releases them with this
+    /// delay.
+    expired: Vec<(Bytes, Duration)>,
     /// Tags of what was taken since the server was told last.
     begun: Vec<Bytes>,
     prefetch: Prefetch,
@@ -70,20 +78,44 @@ struct BufferState {
 #[derive(Debug)]
 struct BufferedDelivery {
     received: Received,
+    since: Instant,
     /// After this, the message goes back to the queue for other consumers.
     until: Instant,
-    expires: Option<Instant>,
+    expires: Option<Expiry>,
 }
 
-/// Creates an empty buffer for at most `max` messages and bytes. Over its whole life, the consumer
-/// takes at most `left` messages.
-pub(super) fn buffer(max: ConsumeCredit, left: u64) -> (DriverEnd, ConsumerEnd) {
+/// When a message is of no use any more.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Expiry {
+    /// No handler begins it from then on.
+    here: Instant,
+    /// The end of its time to live. It is later if a request was stored late.
+    in_queue: Instant,
+}
+
+impl Expiry {
+    pub(super) fn of(delivery: &v1::Delivery, callers: &mut Callers, now: Instant) -> Option<Self> {
+        let left = Duration::try_from(delivery.time_left?).ok()?;
+        let lateness = callers.lateness(delivery, now).unwrap_or_default();
+        if lateness > left {
+            let offset = delivery.offset;
+            tracing::warn!(offset, "a request is skipped: its caller has given up");
+        }
+        Some(Self {
+            in_queue: now.checked_add(left)?,
+            here: now + left.saturating_sub(lateness),
+        })
+    }
+}
+
+/// Creates an empty buffer. Over its whole life, the consumer takes at most `left` messages.
+pub(super) fn buffer(prefetch: Prefetch, bytes_max: u64, left: u64) -> (DriverEnd, ConsumerEnd) {
     let shared = Arc::new(Shared {
         state: Mutex::new(BufferState {
             waiting: VecDeque::new(),
             expired: Vec::new(),
             begun: Vec::new(),
-            prefetch: Prefetch::new(max.messages),
+            prefetch,
             left,
             is_busy: false,
             ahead: 0,
@@ -94,7 +126,7 @@ pub(super) fn buffer(max: ConsumeCredit, left: u64) -> (DriverEnd, ConsumerEnd) 
             consumer: None,
         }),
         taken: Notify::new(),
-        bytes_max: max.bytes,
+        bytes_max,
     });
     (DriverEnd(Arc::clone(&shared)), ConsumerEnd(shared))
 }
@@ -113,9 +145,9 @@ impl Shared {
 }
 
 impl BufferState {
-    const fn are_messages_due(&self) -> bool {
+    fn are_messages_due(&self) -> bool {
         let size = self.prefetch.size();
-        self.ahead < size && self.ahead <= size / 2
+        self.ahead < self.prefetch.free() || self.ahead < size && self.ahead <= size / 2
     }
 
     fn give_back(&mut self, received: &Received) {
@@ -126,10 +158,16 @@ impl BufferState {
     /// Withdraws the messages at the front that have expired. Returns whether there were any.
     fn withdraw_expired(&mut self) -> bool {
         let before = self.expired.len();
-        let is_over = |it: &mut BufferedDelivery| it.expires.is_some_and(|at| at <= Instant::now());
+        let is_over =
+            |it: &mut BufferedDelivery| it.expires.is_some_and(|at| at.here <= Instant::now());
         while let Some(waiting) = self.waiting.pop_front_if(is_over) {
             self.give_back(&waiting.received);
-            self.expired.push(waiting.received.tag);
+            // With the delay, the queue expires the message and delivers it to nobody else.
+            let left = waiting
+                .expires
+                .map(|at| at.in_queue.saturating_duration_since(Instant::now()));
+            let delay = left.unwrap_or_default().min(DELAY_MAX);
+            self.expired.push((waiting.received.tag, delay));
         }
         self.expired.len() > before
     }
@@ -142,10 +180,11 @@ impl BufferState {
 impl DriverEnd {
     /// Adds messages, which the consumer has to take within half of their lease, and before
     /// the time at which each expires.
-    pub(super) fn extend(&self, received: Vec<(Received, Option<Instant>)>, now: Instant) {
+    pub(super) fn extend(&self, received: Vec<(Received, Option<Expiry>)>, now: Instant) {
         let waiting = received
             .into_iter()
             .map(|(received, expires)| BufferedDelivery {
+                since: now,
                 until: now + waits_max(&received),
                 expires,
                 received,
@@ -193,17 +232,40 @@ impl DriverEnd {
     }
 
     /// Withdraws messages that waited for too long, so that other consumers get them. Also returns
-    /// those that have expired.
-    pub(super) fn withdraw_stale(&self, now: Instant) -> Vec<Bytes> {
+    /// those that have expired. Each tag comes with the delay of its release.
+    pub(super) fn withdraw_stale(&self, now: Instant) -> Vec<(Bytes, Duration)> {
         let state = &mut *self.0.state();
         let mut stale = Vec::new();
         while let Some(waiting) = state.waiting.pop_front_if(|waiting| waiting.until <= now) {
             state.give_back(&waiting.received);
-            stale.push(waiting.received.tag);
+            stale.push((waiting.received.tag, Duration::ZERO));
         }
         state.is_busy |= !stale.is_empty();
         stale.append(&mut state.expired);
         stale
+    }
+
+    /// Time at which a worker should return its buffer, unless it takes a message before.
+    pub(super) fn share_at(&self) -> Option<Instant> {
+        let state = self.0.state();
+        let oldest = state
+            .waiting
+            .front()
+            .filter(|_| state.prefetch.is_for_worker());
+        oldest.map(|waiting| waiting.since + WORKER_WAIT_MAX)
+    }
+
+    /// Withdraws all messages after a drain, which has also ended the credit for messages.
+    pub(super) fn withdraw_all(&self) -> Vec<Bytes> {
+        let state = &mut *self.0.state();
+        let mut tags = Vec::new();
+        while let Some(waiting) = state.waiting.pop_front() {
+            state.give_back(&waiting.received);
+            tags.push(waiting.received.tag);
+        }
+        state.ahead = 0;
+        state.prefetch.slow_down();
+        tags
     }
 
     /// Resets the credit for a new stream, on which nothing has been requested yet.
@@ -268,6 +330,19 @@ impl Drop for DriverEnd {
 }
 
 impl ConsumerEnd {
+    /// Tells how many handlers of a worker are free now, and how long one took that has ended.
+    pub(super) fn note_handlers(&self, free: usize, took: Option<Duration>) {
+        let mut state = self.0.state();
+        let was_due = state.are_messages_due();
+        state.prefetch.set_free(free);
+        if let Some(took) = took {
+            state.prefetch.handled(took);
+        }
+        if !was_due && state.are_messages_due() {
+            self.0.taken.notify_one();
+        }
+    }
+
     /// Returns the next message, or the error that ended the consumer; `None` after the end.
     pub(super) fn poll(&self, context: &Context<'_>) -> Poll<Option<Result<Received, Error>>> {
         let mut state = self.0.state();

@@ -11,16 +11,18 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Duration, Instant, timeout};
 
 use super::alarm::Alarm;
-use super::buffer::DriverEnd;
+use super::buffer::{DriverEnd, Expiry};
 use super::leases::{Leases, earlier};
 use super::settlements::Settlements;
+use super::sharing::Sharing;
 use super::{ConsumerOptions, Request};
 use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::error::{Applied, Error};
-use crate::feature_level::SELECTORS;
+use crate::feature_level::{DRAINS, SELECTORS};
 use crate::message::wire_duration;
 use crate::queue::{Received, Settle};
+use crate::requests::Callers;
 use crate::routing::Route;
 use crate::stream::{Duplex, is_final};
 
@@ -68,6 +70,8 @@ pub(super) struct SessionDriver {
     /// Messages that the driver may still request, of `messages_max`.
     left: u64,
     pong_due: bool,
+    callers: Callers,
+    sharing: Sharing,
     closing: Closing,
     /// Whether the server has accepted the session on the current stream.
     has_opened: bool,
@@ -121,6 +125,8 @@ impl SessionDriver {
             leases: Leases::default(),
             settlements: Settlements::new(),
             pong_due: false,
+            callers: Callers::default(),
+            sharing: Sharing::No,
             closing: Closing::No,
             has_opened: false,
             is_draining: false,
@@ -218,6 +224,7 @@ impl SessionDriver {
         // Messages that were requested on the last stream and did not arrive are requested again.
         self.left = self.left.saturating_add(std::mem::take(&mut self.expected));
         self.buffer.restart();
+        self.sharing = Sharing::No;
         let open = ConsumeOpen {
             address: self.address.clone(),
             consumer: self.options.name.clone(),
@@ -262,6 +269,7 @@ impl SessionDriver {
             let due = self.has_opened && self.is_frame_due();
             let again_at = self.settlements.again_at();
             let check_at = earlier(self.leases.check_at(), self.buffer.stale_at());
+            let check_at = earlier(check_at, self.share_at());
             tokio::select! {
                 biased;
                 reply = stream.replies.message() => match reply {
@@ -303,16 +311,45 @@ impl SessionDriver {
     /// Extends the leases that are in use, and releases messages that the consumer did not take in
     /// time.
     fn maintain_leases(&mut self, now: Instant) {
-        let stale = self.buffer.withdraw_stale(now);
-        self.left = self.left.saturating_add(stale.len() as u64);
-        for tag in stale {
-            self.leases.settle(&tag);
-            let delay = Duration::ZERO;
-            self.settlements
-                .add(unawaited(tag, Settle::Release { delay }));
+        if self.share_at().is_some_and(|at| at <= now) {
+            self.sharing = Sharing::Due;
+        }
+        for (tag, delay) in self.buffer.withdraw_stale(now) {
+            self.release(tag, delay);
         }
         for tag in self.leases.due(now) {
             self.settlements.add(unawaited(tag, Settle::Extend));
+        }
+    }
+
+    /// Returns a message that the consumer has not taken to the queue.
+    fn release(&mut self, tag: Bytes, delay: Duration) {
+        self.left = self.left.saturating_add(1);
+        self.leases.settle(&tag);
+        self.settlements
+            .add(unawaited(tag, Settle::Release { delay }));
+    }
+
+    fn is_sharing(&self) -> bool {
+        match &self.sharing {
+            Sharing::No => false,
+            Sharing::Due | Sharing::Draining => true,
+            Sharing::Releasing(last) => self.leases.contains(last),
+        }
+    }
+
+    fn share_at(&self) -> Option<Instant> {
+        let may_drain = !self.is_sharing() && self.client.feature_level() >= DRAINS;
+        self.buffer.share_at().filter(|_| may_drain)
+    }
+
+    /// Releases the whole buffer at the end of a drain.
+    fn caught_up(&mut self) {
+        self.left = self.left.saturating_add(std::mem::take(&mut self.expected));
+        let tags = self.buffer.withdraw_all();
+        self.sharing = tags.last().cloned().map_or(Sharing::No, Sharing::Releasing);
+        for tag in tags {
+            self.release(tag, Duration::ZERO);
         }
     }
 
@@ -358,7 +395,8 @@ impl SessionDriver {
     }
 
     fn is_credit_due(&self) -> bool {
-        matches!(self.closing, Closing::No) && !self.is_draining && self.buffer.is_due(self.left)
+        let is_taking = matches!(self.closing, Closing::No) && !self.is_draining;
+        is_taking && !self.is_sharing() && self.buffer.is_due(self.left)
     }
 
     /// Computes the credit to grant now, and counts its messages as expected.
@@ -370,12 +408,17 @@ impl SessionDriver {
     }
 
     fn is_frame_due(&self) -> bool {
-        self.settlements.is_due() || self.pong_due || self.is_credit_due()
+        let drains = self.sharing == Sharing::Due;
+        self.settlements.is_due() || self.pong_due || drains || self.is_credit_due()
     }
 
     fn frame(&mut self) -> Option<Frame> {
         if self.settlements.is_due() {
             return Some(Frame::Settle(self.settlements.batch()));
+        }
+        if self.sharing == Sharing::Due {
+            self.sharing = Sharing::Draining;
+            return Some(Frame::Drain(v1::ConsumeDrain {}));
         }
         if self.is_credit_due() {
             return Some(Frame::Credit(self.ask()));
@@ -396,8 +439,7 @@ impl SessionDriver {
             Some(Reply::Deliveries(deliveries)) => {
                 let now = Instant::now();
                 let received = deliveries.deliveries.into_iter().map(|wire| {
-                    let left = wire.time_left.and_then(|left| left.try_into().ok());
-                    let expires = left.and_then(|left| now.checked_add(left));
+                    let expires = Expiry::of(&wire, &mut self.callers, now);
                     (Received::from(wire), expires)
                 });
                 let (new, again): (Vec<_>, Vec<_>) =
@@ -420,8 +462,9 @@ impl SessionDriver {
             Some(Reply::Lost(lost)) => self.leases_lost(&lost.tags),
             // Leases can still be settled on this stream, but no credit is granted.
             Some(Reply::Drain(_)) => self.is_draining = true,
-            // This client never drains, and ignores the replies of newer protocol versions.
-            Some(Reply::CaughtUp(_)) | None => {}
+            Some(Reply::CaughtUp(_)) => self.caught_up(),
+            // A reply of a newer protocol version, which can be ignored.
+            None => {}
         }
         Ok(())
     }

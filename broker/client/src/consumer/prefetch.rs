@@ -12,7 +12,7 @@ const AHEAD: Duration = Duration::from_millis(200);
 const MESSAGES_MIN: u32 = 2;
 
 /// Measures how long the consumer handles a message: the time between taking it and asking for the
-/// next one.
+/// next one, or the time of a worker's handlers.
 #[derive(Debug)]
 pub(super) struct Prefetch {
     size: u32,
@@ -24,6 +24,18 @@ pub(super) struct Prefetch {
     /// Time since then that the consumer spent waiting for messages.
     idle: Duration,
     idle_since: Option<Instant>,
+    handlers: Option<Handlers>,
+}
+
+/// The handlers of a worker.
+#[derive(Debug, Default)]
+struct Handlers {
+    concurrency: u32,
+    /// Handlers that could begin a message now.
+    free: u32,
+    /// Handlers that have ended since the last adjustment, and the sum of their times.
+    ended: u32,
+    busy: Duration,
 }
 
 impl Prefetch {
@@ -36,12 +48,67 @@ impl Prefetch {
             taken: 0,
             idle: Duration::ZERO,
             idle_since: None,
+            handlers: None,
+        }
+    }
+
+    /// Starts with a message for each handler, and none in advance.
+    pub(super) fn for_worker(max: u32, concurrency: usize) -> Self {
+        let concurrency = u32::try_from(concurrency).unwrap_or(u32::MAX);
+        let handlers = Some(Handlers {
+            concurrency,
+            free: concurrency,
+            ..Handlers::default()
+        });
+        Self {
+            size: 0,
+            handlers,
+            ..Self::new(max)
+        }
+    }
+
+    pub(super) const fn is_for_worker(&self) -> bool {
+        self.handlers.is_some()
+    }
+
+    /// Number of a worker's handlers that wait for a message.
+    pub(super) fn free(&self) -> u32 {
+        self.handlers.as_ref().map_or(0, |handlers| handlers.free)
+    }
+
+    pub(super) fn set_free(&mut self, free: usize) {
+        if let Some(handlers) = &mut self.handlers {
+            handlers.free = u32::try_from(free).unwrap_or(u32::MAX);
+        }
+    }
+
+    /// A handler of the worker has ended after this time.
+    pub(super) fn handled(&mut self, took: Duration) {
+        let Some(handlers) = &mut self.handlers else {
+            return;
+        };
+        handlers.ended += 1;
+        handlers.busy += took;
+        if handlers.ended < self.size / 2 && handlers.busy < AHEAD {
+            return;
+        }
+        let ended = u128::from(std::mem::take(&mut handlers.ended));
+        let busy = std::mem::take(&mut handlers.busy).as_nanos().max(1);
+        let ahead = ended * u128::from(handlers.concurrency) * AHEAD.as_nanos() / busy;
+        let most = self.size.saturating_mul(2).max(1).min(self.max);
+        self.size = u32::try_from(ahead).unwrap_or(u32::MAX).min(most);
+    }
+
+    /// The worker's jobs have turned long, so earlier measurements are void.
+    pub(super) fn slow_down(&mut self) {
+        if let Some(handlers) = &mut self.handlers {
+            (self.size, handlers.ended, handlers.busy) = (0, 0, Duration::ZERO);
         }
     }
 
     /// Number of messages that may be in the buffer or on their way to it.
-    pub(super) const fn size(&self) -> u32 {
-        self.size
+    pub(super) fn size(&self) -> u32 {
+        self.size.saturating_add(self.free())
     }
 
     /// The consumer asks for a message while the buffer is empty.
@@ -51,6 +118,10 @@ impl Prefetch {
 
     /// The consumer took a message from the buffer.
     pub(super) fn took(&mut self, now: impl Fn() -> Instant) {
+        if let Some(handlers) = &mut self.handlers {
+            handlers.free = handlers.free.saturating_sub(1);
+            return;
+        }
         if let Some(since) = self.idle_since.take() {
             self.idle += now().saturating_duration_since(since);
         }
@@ -152,6 +223,20 @@ mod tests {
             Duration::ZERO,
         );
         assert_eq!(prefetch.size(), 10);
+    }
+
+    #[test]
+    fn a_worker_has_nothing_ahead_unless_its_jobs_are_short() {
+        let mut prefetch = Prefetch::for_worker(1000, 4);
+        assert_eq!(prefetch.size(), 4);
+        prefetch.set_free(0);
+        prefetch.handled(Duration::from_secs(1));
+        assert_eq!(prefetch.size(), 0);
+
+        (0..200).for_each(|_| prefetch.handled(Duration::from_millis(10)));
+        assert_eq!(prefetch.size(), 80);
+        prefetch.handled(Duration::from_secs(60));
+        assert_eq!(prefetch.size(), 0);
     }
 
     #[test]

@@ -11,20 +11,24 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::task::{Id, JoinError, JoinSet};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::Code;
 
+use super::prefetch::Prefetch;
 use super::{Consumer, ConsumerOptions, Delivery};
 use crate::client::Client;
-use crate::commit::REFUSAL_PAUSE;
+use crate::commit::{NOT_COMMITTED, REFUSAL_PAUSE};
 use crate::error::{Applied, Error};
 use crate::queue::Settle;
+use crate::{feature_level, task};
 
 /// Upper bound for the messages that wait for an earlier one with the same key, per concurrent
 /// handler. Other consumers can handle the rest.
 const BEHIND_MAX: usize = 10;
 /// Longest reason that brokers accept with a settlement.
 const NOTE_BYTES_MAX: usize = 1024;
+/// How long a worker that ends waits for the confirmation of its settlements.
+const CONFIRM_WITHIN: Duration = Duration::from_secs(5);
 
 /// Settings of [`Client::work`].
 #[derive(Clone, Debug)]
@@ -88,7 +92,8 @@ fn note(mut reason: String) -> String {
 impl Client {
     /// Calls `handler` for each message of a queue, in tasks of their own, until `stop` resolves.
     /// `Ok` accepts the message; after a [`Failure`] or a panic, it is retried or rejected. A
-    /// handler may also settle the message itself.
+    /// handler may also settle the message itself. One that was given to a commit is accepted only
+    /// by that commit: `Ok` without its success is a failure.
     ///
     /// After `stop`, running handlers have the grace period to finish. Then they are cancelled, and
     /// their messages return to the queue.
@@ -112,7 +117,11 @@ impl Client {
             );
             return Err(Error::local(Error::INVALID_OPTION, code, Applied::No, text));
         }
-        let mut consumer = self.consumer(address, options.consumer.clone());
+        let (client, settings) = (self.clone(), options.consumer.clone());
+        let prefetch = Prefetch::for_worker(settings.prefetch_messages, options.concurrency);
+        let (address, selector) = (address.into(), String::new());
+        let mut consumer =
+            Consumer::with_prefetch(client, address, settings, None, selector, prefetch);
         let mut worker = Worker {
             handler,
             options,
@@ -121,8 +130,19 @@ impl Client {
             behind: HashMap::new(),
             behind_count: 0,
         };
+        let stop = async {
+            let mut stop = pin!(stop);
+            // Below this level, the buffer returns to the queue only after half a lease.
+            let level = self.require_level(feature_level::DRAINS, "drain", None);
+            tokio::select! {
+                biased;
+                _ = &mut stop => return,
+                _ = level => {}
+            }
+            stop.await;
+        };
         let result = worker.run(&mut consumer, stop).await;
-        consumer.close_after(worker.finish()).await;
+        consumer.close_after(worker.finish(), CONFIRM_WITHIN).await;
         result
     }
 }
@@ -134,8 +154,8 @@ struct Worker<H> {
     handler: H,
     options: WorkOptions,
     tasks: JoinSet<Result<(), Failure>>,
-    /// The message of each task.
-    running: HashMap<Id, Arc<Delivery>>,
+    /// The message of each task, and when it began.
+    running: HashMap<Id, (Arc<Delivery>, Instant)>,
     /// For each key that is being handled, the messages that wait for it.
     behind: HashMap<Vec<u8>, VecDeque<Delivery>>,
     behind_count: usize,
@@ -149,15 +169,21 @@ where
     /// Runs until `stop` resolves, the consumer fails, or its last message is handled.
     async fn run(&mut self, consumer: &mut Consumer, stop: impl Future) -> Result<(), Error> {
         let mut stop = pin!(stop);
-        let mut has_more = true;
+        let (mut has_more, mut took) = (true, None);
         while has_more || !self.tasks.is_empty() {
             let places = self.options.concurrency;
             let has_room =
                 self.tasks.len() < places && self.behind_count < places.saturating_mul(BEHIND_MAX);
+            let free = if has_room {
+                places - self.tasks.len()
+            } else {
+                0
+            };
+            consumer.deliveries.note_handlers(free, took.take());
             tokio::select! {
                 biased;
                 _ = &mut stop => break,
-                Some(joined) = self.tasks.join_next_with_id() => self.settle(joined),
+                Some(joined) = self.tasks.join_next_with_id() => took = self.settle(joined),
                 delivery = consumer.next(), if has_more && has_room => match delivery {
                     Some(delivery) => self.hand_over(delivery?),
                     None => has_more = false,
@@ -182,18 +208,24 @@ where
 
     fn start(&mut self, delivery: Delivery) {
         let delivery = Arc::new(delivery);
-        let task = self.tasks.spawn((self.handler)(Arc::clone(&delivery)));
-        self.running.insert(task.id(), delivery);
+        let begun = Instant::now();
+        let handling = task::guarded(&self.handler, Arc::clone(&delivery));
+        let task = self.tasks.spawn(handling);
+        self.running.insert(task.id(), (delivery, begun));
     }
 
     /// Settles the message of a task that has ended, and starts the next one with its key.
-    fn settle(&mut self, joined: Joined) {
+    /// Returns how long the handler took.
+    fn settle(&mut self, joined: Joined) -> Option<Duration> {
         let (id, result) = joined.unwrap_or_else(|panic| (panic.id(), Err(panic.into())));
-        let Some(delivery) = self.running.remove(&id) else {
-            return;
-        };
+        let (delivery, begun) = self.running.remove(&id)?;
         if !delivery.handle.is_settled.load(Ordering::Relaxed) {
             let is_later = delivery.may_commit_later.load(Ordering::Relaxed);
+            let is_in_commit = delivery.is_in_commit.load(Ordering::Relaxed);
+            let result = match result {
+                Ok(()) if is_in_commit => Err(NOT_COMMITTED.into()),
+                result => result,
+            };
             let settle = match result {
                 Ok(()) => Settle::Accept,
                 Err(Failure(Settle::Retry { delay: None, .. })) if is_later => Settle::Release {
@@ -204,9 +236,14 @@ where
             // The driver repeats the settlement until it is confirmed.
             drop(delivery.settle(settle));
         }
-        let Some(key) = delivery.message.key_bytes() else {
-            return;
-        };
+        let took = begun.elapsed();
+        if let Some(key) = delivery.message.key_bytes() {
+            self.start_next(key);
+        }
+        Some(took)
+    }
+
+    fn start_next(&mut self, key: &[u8]) {
         match self.behind.get_mut(key).and_then(VecDeque::pop_front) {
             Some(next) => {
                 self.behind_count -= 1;

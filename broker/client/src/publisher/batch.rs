@@ -48,8 +48,22 @@ pub(super) struct Item {
     pub(super) alone: bool,
     /// Whether the message has its own dedup id.
     pub(super) named: bool,
+    pub(super) on_drop: OnDrop,
     /// Receives the outcome.
     pub(super) answer: oneshot::Sender<Result<Ack, Error>>,
+}
+
+/// What happens to an unsent message when nobody waits for its outcome any more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OnDrop {
+    Send,
+    Withdraw,
+}
+
+impl Item {
+    pub(super) fn is_given_up(&self) -> bool {
+        self.on_drop == OnDrop::Withdraw && self.answer.is_closed()
+    }
 }
 
 /// Messages that the server stores together or not at all.
@@ -282,6 +296,7 @@ mod tests {
             since: Instant::now(),
             alone: false,
             named: false,
+            on_drop: OnDrop::Send,
             answer: oneshot::channel().0,
         }
     }

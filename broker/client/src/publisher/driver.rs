@@ -269,7 +269,30 @@ impl PublishDriver {
         }
     }
 
+    /// Drops the messages whose callers have given up. A batch that was sent before cannot change,
+    /// so it is dropped only as a whole.
+    fn drop_given_up(&mut self) {
+        let is_given_up = |batch: &Batch| batch.items.iter().all(Item::is_given_up);
+        let waiting = &mut self.waiting;
+        if !waiting.again.iter().any(is_given_up) && !waiting.items.iter().any(Item::is_given_up) {
+            return;
+        }
+        let (batches, again): (VecDeque<_>, _) = waiting.again.drain(..).partition(is_given_up);
+        let (items, kept): (VecDeque<_>, _) = waiting.items.drain(..).partition(Item::is_given_up);
+        (waiting.again, waiting.items) = (again, kept);
+        let error = Error::closed(Applied::No);
+        for batch in batches {
+            self.fail(batch, &error);
+        }
+        for item in items {
+            self.waiting_bytes -= item.record.len();
+            self.answer(item, Err(error.clone()));
+        }
+        self.fail_stopped();
+    }
+
     fn frame(&mut self, connection: &mut Connection) -> Option<PublishFrame> {
+        self.drop_given_up();
         let sequence = connection.sequence + 1;
         let (credit, producer) = (&mut connection.credit, &mut self.producer);
         let (mut frame, sent) =

@@ -22,9 +22,9 @@ use tonic::Code;
 
 use super::{Position, StoredMessage};
 use crate::client::Client;
-use crate::commit::{ClaimedMessage, REFUSAL_PAUSE};
+use crate::commit::{ClaimedMessage, NOT_COMMITTED, REFUSAL_PAUSE};
 use crate::error::{Applied, Error};
-use crate::feature_level;
+use crate::{feature_level, task};
 use held::HeldPartitions;
 use link::{GroupLink, LinkEvent};
 
@@ -81,7 +81,8 @@ impl Client {
     /// `group/NAMESPACE/NAME`.
     ///
     /// After an error or a panic, the handler gets the same message again, with pauses from 100 ms
-    /// to 10 s; the other partitions go on. A handler skips a message by returning `Ok`.
+    /// to 10 s; the other partitions go on. A handler skips a message by returning `Ok`,
+    /// unless it has given the message to a commit that has not succeeded.
     ///
     /// After `stop`, running handlers have the grace period to finish. Then the member commits and
     /// leaves, so that the next owner begins with the first message that was not handled.
@@ -229,7 +230,7 @@ where
             let epoch = self.held.epoch(message.partition);
             let claimed =
                 ClaimedMessage::new(Arc::clone(&message), Arc::clone(&self.member), epoch);
-            let task = self.tasks.spawn((self.handler)(message));
+            let task = self.tasks.spawn(task::guarded(&self.handler, message));
             self.running.insert(task.id(), claimed);
         }
         retry
@@ -243,7 +244,12 @@ where
         };
         let (partition, offset) = (claimed.message.partition, claimed.message.offset);
         // A message that a commit has passed cannot be handled again.
-        let Some(error) = result.err().filter(|_| !claimed.is_committed()) else {
+        let unsent = || claimed.is_in_commit().then(|| NOT_COMMITTED.into());
+        let Some(error) = result
+            .err()
+            .or_else(unsent)
+            .filter(|_| !claimed.is_committed())
+        else {
             return self.held.succeed(partition, Instant::now());
         };
         if claimed.may_commit_later() {

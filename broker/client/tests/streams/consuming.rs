@@ -19,7 +19,7 @@ pub(crate) const QUEUE: &str = "queue/a/b";
 
 pub(crate) type Stream = Call<ConsumeFrame, ConsumeReply>;
 
-async fn say(stream: &Stream, reply: Reply) {
+pub(crate) async fn say(stream: &Stream, reply: Reply) {
     stream.say(ConsumeReply { reply: Some(reply) }).await;
 }
 

@@ -6,4 +6,5 @@ mod pooling;
 mod publishing;
 mod requesting;
 mod subscribing;
+mod withdrawing;
 mod working;

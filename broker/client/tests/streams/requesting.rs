@@ -93,6 +93,7 @@ async fn requests_of_one_client_share_an_address_and_get_their_own_answers() {
     assert_eq!([&*one.reply_to, &*other.reply_to], ["reply/1/a"; 2]);
     assert_ne!(one.correlation_id, other.correlation_id);
     assert_eq!(one.ttl.unwrap().seconds, 20);
+    assert_eq!(one.headers[0].name, "millrace-deadline");
 
     answer(&call, &other).await;
     let answered = second.await.unwrap().unwrap();

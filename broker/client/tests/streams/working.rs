@@ -3,14 +3,18 @@
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
-use millrace_client::{Client, ConsumerOptions, Delivery, Error, Failure, WorkOptions};
+use millrace_client::{
+    Client, ConsumerOptions, Delivery, Error, Failure, Value, WorkOptions, header,
+};
+use millrace_proto::v1;
 use millrace_proto::v1::consume_frame::Frame;
+use millrace_proto::v1::consume_reply::Reply;
 use millrace_proto::v1::settlement::Outcome;
 use tokio::sync::Notify;
 
-use crate::consuming::{QUEUE, Stream, answer, deliver, next, opened, said, settlement};
+use crate::consuming::{QUEUE, Stream, answer, deliver, next, opened, said, say, settlement};
 use crate::fake::Server;
 
 /// Confirms settlements until the client closes its session. Returns outcome and note by tag.
@@ -43,15 +47,24 @@ async fn the_result_of_a_handler_settles_its_message() {
     let mut server = Server::start().await;
     let client = server.client();
     let mut options = WorkOptions::default();
-    options.consumer.messages_max = Some(5);
+    options.consumer.messages_max = Some(7);
     let serving = async {
         let mut stream = server.consume().await;
         opened(&mut stream, b"s").await;
         deliver(&stream, &["reject", "fail", "panic", "release", "accept"]).await;
+        deliver(&stream, &["early panic", "unsent"]).await;
         settled_until_close(stream).await
     };
 
-    let working = client.work(QUEUE, do_as_told, options, pending::<()>());
+    let handler = |order: Arc<Delivery>| {
+        assert_ne!(order.message.payload, "early panic");
+        if order.message.payload == "unsent" {
+            client.commit().accept(&order);
+        }
+        do_as_told(order)
+    };
+
+    let working = client.work(QUEUE, handler, options, pending::<()>());
     let (worked, settled) = tokio::join!(working, serving);
 
     worked.unwrap();
@@ -61,6 +74,72 @@ async fn the_result_of_a_handler_settles_its_message() {
     assert_eq!(settled["fail"], (Outcome::Retry, "€".repeat(341)));
     assert_eq!(settled["panic"].0, Outcome::Retry);
     assert!(settled["panic"].1.contains("a defect"));
+    assert_eq!(settled["early panic"].0, Outcome::Retry);
+    assert_eq!(settled["unsent"].0, Outcome::Retry);
+    assert!(settled["unsent"].1.contains("commit has not succeeded"));
+}
+
+#[tokio::test]
+async fn a_worker_asks_only_for_its_free_handlers_at_first() {
+    let mut server = Server::start().await;
+    let (client, begun, done) = (server.client(), Notify::new(), Notify::new());
+    let hang = |_| {
+        begun.notify_one();
+        pending()
+    };
+    let options = WorkOptions {
+        grace: Duration::ZERO,
+        ..WorkOptions::default()
+    };
+    let serving = async {
+        let mut stream = server.consume().await;
+        assert_eq!(opened(&mut stream, b"s").await.credit.unwrap().messages, 1);
+        deliver(&stream, &["long"]).await;
+        begun.notified().await;
+        // Credit would be sent before the pong.
+        say(&stream, Reply::Ping(v1::Ping {})).await;
+        assert!(matches!(stream.frame().await.frame, Some(Frame::Pong(_))));
+        done.notify_one();
+        settled_until_close(stream).await
+    };
+
+    let (worked, _) = tokio::join!(client.work(QUEUE, hang, options, done.notified()), serving);
+
+    worked.unwrap();
+}
+
+#[tokio::test]
+async fn only_a_request_that_was_stored_late_is_left_to_expire_whatever_the_clocks_say() {
+    for skew in [-36_000, 0, 36_000] {
+        let mut server = Server::start().await;
+        let mut consumer = server.client().consumer(QUEUE, ConsumerOptions::default());
+        let mut stream = server.consume().await;
+        opened(&mut stream, b"s").await;
+        let (ttl, deadline) = (Duration::from_secs(600), (100_600 + skew) * 1000);
+        let delays = [("first", 0), ("late", 700), ("slow", 100)];
+        let deliveries = delays.map(|(tag, delay)| v1::Delivery {
+            tag: tag.into(),
+            time_left: ttl.try_into().ok(),
+            enqueued_at: Some((UNIX_EPOCH + Duration::from_secs(100_000 + delay)).into()),
+            message: Some(v1::Message {
+                reply_to: "reply/1/a".to_owned(),
+                ttl: ttl.try_into().ok(),
+                headers: vec![header("millrace-deadline", Value::Integer(deadline))],
+                ..v1::Message::default()
+            }),
+            ..v1::Delivery::default()
+        });
+        let deliveries = deliveries.into();
+        say(&stream, Reply::Deliveries(v1::Deliveries { deliveries })).await;
+
+        let (first, slow) = (next(&mut consumer).await, next(&mut consumer).await);
+        assert_eq!(first.tag, "first");
+        assert_eq!(slow.tag, "slow");
+        let released = &settlement(&mut stream).await.settlements[0];
+        assert_eq!(released.tags, ["late"]);
+        assert_eq!(released.outcome(), Outcome::Release);
+        assert!(released.delay.unwrap().seconds > 500);
+    }
 }
 
 #[tokio::test]
