@@ -8,7 +8,7 @@ use crate::targets::Target;
 
 /// Each crate of the workspace with the crates that it may depend on. Dependencies of tests are not
 /// restricted.
-const ALLOWED: [(&str, &[&str]); 33] = [
+const ALLOWED: [(&str, &[&str]); 34] = [
     ("millrace-types", &[]),
     ("millrace-engine", &["millrace-types"]),
     ("millrace-storage", &["millrace-types"]),
@@ -185,6 +185,7 @@ const ALLOWED: [(&str, &[&str]); 33] = [
         ],
     ),
     ("millrace-demo", &["millrace-client", "millrace-test-kit"]),
+    ("millrace-features", &[]),
     ("millrace-tidy", &[]),
     ("millrace-xtask", &[]),
 ];

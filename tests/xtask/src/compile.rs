@@ -7,17 +7,19 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
 use crate::house::{House, output, succeed};
+use crate::progress;
 
 /// Builds the tests of all packages, and the binaries that they run.
 ///
 /// # Errors
 /// When something does not build, or there are warnings. The build has printed them.
 pub(crate) fn without_warnings(house: &House) -> Result<()> {
-    let arguments = ["test", "--workspace", "--no-run", "--quiet"];
-    succeed(&mut house.cargo_with_lints(arguments))?;
+    let arguments = ["test", "--workspace", "--no-run"];
+    let quiet = progress::quiet_in_logs();
+    succeed(house.cargo_with_lints(arguments).args(quiet))?;
     // Cargo repeats the warnings of packages that it does not build again.
     let mut again = house.cargo_with_lints(arguments);
-    let told = output(again.arg("--message-format=json"))?;
+    let told = output(again.args(["--quiet", "--message-format=json"]))?;
     // Several targets can have the same warning.
     let mut warnings = BTreeSet::new();
     for line in told.lines().filter(|line| line.starts_with('{')) {

@@ -49,7 +49,7 @@ pub(crate) fn run(house: &House, options: &Options) -> Result<()> {
 
 /// The area `demo` of the long tests: a broker without fronts, and both demonstrations, each also
 /// with `--stay`.
-pub(crate) fn test(house: &House, report: &mut Report) {
+pub(crate) fn test(house: &House, report: &Report) {
     report.run("without fronts", &[], || {
         without_fronts(house).map(|()| Tally::of(true))
     });
@@ -73,8 +73,7 @@ fn build(house: &House, fronts: &[&str]) -> Result<()> {
     let mut cargo = house.cargo(["build", "--package=millrace", "--package=millrace-demo"]);
     cargo.arg("--no-default-features");
     cargo.args(fronts.iter().map(|it| format!("--features=millrace/{it}")));
-    cargo.env("CARGO_INCREMENTAL", "0");
-    succeed(cargo.env("CARGO_PROFILE_DEV_DEBUG", "false"))
+    succeed(cargo.env("CARGO_INCREMENTAL", "0"))
 }
 
 fn command(house: &House, fronts: &[&str]) -> Result<Command> {

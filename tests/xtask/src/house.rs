@@ -10,7 +10,16 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::builds;
+use crate::{builds, progress};
+
+/// The profiles in which a broker can be measured.
+#[derive(Clone, Copy, clap::ValueEnum)]
+pub(crate) enum Optimised {
+    /// Compiles quickly after a change
+    Release,
+    /// What is shipped, with link-time optimisation; for published figures
+    Dist,
+}
 
 /// The paths of a clone, its build directory and the cache.
 pub(crate) struct House {
@@ -18,6 +27,7 @@ pub(crate) struct House {
     cache: PathBuf,
     target: PathBuf,
     triple: String,
+    optimised: Optimised,
 }
 
 impl House {
@@ -25,7 +35,7 @@ impl House {
     ///
     /// # Errors
     /// When there is no home directory for the cache, or `rustc` cannot be run.
-    pub(crate) fn open() -> Result<Self> {
+    pub(crate) fn open(optimised: Optimised) -> Result<Self> {
         let root = Path::new(env!("CARGO_MANIFEST_DIR"))
             .ancestors()
             .nth(2)
@@ -50,6 +60,7 @@ impl House {
             cache,
             target,
             triple,
+            optimised,
         })
     }
 
@@ -88,9 +99,17 @@ impl House {
         self.target.join(&self.triple).join(profile).join(name)
     }
 
-    /// Path of a binary in the release profile, whether it is built or not.
+    /// Name of the profile for optimised builds, and of its directory.
+    pub(crate) fn optimised_profile(&self) -> &'static str {
+        match self.optimised {
+            Optimised::Release => "release",
+            Optimised::Dist => "dist",
+        }
+    }
+
+    /// Path of a binary that [`House::build_release`] builds, whether it is built or not.
     pub(crate) fn release_binary(&self, name: &str) -> PathBuf {
-        self.target.join(&self.triple).join("release").join(name)
+        self.binary_of(self.optimised_profile(), name)
     }
 
     /// The broker that `cargo profiling` builds.
@@ -145,19 +164,21 @@ impl House {
         self.build_with(names, &[])
     }
 
-    /// Builds a binary as it is released: only its own package is selected, so that other packages
-    /// do not add features.
+    /// Builds an optimised binary. Only its own package is selected, so that other packages do not
+    /// add features.
     ///
     /// # Errors
     /// When it does not build.
     pub(crate) fn build_release(&self, name: &str, features: &[&str]) -> Result<()> {
-        let mut arguments = vec!["build", "--quiet", "--release"];
+        let mut arguments = vec!["build", "--profile", self.optimised_profile()];
+        arguments.extend(progress::quiet_in_logs());
         arguments.extend(["--package", name, "--bin", name]);
         for feature in features {
             arguments.extend(["--features", feature]);
         }
-        eprintln!("building {name} for release (the first time takes minutes)");
-        succeed(&mut self.cargo(arguments))
+        let step = format!("the optimised build of {name}");
+        eprintln!("starting {step} (the first time takes minutes)");
+        progress::during(&step, || succeed(&mut self.cargo(arguments)))
     }
 
     /// Like [`House::build`], with additional features.
@@ -165,7 +186,8 @@ impl House {
     /// # Errors
     /// When something does not build.
     pub(crate) fn build_with(&self, names: &[&str], features: &[&str]) -> Result<()> {
-        let mut arguments = vec!["build", "--quiet", "--workspace", "--test", "rules"];
+        let mut arguments = vec!["build", "--workspace", "--test", "rules"];
+        arguments.extend(progress::quiet_in_logs());
         for feature in features {
             arguments.extend(["--features", feature]);
         }

@@ -5,7 +5,7 @@
 //! `[package.metadata.inputs]` in its `Cargo.toml`: `files` lists paths that its tests read,
 //! relative to the workspace, and `packages` lists packages whose programs its tests run.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::env;
 use std::fs;
 use std::io::Write as _;
@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
-use serde_json::Value;
 
 use crate::house::{House, output};
+use crate::workspace::{Dependency, Package, Workspace};
 
 /// Files that every check depends on.
 const COMMON: [&str; 6] = [
@@ -29,19 +29,9 @@ const COMMON: [&str; 6] = [
 
 /// The packages of the workspace, and a snapshot of its files.
 pub(crate) struct Inputs {
-    packages: BTreeMap<String, Package>,
+    workspace: Workspace,
     tree: Tree,
     rustc: String,
-}
-
-struct Package {
-    /// Path of the package, relative to the workspace.
-    directory: String,
-    /// Packages of the workspace that it is built with, without those for its tests.
-    needs: Vec<String>,
-    needs_for_tests: Vec<String>,
-    files: Vec<String>,
-    runs: Vec<String>,
 }
 
 impl Inputs {
@@ -50,19 +40,12 @@ impl Inputs {
     /// # Errors
     /// When the directory is not a git checkout, or cargo cannot read the workspace.
     pub(crate) fn open(house: &House) -> Result<Self> {
-        let metadata = ["metadata", "--no-deps", "--format-version", "1"];
-        Self::of(house.root(), &output(&mut house.cargo(metadata))?)
+        Self::of(house.root(), Workspace::open(house)?)
     }
 
-    fn of(root: &Path, metadata: &str) -> Result<Self> {
-        let metadata: Value = serde_json::from_str(metadata)?;
-        let packages = metadata["packages"].as_array().context("no packages")?;
-        let packages = packages.iter().map(|package| {
-            let name = text(&package["name"])?;
-            Ok((name, Package::read(root, package)?))
-        });
+    fn of(root: &Path, workspace: Workspace) -> Result<Self> {
         Ok(Self {
-            packages: packages.collect::<Result<_>>()?,
+            workspace,
             tree: Tree::write(root)?,
             rustc: output(Command::new("rustc").arg("-vV"))?,
         })
@@ -70,7 +53,7 @@ impl Inputs {
 
     /// Names of all packages of the workspace.
     pub(crate) fn packages(&self) -> impl Iterator<Item = &str> {
-        self.packages.keys().map(String::as_str)
+        self.workspace.packages.keys().map(String::as_str)
     }
 
     /// Hash of everything that the tests of `packages` depend on, and of `files`.
@@ -81,15 +64,16 @@ impl Inputs {
         let mut built = BTreeSet::new();
         let mut paths: BTreeSet<String> = COMMON.iter().chain(files).map(|f| (*f).into()).collect();
         for name in packages {
-            let package = self.package(name)?;
-            paths.extend(package.files.iter().cloned());
+            let package = self.workspace.package(name)?;
+            paths.extend(package.files_for_tests().iter().cloned());
             self.add(name, &mut built)?;
-            for needed in package.needs_for_tests.iter().chain(&package.runs) {
+            let needed = own_dependencies(package).map(|it| &it.name);
+            for needed in needed.chain(package.programs_for_tests()) {
                 self.add(needed, &mut built)?;
             }
         }
         for name in built {
-            paths.extend(self.own_files(&self.package(&name)?.directory)?);
+            paths.extend(self.own_files(self.workspace.package(&name)?)?);
         }
         let mut lines = vec![self.rustc.clone()];
         for path in paths {
@@ -98,67 +82,35 @@ impl Inputs {
         self.tree.hash_of_text(&lines.join("\n"))
     }
 
-    fn package(&self, name: &str) -> Result<&Package> {
-        let package = self.packages.get(name);
-        package.with_context(|| format!("the workspace has no package {name}"))
-    }
-
-    /// Adds a package and everything that it is built with.
+    /// Adds a package and everything that it is built with, without what only its tests need.
     fn add(&self, name: &str, built: &mut BTreeSet<String>) -> Result<()> {
         if built.insert(name.to_owned()) {
-            for needed in &self.package(name)?.needs {
-                self.add(needed, built)?;
+            let needed = own_dependencies(self.workspace.package(name)?);
+            for needed in needed.filter(|it| it.kind.as_deref() != Some("dev")) {
+                self.add(&needed.name, built)?;
             }
         }
         Ok(())
     }
 
     /// Files in the directory of a package, without the packages below it.
-    fn own_files(&self, directory: &str) -> Result<Vec<String>> {
-        let others: BTreeSet<&str> = self
-            .packages
-            .values()
-            .map(|p| p.directory.as_str())
-            .collect();
-        let mut files = self.tree.list(directory)?;
-        files.retain(|path| !others.contains(path.as_str()) && !path.ends_with("/README.md"));
+    fn own_files(&self, package: &Package) -> Result<Vec<String>> {
+        let directory = package.manifest_path.parent().context("no directory")?;
+        let directory = directory.strip_prefix(&self.tree.root)?.to_string_lossy();
+        let is_package = |path: &str| {
+            let manifest = self.tree.root.join(path).join("Cargo.toml");
+            let mut packages = self.workspace.packages.values();
+            packages.any(|it| it.manifest_path == manifest)
+        };
+        let mut files = self.tree.list(&directory)?;
+        files.retain(|path| !is_package(path) && !path.ends_with("/README.md"));
         Ok(files)
     }
 }
 
-impl Package {
-    fn read(root: &Path, package: &Value) -> Result<Self> {
-        let manifest = text(&package["manifest_path"])?;
-        let directory = Path::new(&manifest).parent().context("no directory")?;
-        let directory = directory.strip_prefix(root)?.to_string_lossy().into_owned();
-        let (mut needs, mut needs_for_tests) = (Vec::new(), Vec::new());
-        for dependency in package["dependencies"].as_array().into_iter().flatten() {
-            if dependency["path"].is_string() {
-                let is_for_tests = dependency["kind"] == "dev";
-                let list = if is_for_tests {
-                    &mut needs_for_tests
-                } else {
-                    &mut needs
-                };
-                list.push(text(&dependency["name"])?);
-            }
-        }
-        let named = |what: &str| -> Result<Vec<String>> {
-            let list = package["metadata"]["inputs"][what].as_array();
-            list.into_iter().flatten().map(text).collect()
-        };
-        Ok(Self {
-            directory,
-            needs,
-            needs_for_tests,
-            files: named("files")?,
-            runs: named("packages")?,
-        })
-    }
-}
-
-fn text(value: &Value) -> Result<String> {
-    Ok(value.as_str().context("not text")?.to_owned())
+/// The dependencies that are packages of the workspace.
+fn own_dependencies(package: &Package) -> impl Iterator<Item = &Dependency> {
+    package.dependencies.iter().filter(|it| it.path.is_some())
 }
 
 /// The working tree as a git tree object. Git deletes old objects by itself.
@@ -270,7 +222,7 @@ mod tests {
         let mut cargo = Command::new("cargo");
         cargo.args(["metadata", "--no-deps", "--format-version", "1"]);
         let metadata = output(cargo.current_dir(root)).unwrap();
-        let inputs = Inputs::of(root, &metadata).unwrap();
+        let inputs = Inputs::of(root, Workspace::parse(&metadata).unwrap()).unwrap();
         let hash = |name: &str| (name.to_owned(), inputs.hash(&[name], &[]).unwrap());
         inputs.packages().map(hash).collect()
     }

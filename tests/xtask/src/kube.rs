@@ -26,6 +26,9 @@ const NEXT_IMAGE: &str = concat!(
 /// What the project's own test cluster needs. `tests/kube/testbed/build` installs the rest.
 pub(crate) const NEEDS: [Need; 3] = [Need::Namespaces, Need::Apt, Need::Go];
 
+/// Directory of the test cluster's scripts.
+const TESTBED: &str = "tests/kube/testbed";
+
 /// Suites that use no nodes, and therefore no image.
 const NODELESS: [&str; 3] = ["deletion", "crash", "scale"];
 
@@ -136,14 +139,6 @@ impl Driver {
     }
 }
 
-/// Installs and compiles everything that [`run`] needs. No cluster starts.
-///
-/// # Errors
-/// When something is missing or does not build.
-pub(crate) fn prepare(house: &House, options: &Options) -> Result<()> {
-    suite_command(house, options).map(drop)
-}
-
 /// Builds what is missing and runs a suite.
 ///
 /// # Errors
@@ -152,8 +147,12 @@ pub(crate) fn run(house: &House, options: &Options) -> Result<Tally> {
     Tally::count(&mut suite_command(house, options)?)
 }
 
-/// Installs the programs of the test cluster that the suite uses.
-fn install(house: &House, options: &Options, testbed: &Path) -> Result<()> {
+/// Installs the programs of the test cluster that the suite uses. It does not call cargo.
+///
+/// # Errors
+/// When something cannot be installed.
+pub(crate) fn install(house: &House, options: &Options) -> Result<()> {
+    let testbed = house.root().join(TESTBED);
     let build = || options.kubernetes.command(house, &testbed.join("build"));
     if options.driver() == Driver::Testbed {
         let machine = Machine::of(house);
@@ -179,8 +178,7 @@ fn install(house: &House, options: &Options, testbed: &Path) -> Result<()> {
 
 /// Builds everything, and returns the command that runs the suite.
 fn suite_command(house: &House, options: &Options) -> Result<Command> {
-    let testbed = house.root().join("tests/kube/testbed");
-    install(house, options, &testbed)?;
+    install(house, options)?;
     let has_nodes = !NODELESS.contains(&options.suite.as_str());
     let mut binaries = vec!["millrace-operator", "millrace-kube-tests"];
     if has_nodes {
@@ -199,7 +197,7 @@ fn suite_command(house: &House, options: &Options) -> Result<Command> {
     suite
         .arg("--chart")
         .arg(house.root().join("charts/millrace"));
-    suite.arg("--testbed").arg(&testbed);
+    suite.arg("--testbed").arg(house.root().join(TESTBED));
     suite.arg("--cli").arg(house.binary("millrace"));
     suite.arg("--plugin").arg(house.binary("kubectl-millrace"));
     suite
@@ -245,7 +243,6 @@ fn suite_command(house: &House, options: &Options) -> Result<Command> {
 fn add_images(house: &House, name: &str, suite: &mut Command) -> Result<()> {
     let mut broker = house.binary("millrace");
     if name == "measure" {
-        // Measurements use the released build.
         house.build_release("millrace", &[])?;
         broker = house.release_binary("millrace");
     }
@@ -275,7 +272,7 @@ impl Image {
         Ok(Self {
             place: broker.with_file_name("millrace-images"),
             binaries: [("millrace", broker), ("millrace-operator", operator)],
-            mkimage: house.root().join("tests/kube/testbed/mkimage"),
+            mkimage: house.root().join(TESTBED).join("mkimage"),
             dockerfile: fs::read_to_string(house.root().join("Dockerfile"))?,
         })
     }

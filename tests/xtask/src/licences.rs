@@ -213,6 +213,7 @@ fn output(command: &mut Command) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::house::Optimised;
 
     #[test]
     fn every_crate_in_the_binaries_is_in_the_file_and_no_tool_of_the_tests() {
@@ -224,7 +225,7 @@ mod tests {
             target: None,
         };
 
-        run(&House::open().unwrap(), &options).unwrap();
+        run(&House::open(Optimised::Release).unwrap(), &options).unwrap();
 
         let written = fs::read_to_string(&out).unwrap();
         fs::remove_dir_all(&folder).unwrap();

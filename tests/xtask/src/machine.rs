@@ -1,9 +1,11 @@
 //! Checks what this machine has, installs what it lacks, and decides what a lack means for a test
 //! run. With `CI=true`, only what the kernel lacks is a skip, and every other lack is a failure.
 
+use std::collections::BTreeMap;
 use std::env;
 use std::fs;
 use std::process::{Command, Stdio};
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context as _, Result, bail, ensure};
 
@@ -45,6 +47,14 @@ impl<'a> Machine<'a> {
         let recipe = need.recipe();
         let is_offered = |check: &str| self.is_root() && self.holds(check);
         self.holds(recipe.has_programs) && recipe.has_kernel.is_none_or(is_offered)
+    }
+
+    /// Names of the needs whose programs are not there and could be installed.
+    pub(crate) fn missing(&self, needs: impl Iterator<Item = Need>) -> Vec<&'static str> {
+        let recipes: BTreeMap<_, _> = needs.map(Need::recipe).map(|it| (it.name, it)).collect();
+        let is_missing = |it: &&Recipe| !it.sources.is_empty() && !self.holds(it.has_programs);
+        let missing = recipes.into_values().filter(is_missing);
+        missing.map(|recipe| recipe.name).collect()
     }
 
     /// Installs the programs of a need unless they are there, and returns what is still missing.
@@ -181,6 +191,9 @@ impl Lack {
 }
 
 fn announced(command: &mut Command) -> Result<()> {
+    // Parts run side by side, and two installers cannot change the same place at once.
+    static INSTALLING: Mutex<()> = Mutex::new(());
+    let _alone = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
     println!("installing: {}", show(command));
     succeed(command)
 }

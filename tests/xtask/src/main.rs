@@ -11,6 +11,7 @@ mod figures;
 mod fix;
 mod fuzz;
 mod generate;
+mod history;
 mod house;
 mod inputs;
 mod kube;
@@ -22,6 +23,7 @@ mod nextest;
 mod package;
 mod passed;
 mod processes;
+mod progress;
 mod rabbitmq;
 mod released;
 mod report;
@@ -30,19 +32,24 @@ mod site;
 mod slow;
 mod suite;
 mod tally;
+mod test_programs;
 mod verify;
 mod version;
+mod workspace;
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-use crate::house::House;
+use crate::house::{House, Optimised};
 
 /// Builds, checks, tests and shows Millrace.
 #[derive(Parser)]
 #[command(name = "cargo xtask", version, about)]
 struct Arguments {
+    /// The profile of optimised builds, as in `cargo xtask --profile dist bench`
+    #[arg(long, default_value = "release")]
+    profile: Optimised,
     #[command(subcommand)]
     command: Command,
 }
@@ -74,11 +81,11 @@ enum Command {
     Released(released::Options),
     /// Drive the clients of all languages through faults of real brokers, and print a table
     Clients(clients::Options),
-    /// Measure the release build on this machine's disk: restart, memory, writes, pauses, syncs
+    /// Measure an optimised build on this machine's disk: restart, memory, writes, pauses, syncs
     Figures(figures::Options),
-    /// Compare the release build with NATS, Kafka and RabbitMQ under the same load
+    /// Compare an optimised build with NATS, Kafka and RabbitMQ under the same load
     Bench(bench::Options),
-    /// Compare the release build with RabbitMQ's quorum queues, by RabbitMQ's PerfTest
+    /// Compare an optimised build with RabbitMQ's quorum queues, by RabbitMQ's PerfTest
     Perftest(rabbitmq::Options),
     /// Install the systems that `bench` compares with
     #[command(subcommand)]
@@ -104,7 +111,7 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
-    let house = House::open()?;
+    let house = House::open(arguments.profile)?;
     match arguments.command {
         Command::Demo(options) => demo::run(&house, &options).map(|()| ExitCode::SUCCESS),
         Command::Test(options) => suite::run(&house, &options),

@@ -13,6 +13,8 @@ use crate::machine::Machine;
 use crate::needs::Need;
 use crate::slow;
 use crate::tally::Tally;
+use crate::test_programs::TestPrograms;
+use crate::workspace::Workspace;
 
 /// Tests that run together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,6 +120,16 @@ const GROUPS: &[(Group, &str)] = &[
     (Group::Crates, "all()"),
 ];
 
+/// The groups that every change has to pass.
+const SHORT: [Group; 6] = [
+    Group::Simulator,
+    Group::Languages,
+    Group::Clients,
+    Group::Processes,
+    Group::Properties,
+    Group::Crates,
+];
+
 /// What tests of the process suite need, as patterns of their names.
 const NEEDS: [(Need, &str); 13] = [
     (Need::Chromium, "^page::|in_chromium"),
@@ -166,6 +178,20 @@ impl Group {
         unreachable!("{self:?} has a filter")
     }
 
+    /// Builds the programs that have tests of the group, and the broker if they start it.
+    fn build(self, house: &House) -> Result<TestPrograms> {
+        match self {
+            Self::Simulator => TestPrograms::of_simulator(house),
+            Self::Languages => TestPrograms::of_suite(house),
+            Self::Benchmarks | Self::Processes => TestPrograms::of_workspace(house),
+            _ if self.is_in_process() => TestPrograms::of_workspace(house),
+            _ => {
+                house.build(&["millrace"])?;
+                TestPrograms::of_suite(house)
+            }
+        }
+    }
+
     /// True if no test of the group is in the process suite, so that none has needs.
     fn is_in_process(self) -> bool {
         matches!(
@@ -191,7 +217,8 @@ impl Group {
 /// Runs the tests of a group. Those that this machine cannot run are named and counted.
 ///
 /// # Errors
-/// When nextest cannot be installed or started. A failed test is counted and is not an error.
+/// When nextest cannot be installed or started, or the tests do not build. A failed test is counted
+/// and is not an error.
 pub(crate) fn run(house: &House, group: Group) -> Result<Tally> {
     run_with(house, group, "all()", |_| {})
 }
@@ -200,21 +227,83 @@ pub(crate) fn run(house: &House, group: Group) -> Result<Tally> {
 /// the environment of the tests.
 ///
 /// # Errors
-/// When nextest cannot be installed or started.
+/// As [`run`].
 pub(crate) fn run_with(
     house: &House,
     group: Group,
     only: &str,
     adjust: impl FnOnce(&mut Command),
 ) -> Result<Tally> {
-    let machine = Machine::of(house);
-    machine.require(Need::Nextest)?;
-    let mut filter = format!("{} & ({only})", group.filter());
+    let programs = group.build(house)?;
+    let filter = format!("{} & ({only})", group.filter());
+    run_filtered(house, &programs, group, filter, adjust)
+}
+
+/// Like [`run`], with programs that are built already.
+///
+/// # Errors
+/// When nextest cannot be started.
+pub(crate) fn run_built(house: &House, programs: &TestPrograms, group: Group) -> Result<Tally> {
+    run_filtered(house, programs, group, group.filter(), |_| {})
+}
+
+/// Builds the tests of one package, and runs those whose names contain `text`, long ones too.
+/// Without a text, it runs those that every change has to pass.
+///
+/// # Errors
+/// As [`run`], and when the package does not exist or has no tests.
+pub(crate) fn run_package(house: &House, name: &str, text: Option<&str>) -> Result<Tally> {
+    let workspace = Workspace::open(house)?;
+    let package = workspace.package(name)?;
+    let (programs, group) = match package.name.as_str() {
+        "millrace-sim" => (TestPrograms::of_simulator(house)?, Group::Simulator),
+        _ => {
+            let programs = TestPrograms::of_package(house, &workspace, package)?;
+            (programs, Group::Processes)
+        }
+    };
+    let selected = match text {
+        Some(text) => format!("test(~{})", escape(text)),
+        None => SHORT.map(Group::filter).join(" | "),
+    };
+    let filter = format!("package(={}) & ({selected})", package.name);
+    run_filtered(house, &programs, group, filter, |tests| {
+        if text.is_none() {
+            slow::shorten(tests);
+        }
+    })
+}
+
+/// What the tests for every change need beside the needs of their parts.
+pub(crate) fn short_needs() -> impl Iterator<Item = Need> {
+    let is_short = |need: &Need| *need != Need::Minio && *need != Need::Postgresql;
+    let needs = NEEDS.into_iter().map(|(need, _)| need).filter(is_short);
+    needs.chain([Need::Nextest])
+}
+
+/// Makes a text match only itself in a filter.
+fn escape(text: &str) -> String {
+    let escape = |it: char| match it {
+        'a'..='z' | 'A'..='Z' | '0'..='9' | '_' | ':' => it.to_string(),
+        _ => it.escape_unicode().to_string(),
+    };
+    text.chars().map(escape).collect()
+}
+
+/// Runs what `filter` selects, with the settings of `group`.
+fn run_filtered(
+    house: &House,
+    programs: &TestPrograms,
+    group: Group,
+    mut filter: String,
+    adjust: impl FnOnce(&mut Command),
+) -> Result<Tally> {
     let mut tally = Tally::default();
     if !group.is_in_process() {
-        tally += leave_out(house, group, &mut filter)?;
+        tally += leave_out(house, programs, &mut filter)?;
     }
-    let mut tests = command(house, group, "run", &filter);
+    let mut tests = programs.nextest(house, "run");
+    tests.args(["--filterset", &filter]);
     let threads = group.threads().to_string();
     tests.args(["--test-threads", threads.as_str(), "--no-output-indent"]);
     tests.args(["--retries=0", "--color=never", "--show-progress=none"]);
@@ -234,7 +323,7 @@ pub(crate) fn run_with(
 /// Names nextest's JUnit file after the group, because the next run would overwrite it.
 fn keep_times(house: &House, group: Group) -> Result<()> {
     let written = house.root().join("target/nextest/default/junit.xml");
-    // There is none if the tests did not compile.
+    // There is none if nextest has refused its options.
     if !written.exists() {
         return Ok(());
     }
@@ -243,16 +332,16 @@ fn keep_times(house: &House, group: Group) -> Result<()> {
 }
 
 /// Installs what the selected tests need, and takes those out of `filter` that cannot run.
-fn leave_out(house: &House, group: Group, filter: &mut String) -> Result<Tally> {
+fn leave_out(house: &House, programs: &TestPrograms, filter: &mut String) -> Result<Tally> {
     let mut tally = Tally::default();
     for (need, pattern) in NEEDS {
-        // Listing the tests takes cargo two seconds.
         if Machine::of(house).has(need) {
             continue;
         }
         let needing = format!("(binary(suite) & test(/{pattern}/))");
-        let mut list = command(house, group, "list", &format!("{filter} & {needing}"));
-        let names = output(list.args(["--message-format=oneline", "--test", "suite"]))?;
+        let mut list = programs.nextest(house, "list");
+        list.args(["--filterset", &format!("{filter} & {needing}")]);
+        let names = output(list.arg("--message-format=oneline"))?;
         if names.is_empty() {
             continue;
         }
@@ -262,18 +351,4 @@ fn leave_out(house: &House, group: Group, filter: &mut String) -> Result<Tally> 
         }
     }
     Ok(tally)
-}
-
-fn command(house: &House, group: Group, verb: &str, filter: &str) -> Command {
-    let arguments = ["nextest", verb, "--cargo-quiet", "--filterset", filter];
-    if group == Group::Simulator {
-        let mut command = house.cargo(arguments);
-        command.args(["--cargo-profile=sim", "--package=millrace-sim"]);
-        return command;
-    }
-    // A single package would get other features, and compile its dependencies again.
-    let mut command = house.cargo_with_lints(arguments);
-    command.arg("--workspace");
-    command.env("MILLRACE_BIN", house.binary("millrace"));
-    command
 }

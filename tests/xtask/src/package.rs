@@ -73,7 +73,7 @@ pub(crate) fn run(house: &House, options: &Options) -> Result<()> {
 }
 
 /// The long area `packages`. It packs the binaries of the dev profile, which other tests share.
-pub(crate) fn test(house: &House, report: &mut Report) {
+pub(crate) fn test(house: &House, report: &Report) {
     report.run("workflows", &[Need::Shellcheck, Need::Actionlint], || {
         let linted = succeed(&mut house.command("actionlint"));
         Ok(Tally::check("actionlint", linted))

@@ -1,7 +1,8 @@
-//! Runs the parts of a test run one after the other, and prints the time and the result of each. If
-//! a part fails, the others still run. The last line of the output has the totals.
+//! Runs the parts of a test run, and prints the time and the result of each. If a part fails, the
+//! others still run. The last line of the output has the totals.
 
 use std::process::ExitCode;
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -10,6 +11,7 @@ use crate::failures;
 use crate::house::{House, output};
 use crate::machine::Machine;
 use crate::needs::Need;
+use crate::progress::{self, minutes};
 use crate::tally::Tally;
 
 /// The results of the parts that have run.
@@ -17,7 +19,8 @@ pub(crate) struct Report<'a> {
     house: &'a House,
     /// The commit under test, as it was at the start.
     commit: String,
-    rows: Vec<Row>,
+    start: Instant,
+    rows: Mutex<Vec<Row>>,
 }
 
 struct Row {
@@ -39,13 +42,30 @@ impl<'a> Report<'a> {
         Ok(Self {
             house,
             commit,
-            rows: Vec::new(),
+            start: Instant::now(),
+            rows: Mutex::default(),
         })
+    }
+
+    /// The commit under test, with a remark if files differ from it.
+    pub(crate) fn commit(&self) -> &str {
+        &self.commit
+    }
+
+    /// The sum of the parts that run within `parts`.
+    pub(crate) fn sum_of(&self, parts: impl FnOnce()) -> Tally {
+        let earlier = self.rows().len();
+        parts();
+        let mut sum = Tally::default();
+        for row in &self.rows()[earlier..] {
+            sum += row.tally.unwrap_or_default();
+        }
+        sum
     }
 
     /// Runs a part, if the machine has or gets what it needs.
     pub(crate) fn run(
-        &mut self,
+        &self,
         name: &str,
         needs: &[Need],
         part: impl FnOnce() -> Result<Tally>,
@@ -53,14 +73,16 @@ impl<'a> Report<'a> {
         println!("== {name}");
         let start = Instant::now();
         let machine = Machine::of(self.house);
-        let tally = match needs.iter().find_map(|need| machine.lack(*need)) {
-            Some(lack) => lack.report(name),
-            None => part().unwrap_or_else(|error| Tally::check(name, Err(error))),
-        };
+        let tally = progress::during(name, || {
+            match needs.iter().find_map(|need| machine.lack(*need)) {
+                Some(lack) => lack.report(name),
+                None => part().unwrap_or_else(|error| Tally::check(name, Err(error))),
+            }
+        });
         let took = start.elapsed();
         println!("== {name} took {}", minutes(took));
         let name = name.to_owned();
-        self.rows.push(Row {
+        self.rows().push(Row {
             name,
             tally: Some(tally),
             took,
@@ -69,8 +91,8 @@ impl<'a> Report<'a> {
     }
 
     /// Notes that a part does not run, because it has passed with the same files.
-    pub(crate) fn unchanged(&mut self, name: &str) {
-        self.rows.push(Row {
+    pub(crate) fn unchanged(&self, name: &str) {
+        self.rows().push(Row {
             name: name.to_owned(),
             tally: None,
             took: Duration::ZERO,
@@ -81,23 +103,22 @@ impl<'a> Report<'a> {
     pub(crate) fn finish(self) -> ExitCode {
         failures::print();
         println!("== summary of commit {}", self.commit);
-        let width = self.rows.iter().map(|row| row.name.len()).max();
+        let rows = std::mem::take(&mut *self.rows());
+        let width = rows.iter().map(|row| row.name.len()).max();
         let width = width.unwrap_or_default().max("total".len());
-        let (mut total, mut sum) = (Tally::default(), Duration::ZERO);
-        for Row { name, tally, took } in self.rows {
+        let mut total = Tally::default();
+        for Row { name, tally, took } in rows {
             let unchanged = || "passed earlier with the same files; --all runs it".to_owned();
             let result = tally.map_or_else(unchanged, |tally| tally.to_string());
             println!("{name:width$} {:>11}   {result}", minutes(took));
             total += tally.unwrap_or_default();
-            sum += took;
         }
-        println!("{:width$} {:>11}", "total", minutes(sum));
+        println!("{:width$} {:>11}", "total", minutes(self.start.elapsed()));
         println!("{total}");
         total.exit_code()
     }
-}
 
-fn minutes(time: Duration) -> String {
-    let seconds = time.as_secs();
-    format!("{} min {:2} s", seconds / 60, seconds % 60)
+    fn rows(&self) -> MutexGuard<'_, Vec<Row>> {
+        self.rows.lock().expect("no code panics under this lock")
+    }
 }

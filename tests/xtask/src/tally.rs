@@ -7,6 +7,7 @@ use std::ops::AddAssign;
 use std::process::{Command, ExitCode, ExitStatus, Stdio};
 
 use anyhow::{Context as _, Result};
+use serde::{Deserialize, Serialize};
 
 use crate::failures;
 use crate::house::show;
@@ -15,7 +16,7 @@ use crate::house::show;
 const SUMMARY: &str = "Summary [";
 
 /// Numbers of passed, failed and skipped checks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct Tally {
     pub(crate) passed: u64,
     pub(crate) failed: u64,
@@ -48,6 +49,11 @@ impl Tally {
     /// Whether there are no results.
     pub(crate) fn is_empty(self) -> bool {
         self == Self::default()
+    }
+
+    /// True if no check has failed. What was skipped has not passed either.
+    pub(crate) fn has_passed(self) -> bool {
+        self.failed == 0 && self.skipped == 0
     }
 
     /// The exit code: a failure if any check has failed.

@@ -1,15 +1,15 @@
 //! Runs checks that change no files: format, lints, generated files and the rules of the project.
-//! `fix` repairs most of what they find.
+//! `fix` repairs most of what they find. The lints come from the build that the tests use too.
 
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 
-use crate::generate;
 use crate::house::{House, succeed};
 use crate::machine::Machine;
 use crate::needs::Need;
 use crate::tally::Tally;
+use crate::{compile, generate, progress};
 
 /// Runs all checks, even if some fail, and prints the results.
 pub(crate) fn run(house: &House) -> ExitCode {
@@ -17,8 +17,9 @@ pub(crate) fn run(house: &House) -> ExitCode {
         "toolchain",
         Machine::of(house).require(Need::RustComponents),
     );
+    let lints = progress::during("the build", || compile::without_warnings(house));
+    tally += Tally::check("lints", lints);
     tally += files(house);
-    tally += Tally::check("lints", succeed(&mut lints(house)));
     let mut tidy = house.cargo_with_lints(["test", "--quiet", "--workspace", "--test", "rules"]);
     tally += Tally::check("rules of the house", succeed(&mut tidy));
     println!("verify: {tally}");
@@ -31,20 +32,6 @@ pub(crate) fn files(house: &House) -> Tally {
     let mut tally = Tally::check("format", succeed(&mut format));
     tally += Tally::check("generated files", unchanged(house));
     tally
-}
-
-/// Runs clippy for all targets, and treats warnings as errors.
-fn lints(house: &House) -> Command {
-    let arguments = [
-        "clippy",
-        "--quiet",
-        "--workspace",
-        "--all-targets",
-        "--",
-        "-D",
-        "warnings",
-    ];
-    house.cargo(arguments)
 }
 
 fn unchanged(house: &House) -> Result<()> {
