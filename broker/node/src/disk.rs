@@ -2,12 +2,14 @@
 //! message bodies.
 
 pub(crate) mod bodies;
-mod buffers;
+pub(crate) mod buffers;
 pub(crate) mod checkpoint_plan;
-pub(crate) mod loading;
+pub(crate) mod data_state;
+pub(crate) mod metadata_state;
 pub(crate) mod readers;
 pub(crate) mod records;
 pub(crate) mod recovery;
+pub(crate) mod state;
 mod unpacked;
 
 use std::sync::Arc;
@@ -18,9 +20,11 @@ use millrace_storage::{CheckpointerHandle, DataDir, JournalHandle, NextFile};
 use tokio::sync::Semaphore;
 
 use buffers::BufferPool;
-use loading::LOADS_MAX;
 use readers::Readers;
 
+/// Upper bound of concurrent reads for all shards. With two, one can wait for the disk while the
+/// entries of the other are being sent.
+pub(crate) const LOADS_MAX: usize = 2;
 /// How long a measurement of free disk space stays in use, in milliseconds.
 const DISK_LOOK_MS: u64 = 200;
 
@@ -32,7 +36,7 @@ pub(crate) struct LocalDisk {
     pub(crate) readers: Arc<Readers>,
     /// Bounds concurrent reads of the journal for followers.
     pub(crate) loads: Semaphore,
-    buffers: BufferPool,
+    pub(crate) buffers: BufferPool,
     look: Look,
 }
 

@@ -1,17 +1,22 @@
-//! Replicas of shards on this node: the metadata shard, the data shards, and their common parts.
-//! Workers own them.
+//! The replicas of this node, the workers that own them, and [`Core`](core::Core), the handle
+//! through which the layers above reach any shard, here or on another node.
 
+pub(crate) mod calls;
+mod checkpoints;
+pub(crate) mod consumer;
+pub(crate) mod core;
 pub(crate) mod data_shard;
-pub(crate) mod data_state;
-pub(crate) mod dedup_windows;
+pub(crate) mod held;
+pub(crate) mod hooks;
 pub(crate) mod metadata_shard;
-pub(crate) mod metadata_state;
-pub(crate) mod missed;
-pub(crate) mod owned_shard;
+mod owned_shard;
+pub(crate) mod peers;
+pub(crate) mod placement;
 mod reading;
-mod retention;
-pub(crate) mod shard_log;
+mod shard_log;
 pub(crate) mod shard_replica;
-pub(crate) mod shard_work;
+mod shard_work;
+pub(crate) mod shared_groups;
 pub(crate) mod slot;
 pub(crate) mod slots;
+pub(crate) mod worker;

@@ -4,7 +4,7 @@
 mod bound_queues;
 mod bundles;
 mod clocks;
-pub(crate) mod cluster;
+mod cluster;
 mod consumers;
 mod crashes;
 mod damage;
@@ -47,11 +47,15 @@ use millrace_types::{Address, Refusal};
 use prost::Message as _;
 use tempfile::TempDir;
 
-use super::{
-    Acknowledged, Alone, Batch, Broker, CatalogueView, Consumer, ConsumerEvent, ConsumerEvents,
-    Credit, Delivered, NodeOptions, OpenConsumer, PublishOptions, Receive, SettleTag,
-    TopologyDelta,
+use crate::api::Broker;
+use crate::api::topology::TopologyDelta;
+use crate::base::network::Alone;
+use crate::base::options::NodeOptions;
+use crate::model::requests::{
+    Acknowledged, Batch, Credit, Delivered, OpenConsumer, PublishOptions, Receive, SettleTag,
 };
+use crate::shards::consumer::{Consumer, ConsumerEvent, ConsumerEvents};
+use crate::view::catalogue_view::CatalogueView;
 
 /// Longer than any step of a test takes.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -229,10 +233,10 @@ async fn deliveries(events: &mut ConsumerEvents) -> Vec<Delivered> {
 
 /// Number of ready messages in a queue, as applied on this node.
 async fn ready_here(broker: &Broker, queue: &str) -> u64 {
-    let view = broker.node.catalogue.view.borrow().clone();
+    let view = broker.core.catalogue.view.borrow().clone();
     let (shard, log) = view.require_queue(&address(queue)).unwrap();
     let ready = move |shard: &millrace_engine::Shard| shard.queue(log).unwrap().stats().ready;
-    broker.node.ask(shard, ready).await.unwrap()
+    broker.core.ask(shard, ready).await.unwrap()
 }
 
 fn address(text: &str) -> Address {
@@ -279,7 +283,7 @@ fn receive(from: &str, messages_max: u32, wait: Duration) -> Receive {
         bytes_max: 1 << 20,
         wait,
         lease: None,
-        policy: crate::FailurePolicy::Suspect,
+        policy: millrace_engine::FailurePolicy::Suspect,
     }
 }
 
@@ -294,7 +298,7 @@ fn open(queue: &str, credit: Credit) -> OpenConsumer {
         },
         credit,
         lease: None,
-        policy: crate::FailurePolicy::Suspect,
+        policy: millrace_engine::FailurePolicy::Suspect,
         options: Default::default(),
     }
 }

@@ -31,6 +31,7 @@ const ALLOWED: [(&str, &[&str]); 34] = [
     (
         "millrace-node",
         &[
+            "millrace-boxed",
             "millrace-engine",
             "millrace-host",
             "millrace-proto",

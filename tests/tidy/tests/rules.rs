@@ -114,12 +114,12 @@ fn comments_and_type_names_are_clear() {
 }
 
 #[test]
-fn a_folder_of_cluster_uses_only_those_below_it() {
+fn a_folder_of_node_or_cluster_uses_only_those_below_it() {
     none(tidy::upward_paths(&tree()));
 }
 
 #[test]
-fn public_futures_of_cluster_are_boxed() {
+fn public_futures_of_node_and_cluster_are_boxed() {
     none(tidy::unboxed_futures(&tree()));
 }
 

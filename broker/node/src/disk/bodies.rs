@@ -4,19 +4,30 @@
 mod packed;
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use millrace_host::Host;
 use millrace_storage::{Action, Limits, ReadError, Store, StoredRecord, Stretch};
 use millrace_types::{ErrorCode, LogId, Offset, Refusal, ShardId, Wall};
 
 use super::readers::Readers;
-use crate::host::{self, Host};
-use crate::node::options::{ANSWER_BYTES_MAX, DISK_READ_WAIT_MAX, WRAPPING_BYTES_MAX};
-use crate::node::quarantined;
-use crate::shards::slot::{Damage, Hosted};
+use crate::base::options::{ANSWER_BYTES_MAX, DISK_READ_WAIT_MAX, WRAPPING_BYTES_MAX};
+use crate::base::refusals::quarantined;
 
 /// One result for each requested message.
 pub(crate) type ReadResults = Vec<Result<StoredRecord, ReadError>>;
+
+/// A replica that was opened.
+#[derive(Clone)]
+pub(crate) struct Hosted {
+    /// The message bodies.
+    pub(crate) store: Arc<Store>,
+    /// Damage that the scrubber or a read has found since the replica was opened.
+    pub(crate) damage: Damage,
+}
+
+/// The first reason why a replica does not serve; empty if it serves.
+pub(crate) type Damage = Arc<OnceLock<String>>;
 
 /// Reads the message bodies of one shard.
 #[derive(Clone)]
@@ -153,7 +164,7 @@ impl Bodies {
         let reading = async {
             let permit = Arc::clone(&self.readers.places).acquire_owned().await;
             let store = Arc::clone(&self.store);
-            let reading = host::blocking(&self.host, move || {
+            let reading = millrace_host::blocking(&self.host, move || {
                 let _permit = permit;
                 read(&store)
             });

@@ -10,11 +10,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::node::Node;
-use crate::node::options::CHECKPOINT_MEMORY_PARTS;
-
 /// Smaller buffers come from the allocator's own heap.
-const POOLED_BYTES_MIN: usize = 128 << 10;
+pub(crate) const POOLED_BYTES_MIN: usize = 128 << 10;
 /// Number of buffer sizes from one power of two to the next, so a buffer is at most an eighth
 /// larger than its batch.
 const SIZES_PER_DOUBLING: usize = 8;
@@ -40,28 +37,12 @@ struct PooledBuffer {
     pool: BufferPool,
 }
 
-impl Node {
-    /// Copies a batch into memory that holds nothing else. Spare buffers are not counted as stored
-    /// messages, so there are some only while less than half of that memory is used.
-    pub(crate) fn copy_body(&self, batch: &[u8]) -> Bytes {
-        if batch.len() < POOLED_BYTES_MIN {
-            return Bytes::copy_from_slice(batch);
-        }
-        let memory = self.memory_for_bodies();
-        let spare_bytes_max = match self.slots.resident_bytes() < memory / 2 {
-            true => usize::try_from(memory / CHECKPOINT_MEMORY_PARTS).unwrap_or(0),
-            false => 0,
-        };
-        self.disk.buffers.copy(batch, spare_bytes_max)
-    }
-}
-
 impl BufferPool {
     fn lock(&self) -> MutexGuard<'_, PoolState> {
         self.0.lock()
     }
 
-    fn copy(&self, batch: &[u8], spare_bytes_max: usize) -> Bytes {
+    pub(crate) fn copy(&self, batch: &[u8], spare_bytes_max: usize) -> Bytes {
         let step = batch.len().next_power_of_two() / 2 / SIZES_PER_DOUBLING;
         let capacity = batch.len().next_multiple_of(step.max(1));
         let mut state = self.lock();

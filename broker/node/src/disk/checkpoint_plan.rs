@@ -1,15 +1,10 @@
-//! Decides when a shard makes a checkpoint, and starts and finishes it. [`CheckpointPlan`] does no
-//! I/O: it only counts what was applied since the last checkpoint.
+//! Decides when a shard makes a checkpoint. [`CheckpointPlan`] does no I/O: it only counts what was
+//! applied since the last checkpoint.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use millrace_replica::Point;
-use millrace_storage::{CheckpointError, Covered, EncodeSnapshot, Pressure, Reclaim, Store};
-use millrace_types::{FRAMES_LEVEL, LogIndex, STREAMS_LEVEL, ShardId};
-
-use crate::node::Node;
-use crate::worker::input::Input;
+use millrace_storage::{Pressure, Reclaim, Store};
+use millrace_types::LogIndex;
 
 /// Delay after a failed checkpoint, for example on a full disk. Disk space is freed slowly, and
 /// each attempt writes.
@@ -170,69 +165,6 @@ pub(crate) fn reclaim_of(store: &Store) -> Reclaim {
     match store.disk_bytes() >= FREE_DISK_BYTES_MIN {
         true => store.reclaim(),
         false => Reclaim::Never,
-    }
-}
-
-/// The pressure on the checkpoint of a busy shard.
-pub(crate) fn pressure(node: &Node) -> Pressure {
-    Pressure {
-        is_quiet: false,
-        is_short: node.needs_disk_space(),
-        reserve_bytes: node.disk_reserve_bytes(),
-    }
-}
-
-/// Starts a checkpoint of everything that is applied at `point`. The checkpointer calls `snapshot`
-/// on its own thread and reports the result to the shard's inbox.
-pub(crate) fn start(
-    node: &Node,
-    store: &Arc<Store>,
-    (shard, point): (ShardId, &Point),
-    pressure: Pressure,
-    snapshot: EncodeSnapshot,
-) {
-    let covered = Covered {
-        index: point.mark.index,
-        term: point.mark.term,
-        members: point.members.encode().into(),
-    };
-    if millrace_types::mutant!(ReleasedBeforeCheckpoint) {
-        node.disk.journal.release(shard, covered.index);
-    }
-    if node.has_level(FRAMES_LEVEL) {
-        store.allow_gaps();
-    }
-    if node.has_level(STREAMS_LEVEL) {
-        store.allow_links();
-    }
-    // `owned` also finds quarantined shards, whose checkpoints must be reported, too.
-    let inbox = Arc::clone(&node.slots.owned(shard).inbox);
-    let done = Box::new(move |result| inbox.send(Input::Checkpointed(shard, result)));
-    node.disk
-        .checkpointer
-        .checkpoint_under(pressure, store, covered, snapshot, done);
-}
-
-/// Notes the result of a checkpoint.
-pub(crate) fn finish(
-    node: &Node,
-    shard: ShardId,
-    plan: &mut CheckpointPlan,
-    result: Result<LogIndex, CheckpointError>,
-    now: Instant,
-) {
-    match result {
-        Ok(index) => {
-            if let Some(since) = plan.finished(index) {
-                let took = now.saturating_duration_since(since);
-                node.figures.checkpoints.add(took);
-            }
-            tracing::debug!(%shard, %index, "checkpoint made");
-        }
-        Err(error) => {
-            plan.failed(now);
-            tracing::warn!(%shard, %error, "no checkpoint; the journal keeps growing");
-        }
     }
 }
 

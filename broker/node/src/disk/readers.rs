@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_engine::SelectorScan;
+use millrace_host::Host;
 use millrace_records::{BatchError, KafkaBatch, UNPACKED_BYTES_MAX};
 use millrace_storage::Store;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 
 use super::unpacked::{BatchKey, UnpackedCache};
-use crate::host::{self, Host};
-use crate::node::concurrency::DISK_READS;
-use crate::node::options::NodeOptions;
+use crate::base::concurrency::DISK_READS;
+use crate::base::options::NodeOptions;
 
 /// The cache has one part in this many of the memory for message bodies.
 const CACHE_PARTS: u64 = 16;
@@ -72,7 +72,7 @@ impl Readers {
             }
         }
         let (turn, batch) = (Arc::clone(&self.turn).acquire_owned().await, batch.clone());
-        let working = host::blocking(host, move || {
+        let working = millrace_host::blocking(host, move || {
             let _turn = turn;
             work(&batch, limit)
         });

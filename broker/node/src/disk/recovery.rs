@@ -23,10 +23,10 @@ use millrace_storage::{
 use millrace_types::{Elapsed, LogIndex, ShardId, Wall};
 
 use super::checkpoint_plan::{CheckpointPlan, Thresholds};
+use super::data_state::DataState;
+use super::metadata_state::MetadataState;
 use super::records::{self, RaftRecord};
-use crate::node::options::{CHECKPOINT_MEMORY_PARTS, IN_FLIGHT_BYTES_MAX, NodeOptions};
-use crate::shards::data_state::DataState;
-use crate::shards::metadata_state::MetadataState;
+use crate::base::options::{CHECKPOINT_MEMORY_PARTS, IN_FLIGHT_BYTES_MAX, NodeOptions};
 
 /// The replay skips each entry whose index is a multiple of this. Only for simulations, which check
 /// that they find this deliberate bug.

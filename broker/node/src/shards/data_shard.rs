@@ -5,7 +5,7 @@
 mod client_exchanges;
 mod client_hosts;
 mod committing;
-mod compacting;
+pub(crate) mod compacting;
 mod connections;
 mod coordinating;
 mod counting;
@@ -36,26 +36,26 @@ use millrace_engine::command::{Command, Entry};
 use millrace_engine::outbox::OutboxChange;
 use millrace_engine::outcome::{Delivery, Effect, Outcome};
 use millrace_engine::{Ahead, DecodeError, Shard};
+use millrace_host::Host;
 use millrace_types::{Elapsed, ErrorCode, LogId, Refusal, SessionId, ShardId};
 use tokio::sync::watch;
 
-use super::data_state::DataState;
+use super::consumer::connection::Connection;
+use super::consumer::release;
+use super::consumer::waiters::{Waiter, Waiters};
+use super::core::figures::LeaseEnd;
+use super::hooks::Job;
 use super::shard_replica::ShardReplica;
 use super::shard_work::{Ordered, ShardWork};
-use crate::activity::counts::Counted;
-use crate::activity::tallies::ShardTallies;
-use crate::catalogue::logs::{Extent, Known};
-use crate::consumer::connection::Connection;
-use crate::consumer::release;
-use crate::consumer::waiters::{Waiter, Waiters};
-use crate::host::Host;
-use crate::host::clock::Skips;
-use crate::node::figures::LeaseEnd;
-use crate::node::options::{RETRY_AFTER_MS, WAITING_RECEIVES_MAX};
-use crate::pumps::{Job, Pumps};
-use crate::worker::input::{Caller, Proposal, Question};
-use crate::worker::reply::Reply;
-use crate::worker::turn::Turn;
+use super::worker::input::{Caller, Proposal, Question};
+use crate::base::clock::Skips;
+use crate::base::options::{RETRY_AFTER_MS, WAITING_RECEIVES_MAX};
+use crate::base::reply::Reply;
+use crate::base::turn::Turn;
+use crate::disk::data_state::DataState;
+use crate::model::activity::counts::Counted;
+use crate::model::activity::tallies::ShardTallies;
+use crate::view::logs::{Extent, Known};
 use connections::Begun;
 use sweep::Sweep;
 use waking::Waking;
@@ -248,7 +248,7 @@ impl DataShard {
                 Command::Outbox { outbox_change } => match outbox_change.as_deref() {
                     Some(OutboxChange::HandOver(it)) => self.count_dead(it.queue, it.end),
                     Some(OutboxChange::Commit(step)) => self.count_finished(step),
-                    Some(OutboxChange::Evacuate(it)) => Pumps::evacuate(&self.node, self.id, *it),
+                    Some(OutboxChange::Evacuate(it)) => self.hooks.evacuate(self.id, *it),
                     _ => {}
                 },
                 _ => {}
@@ -277,7 +277,7 @@ impl DataShard {
         }
         for effect in effects {
             // No sweep repeats the news of clients: it would have to visit every connection.
-            if matches!(effect, Effect::Clients(_)) || !self.node.loses_effect() {
+            if matches!(effect, Effect::Clients(_)) || !self.core.loses_effect() {
                 self.carry_out(effect, now);
             }
         }
@@ -305,7 +305,7 @@ impl DataShard {
                             self.work.waking.add(*log);
                         }
                     } else {
-                        let figures = &self.node.figures;
+                        let figures = &self.core.figures;
                         figures.published_messages.add(u64::from(batch.count));
                         figures.published_bytes.add(batch.bytes);
                     }
@@ -318,7 +318,7 @@ impl DataShard {
                 ..
             } => {
                 if let Outcome::Done | Outcome::Appended(_) = outcome {
-                    self.node.catalogue.logs.set_cursor(*queue, *partition, *to);
+                    self.core.catalogue.logs.set_cursor(*queue, *partition, *to);
                 }
             }
             Command::AcceptDead { queue, .. } if self.publish_extent(*queue) => {
@@ -328,7 +328,7 @@ impl DataShard {
             Command::Mirror { .. } => self.note_mirrored(command),
             Command::Advance { partition, .. } => {
                 let cursor_of = |queue| self.shard().queue(queue)?.cursor(*partition);
-                (self.node.catalogue.logs).set_cursors(*partition, self.id, cursor_of);
+                (self.core.catalogue.logs).set_cursors(*partition, self.id, cursor_of);
             }
             // Publish these here and not by an effect: effects can be lost, and other parts of the
             // node rely on this data.
@@ -451,7 +451,7 @@ impl DataShard {
             } => {
                 let expired = held.len() as u64;
                 self.work.tallies.add(queue, Counted::Lapsed, expired);
-                self.node.figures.settled(LeaseEnd::Expired, expired);
+                self.core.figures.settled(LeaseEnd::Expired, expired);
                 if let Some(connection) = self.work.connections.get(&session) {
                     connection.lose(held);
                 }
@@ -475,17 +475,17 @@ impl DataShard {
                 }
             }
             Effect::TransferDue { queue } => {
-                Pumps::wake(&self.node, Job::Transfer { shard, queue });
-                Pumps::room(&self.node, queue);
+                self.hooks.wake(Job::Transfer { shard, queue });
+                self.hooks.wake_waiting(queue);
             }
             Effect::DeadLettersDue { queue } => {
-                Pumps::wake(&self.node, Job::Dead { shard, queue });
+                self.hooks.wake(Job::Dead { shard, queue });
             }
-            Effect::Abandoned { queue } => Pumps::wake(&self.node, Job::Remove { shard, queue }),
-            Effect::OutboxDue { lane } => Pumps::wake(&self.node, Job::Outbox { shard, lane }),
-            Effect::FinishDue(ticket) => Pumps::retry(&self.node, Job::Finish(ticket)),
-            Effect::ParticipationsOpen => Pumps::retry(&self.node, Job::Overdue(shard)),
-            Effect::Clients(news) => self.node.sessions.feeds.tell(shard, *news),
+            Effect::Abandoned { queue } => self.hooks.wake(Job::Remove { shard, queue }),
+            Effect::OutboxDue { lane } => self.hooks.wake(Job::Outbox { shard, lane }),
+            Effect::FinishDue(ticket) => self.hooks.ensure_running(Job::Finish(ticket)),
+            Effect::ParticipationsOpen => self.hooks.ensure_running(Job::Overdue(shard)),
+            Effect::Clients(news) => self.hooks.tell_clients(shard, *news),
             Effect::Reconfigured { log } => self.reconfigured(log),
         }
     }
@@ -510,12 +510,12 @@ impl DataShard {
         if let Some(queue) = self.state.shard.queue(log) {
             // Most queues have neither bindings nor dead letters, so do not wake their pumps.
             if !queue.spec().bindings.is_empty() {
-                Pumps::wake(&self.node, Job::Transfer { shard, queue: log });
+                self.hooks.wake(Job::Transfer { shard, queue: log });
             }
             if queue.stats().dying > 0 {
-                Pumps::wake(&self.node, Job::Dead { shard, queue: log });
+                self.hooks.wake(Job::Dead { shard, queue: log });
             }
-            Pumps::room(&self.node, log);
+            self.hooks.wake_waiting(log);
         } else if self.state.shard.partition(log).is_some() {
             self.work.waking.add(log);
         } else {
@@ -528,8 +528,8 @@ impl DataShard {
 
     /// Wakes some pumps of queues that are bound to partitions with new messages.
     fn wake_bound(&mut self) {
-        for bound in self.work.waking.next(&self.node.catalogue.logs) {
-            Pumps::wake(&self.node, bound.into());
+        for bound in self.work.waking.next(&self.core.catalogue.logs) {
+            self.hooks.wake(bound.into());
         }
     }
 
@@ -538,25 +538,25 @@ impl DataShard {
         self.note_group(log);
         if let Some(queue) = self.state.shard.queue(log) {
             let cursors = queue.cursors().collect();
-            self.node.catalogue.logs.set_queue(self.id, log, cursors);
+            self.core.catalogue.logs.set_queue(self.id, log, cursors);
         } else if let Some(partition) = self.state.shard.partition(log) {
             let extent = Extent::of(partition);
             self.work.extents.insert(
                 log,
-                self.node.catalogue.logs.add_partition(self.id, log, extent),
+                self.core.catalogue.logs.add_partition(self.id, log, extent),
             );
             self.publish_extent(log);
         } else {
             self.work.extents.remove(&log);
             // Do this first, so that pumps can always find out what has arrived in the queue.
             self.publish_departed(log);
-            self.node.catalogue.logs.remove(log);
+            self.core.catalogue.logs.remove(log);
         }
     }
 
     fn publish_configured(&self) {
         let revision = self.shard().configured_revision();
-        self.node.catalogue.logs.set_configured(self.id, revision);
+        self.core.catalogue.logs.set_configured(self.id, revision);
     }
 
     /// Publishes whether the shard still records which dead letters have arrived in a removed
@@ -567,7 +567,7 @@ impl DataShard {
         } else {
             Known::No
         };
-        self.node.catalogue.logs.set_departed(self.id, queue, known);
+        self.core.catalogue.logs.set_departed(self.id, queue, known);
     }
 
     /// Publishes the offsets of a partition. Returns false if the log is no partition.

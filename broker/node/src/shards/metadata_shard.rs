@@ -3,6 +3,7 @@
 //! configuration until all have logged it.
 
 mod backups;
+mod configuring;
 mod expiring;
 mod placing;
 
@@ -13,19 +14,19 @@ use std::time::Instant;
 use bytes::Bytes;
 use millrace_engine::DecodeError;
 use millrace_engine::catalogue::{CatalogueCommand, CatalogueEntry};
+use millrace_host::Host;
 use millrace_types::{ErrorCode, LogIndex, NodeId, Refusal, ShardId};
 
-use super::metadata_state::MetadataState;
+use super::placement::balancing::Balancing;
 use super::shard_log::NotTaken;
 use super::shard_replica::ShardReplica;
 use super::shard_work::{Ordered, ShardWork};
-use crate::catalogue::configuring::Round;
-use crate::catalogue::placement::balancing::Balancing;
-use crate::host::Host;
-use crate::peers::leaders::Led;
-use crate::worker::input::Input;
-use crate::worker::reply::Reply;
-use crate::worker::turn::Turn;
+use super::worker::input::Input;
+use crate::base::reply::Reply;
+use crate::base::turn::Turn;
+use crate::disk::metadata_state::MetadataState;
+use crate::view::leaders::Led;
+use configuring::Round;
 
 pub(crate) type MetadataShard = ShardReplica<MetadataWork>;
 
@@ -108,7 +109,7 @@ impl ShardWork for MetadataWork {
     }
 
     fn order(shard: &mut MetadataShard, (command, reply): Self::Proposal, now: Instant) {
-        if let Err(refusal) = shard.node.check_level(command.needs()) {
+        if let Err(refusal) = shard.core.check_level(command.needs()) {
             return reply.answer(Err(refusal));
         }
         if command.places()
@@ -116,7 +117,7 @@ impl ShardWork for MetadataWork {
         {
             Self::order(shard, (note.into(), Reply::none()), now);
         }
-        let stamp = shard.clock.stamp(now, shard.node.time_of_day());
+        let stamp = shard.clock.stamp(now, shard.core.time_of_day());
         let entry = CatalogueEntry { stamp, command };
         let encoded = (entry.encode(), Bytes::new());
         let taken = shard
@@ -152,7 +153,7 @@ impl ShardWork for MetadataWork {
     /// The first commands of a leader: the number of data shards, and the founding of the cluster.
     fn begin(shard: &mut MetadataShard, now: Instant) {
         shard.announce();
-        let data_shards = shard.node.data_shards();
+        let data_shards = shard.core.data_shards();
         if shard.state.catalogue.topology().data_shards() < data_shards {
             shard.change(CatalogueCommand::Init { data_shards }, Reply::none(), now);
         }
@@ -213,7 +214,7 @@ impl MetadataShard {
                 self.note_configured(shard, revision, now);
                 self.push(now);
             }
-            Ok(()) => round.go_on(&self.node, &self.state.catalogue),
+            Ok(()) => round.go_on(&self.core, &self.state.catalogue),
             Err(refusal) => {
                 self.work.rounds.remove(&shard);
                 if refusal.code == ErrorCode::NotLeader {
@@ -249,7 +250,7 @@ impl MetadataShard {
             if done < revision {
                 self.work.round += 1;
                 let mut round = Round::new(&self.state.catalogue, shard, done, self.work.round);
-                round.go_on(&self.node, &self.state.catalogue);
+                round.go_on(&self.core, &self.state.catalogue);
                 self.work.rounds.insert(shard, round);
             } else if self.known(shard) < done {
                 self.note_configured(shard, done, now);
@@ -260,9 +261,9 @@ impl MetadataShard {
     /// A topology revision that a data shard has applied for certain; `None` if the shard cannot be
     /// reached.
     fn done(&self, shard: ShardId) -> Option<u64> {
-        let here = self.node.catalogue.logs.configured(shard);
-        match self.node.led(shard) {
-            Led::Here | Led::Nobody => self.node.hosts(shard).then_some(here),
+        let here = self.core.catalogue.logs.configured(shard);
+        match self.core.led(shard) {
+            Led::Here | Led::Nobody => self.core.hosts(shard).then_some(here),
             Led::There(_) => Some(here.max(self.known(shard))),
         }
     }
@@ -291,25 +292,24 @@ impl MetadataShard {
     fn publish(&mut self) {
         let catalogue = &self.state.catalogue;
         let (topology, roster) = (catalogue.topology(), catalogue.roster());
-        let revision = self.node.catalogue.view.borrow().roster().revision();
+        let revision = self.core.catalogue.view.borrow().roster().revision();
         let is_other = revision != roster.revision();
         // Before the view, by which a publish finds its queue.
-        self.node.peers.shortages.follow(roster);
-        self.node.catalogue.view.send_modify(|view| {
+        self.core.peers.shortages.follow(roster);
+        self.core.catalogue.view.send_modify(|view| {
             let next = view.next(topology, roster);
             *view = Arc::new(next.with_backups(catalogue.backups()));
         });
         if is_other {
             self.work.replan = true;
-            let inboxes = self.node.workers.inboxes.iter();
-            inboxes.for_each(|inbox| inbox.send(Input::Roster));
+            self.core.workers.tell(|| Input::Roster);
         }
     }
 
     /// Whether periodic work remains.
     fn has_upkeep(&self) -> bool {
         let topology = self.state.catalogue.topology();
-        let can_be_told = |shard| self.node.led(shard) != Led::Here || self.node.hosts(shard);
+        let can_be_told = |shard| self.core.led(shard) != Led::Here || self.core.hosts(shard);
         let mut shards = (1..=topology.data_shards()).map(ShardId::new);
         let mut behind =
             || shards.any(|shard| topology.done(shard) < topology.revision() && can_be_told(shard));

@@ -6,11 +6,11 @@ use millrace_replica::ReadyNumber;
 use millrace_storage::CheckpointError;
 use millrace_types::{LogIndex, Refusal};
 
+use super::peers::snapshots::Prepared;
 use super::shard_log::ShardLog;
 use super::shard_replica::cutting::CutStep;
-use crate::broker::facts::ShardFacts;
-use crate::peers::snapshots::Prepared;
-use crate::worker::outbound::Outbound;
+use super::worker::outbound::Outbound;
+use crate::model::facts::ShardFacts;
 
 /// A metadata or data shard of a worker.
 pub(crate) trait OwnedShard {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use millrace_replica::{NotLeader, Read, ReadToken};
 use millrace_types::{ErrorCode, LogIndex, Refusal, ShardId};
 
-use crate::node::options::{READERS_WAITING_MAX, RETRY_AFTER_MS};
+use crate::base::options::{READERS_WAITING_MAX, RETRY_AFTER_MS};
 
 /// Waiting questions of type `Q`.
 pub(crate) struct ReadIndexQueue<Q> {

@@ -28,14 +28,15 @@ use millrace_replica::{
 use millrace_storage::Wanted;
 use millrace_types::{LogIndex, Refusal, Term};
 
+use super::worker::outbound::{Outbound, SyncMark};
 use crate::disk::records;
-use crate::worker::outbound::{Outbound, SyncMark};
 use install::{Install, WriteHold};
 use keeping::Keeping;
-pub(crate) use keeping::Keeps;
-pub(crate) use proposed::Proposed;
 use received::Received;
 use talk::Strangers;
+
+pub(crate) use keeping::Keeps;
+pub(crate) use proposed::Proposed;
 
 /// The part that this replica plays in its shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -17,27 +17,31 @@ use millrace_storage::{CheckpointError, Pressure, Reached, Reclaim};
 use millrace_types::{LogIndex, Refusal, ShardId};
 use tokio::sync::watch;
 
+use super::checkpoints;
+use super::core::Core;
+use super::hooks::ShardHooks;
 use super::owned_shard::OwnedShard;
+use super::peers::snapshots::{self, Prepared};
+use super::placement::steering::Steering;
 use super::reading::ReadIndexQueue;
 use super::shard_log::{CommittedEntry, Lost, Proposed, ShardLog, Standing};
-use super::shard_work::{Ordered, ShardState, ShardWork};
+use super::shard_work::{Ordered, ShardWork};
 use super::slot::Content;
-use crate::broker::facts::ShardFacts;
-use crate::catalogue::placement::steering::Steering;
+use super::worker::outbound::Outbound;
+use crate::base::clock::Clock;
+use crate::base::turn::Turn;
 use crate::disk::checkpoint_plan::{self, CheckpointPlan};
 use crate::disk::recovery::{Apply, Opened};
-use crate::host::clock::Clock;
-use crate::node::Node;
-use crate::peers::leaders::Led;
-use crate::peers::snapshots::{self, Prepared};
-use crate::worker::outbound::Outbound;
-use crate::worker::turn::Turn;
+use crate::disk::state::ShardState;
+use crate::model::facts::ShardFacts;
+use crate::view::leaders::Led;
 use cutting::{CutStep, ExpectedCut, OTHER_LEADER, Pause};
 
 /// A replica with its state and its waiting callers.
 pub(crate) struct ShardReplica<W: ShardWork> {
     pub(super) id: ShardId,
-    pub(super) node: Arc<Node>,
+    pub(super) core: Arc<Core>,
+    pub(super) hooks: Arc<dyn ShardHooks>,
     pub(super) state: W::State,
     pub(super) log: ShardLog,
     /// Commands that this replica has proposed and not applied yet.
@@ -65,7 +69,8 @@ pub(crate) struct ShardReplica<W: ShardWork> {
 impl<W: ShardWork> ShardReplica<W> {
     /// Starts a replica with the state from the disk. `gather` tells later whether it leads.
     pub(crate) fn new(
-        node: &Arc<Node>,
+        core: &Arc<Core>,
+        hooks: &Arc<dyn ShardHooks>,
         id: ShardId,
         found: Opened<W::State>,
         now: Instant,
@@ -73,7 +78,8 @@ impl<W: ShardWork> ShardReplica<W> {
         let (wall, elapsed) = found.state.time();
         let mut this = Self {
             id,
-            node: Arc::clone(node),
+            core: Arc::clone(core),
+            hooks: Arc::clone(hooks),
             state: found.state,
             log: ShardLog::new(found.log),
             proposed: Proposed::default(),
@@ -231,7 +237,7 @@ impl<W: ShardWork> ShardReplica<W> {
             point.mark.index = applied.next();
         }
         let store = self.state.store();
-        checkpoint_plan::start(&self.node, store, (self.id, &point), pressure, frozen);
+        checkpoints::start(&self.core, store, (self.id, &point), pressure, frozen);
     }
 
     /// Takes the next step by which the members become those that the catalogue wants, if anything
@@ -242,7 +248,7 @@ impl<W: ShardWork> ShardReplica<W> {
         }
         // A change of members is an entry, and would make the cut void.
         if self.steering.is_dirty() && self.pause.is_none() {
-            self.steering.steer(&self.node, &mut self.log, now);
+            self.steering.steer(&self.core, &mut self.log, now);
         }
     }
 }
@@ -274,9 +280,9 @@ impl<W: ShardWork> OwnedShard for ShardReplica<W> {
             if led == Led::Nobody || self.expected.as_ref().is_some_and(|it| it.term != term) {
                 self.expect_nothing(OTHER_LEADER);
             }
-            self.node.peers.leaders.elected(self.id, led, term);
+            self.core.peers.leaders.elected(self.id, led, term);
             let voters = self.log.other_voters();
-            self.node.peers.shortages.set_voters(self.id, voters);
+            self.core.peers.shortages.set_voters(self.id, voters);
         }
         if self.log.wants_checkpoint() {
             self.checkpoint(true, now);
@@ -291,8 +297,8 @@ impl<W: ShardWork> OwnedShard for ShardReplica<W> {
     }
 
     fn apply(&mut self, now: Instant) -> Result<(), String> {
-        let node = Arc::clone(&self.node);
-        let mut turn = W::turn(&*node.host);
+        let core = Arc::clone(&self.core);
+        let mut turn = W::turn(&*core.host);
         let mut applied = Ok(true);
         while applied == Ok(true) && turn.as_mut().is_none_or(Turn::goes_on) {
             applied = self.apply_next(now);
@@ -314,11 +320,11 @@ impl<W: ShardWork> OwnedShard for ShardReplica<W> {
     fn checkpoint(&mut self, wanted: bool, now: Instant) {
         let applied = self.state.applied();
         let resident = self.state.store().memory_bytes();
-        let wanted = wanted || self.node.is_over_share(resident);
+        let wanted = wanted || self.core.is_over_share(resident);
         let start = self.plan.is_due(applied, resident, now)
             || (wanted && self.plan.is_possible(applied, now));
         if start {
-            self.start_checkpoint(checkpoint_plan::pressure(&self.node), now);
+            self.start_checkpoint(checkpoints::pressure(&self.core), now);
         }
     }
 
@@ -326,7 +332,7 @@ impl<W: ShardWork> OwnedShard for ShardReplica<W> {
         if result.is_ok() {
             self.log.checkpoint_made();
         }
-        checkpoint_plan::finish(&self.node, self.id, &mut self.plan, result, now);
+        checkpoints::finish(&self.core, self.id, &mut self.plan, result, now);
     }
 
     fn is_checkpointing(&self) -> bool {
@@ -348,20 +354,20 @@ impl<W: ShardWork> OwnedShard for ShardReplica<W> {
         let old = std::mem::replace(&mut self.state, new);
         // A snapshot lacks bodies that were discarded behind its own index.
         self.expect_nothing("its replica here has got a snapshot");
-        let slot = self.node.slots.owned(self.id);
+        let slot = self.core.slots.owned(self.id);
         slot.replace(Content::replica(Arc::clone(store)));
         self.plan.restarted(index);
         self.note_voters();
-        self.node.disk.journal.release(self.id, index);
+        self.core.disk.journal.release(self.id, index);
         let (wall, elapsed) = self.state.time();
         self.clock = Clock::new(wall, elapsed, now);
         W::installed(self, &old);
-        snapshots::replaced(&self.node, self.id, old.into_parts());
+        snapshots::replaced(&self.core, self.id, old.into_parts());
     }
 
     fn abandon_install(&mut self) {
         if let Some(prepared) = self.prepared.take() {
-            self.node.peers.snapshots.give_back(self.id, prepared);
+            self.core.peers.snapshots.give_back(self.id, prepared);
         }
     }
 
@@ -392,7 +398,7 @@ impl<W: ShardWork> OwnedShard for ShardReplica<W> {
         }
         let pressure = Pressure {
             is_quiet: true,
-            ..checkpoint_plan::pressure(&self.node)
+            ..checkpoints::pressure(&self.core)
         };
         if self
             .plan

@@ -1,44 +1,16 @@
 //! The differences between metadata and data shards. [`ShardReplica`] has the common part.
 
-use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use millrace_engine::DecodeError;
-use millrace_storage::{EncodeSnapshot, Store};
-use millrace_types::{Elapsed, LogIndex, Refusal, ShardId, Wall};
+use millrace_host::Host;
+use millrace_types::{LogIndex, Refusal, ShardId};
 
 use super::shard_replica::ShardReplica;
-use crate::disk::recovery::Apply;
-use crate::host::Host;
-use crate::peers::calls::cutting::StateFacts;
-use crate::peers::snapshots::SnapshotState;
-use crate::worker::reply::Reply;
-use crate::worker::turn::Turn;
-
-/// The state that results from a shard's log.
-pub(crate) trait ShardState: Apply + Sized {
-    fn applied(&self) -> LogIndex;
-
-    /// Wall time and shard time of the last command.
-    fn time(&self) -> (Wall, Elapsed);
-
-    /// The message bodies.
-    fn store(&self) -> &Arc<Store>;
-
-    /// Freezes the current state, so that another thread can encode it.
-    fn freeze(&self) -> EncodeSnapshot;
-
-    /// What the coordinator of a cut has to know of the state.
-    fn facts(&self) -> StateFacts;
-
-    /// The state of a snapshot, which replaces this one; `None` if the snapshot is of the other
-    /// kind of shard.
-    fn successor(&self, snapshot: SnapshotState, store: Arc<Store>) -> Option<Self>;
-
-    /// Splits the state into the message bodies and the rest.
-    fn into_parts(self) -> (Arc<Store>, Box<dyn Send>);
-}
+use crate::base::reply::Reply;
+use crate::base::turn::Turn;
+use crate::disk::state::ShardState;
 
 /// Carries out the commands of one kind of shard.
 pub(crate) trait ShardWork: Default + Sized {

@@ -5,18 +5,19 @@
 //! Guarantees: reads continue on a store that is being replaced. Damage of the old store does not
 //! affect the new one.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use millrace_storage::Store;
 use millrace_types::{ErrorCode, Refusal, ShardId};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use crate::broker::gate::Gate;
-use crate::node::figures::Counter;
-use crate::node::options::RETRY_AFTER_MS;
-use crate::node::quarantined;
-use crate::worker::inbox::Inbox;
-use crate::worker::input::Input;
+use super::core::figures::Counter;
+use super::worker::input::Input;
+use crate::base::gate::Gate;
+use crate::base::inbox::Inbox;
+use crate::base::options::RETRY_AFTER_MS;
+use crate::base::refusals::quarantined;
+use crate::disk::bodies::{Damage, Hosted};
 
 /// The shared part of one shard.
 pub(crate) struct Slot {
@@ -39,18 +40,6 @@ pub(crate) enum Content {
     Unusable(String),
     Replica(Hosted),
 }
-
-/// A replica that was opened.
-#[derive(Clone)]
-pub(crate) struct Hosted {
-    /// The message bodies.
-    pub(crate) store: Arc<Store>,
-    /// Damage that the scrubber or a read has found since the replica was opened.
-    pub(crate) damage: Damage,
-}
-
-/// The first reason why a replica does not serve; empty if it serves.
-pub(crate) type Damage = Arc<OnceLock<String>>;
 
 impl Content {
     /// A replica without known damage.
@@ -162,6 +151,11 @@ impl Slot {
     fn write(&self) -> RwLockWriteGuard<'_, Content> {
         self.content.write()
     }
+}
+
+/// Logs that a shard does not serve.
+pub(crate) fn quarantine(shard: ShardId, why: &str) {
+    tracing::error!(%shard, %why, "shard quarantined: it does not serve, the others do");
 }
 
 /// The refusal for a shard without a replica on this node.

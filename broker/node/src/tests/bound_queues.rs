@@ -3,13 +3,13 @@
 use millrace_engine::Shard;
 use millrace_engine::catalogue::{DeadRoute, ProblemKind};
 use millrace_engine::spec::Overflow;
+use millrace_host::Host as _;
 use millrace_types::{Offset, ShardId};
 
 use super::host::TestHost;
 use super::simulated::World;
 use super::starts::{TOPIC, change, declare_topic, taken};
 use super::*;
-use crate::Host as _;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -35,9 +35,9 @@ async fn publish(broker: &Broker, text: &str, subject: &str) {
 /// The number of entries that all data shards have applied.
 pub(super) async fn commands(broker: &Broker) -> u64 {
     let mut sum = 0;
-    for shard in 1..=broker.node.data_shards() {
+    for shard in 1..=broker.core.data_shards() {
         let applied = |shard: &Shard| shard.applied().get();
-        sum += broker.node.ask(ShardId::new(shard), applied).await.unwrap();
+        sum += broker.core.ask(ShardId::new(shard), applied).await.unwrap();
     }
     sum
 }
@@ -48,7 +48,7 @@ fn work(queues: usize) -> (u64, u64) {
         declare_topic(&host, &broker).await;
         declare_numbered(&broker, queues).await;
         host.sleep(SECOND * 3).await;
-        let reads = || broker.node.figures.partition_reads.get();
+        let reads = || broker.core.figures.partition_reads.get();
         let before = (reads(), commands(&broker).await);
 
         for number in 0..50 {
@@ -61,7 +61,7 @@ fn work(queues: usize) -> (u64, u64) {
         assert_eq!(taken(&host, &broker, &name(7)).await.1, 50);
         let view = broker.catalogue().borrow().clone();
         let (_, partition) = view.require_partition(&address(TOPIC), 0).unwrap();
-        let lowest = broker.node.catalogue.logs.lowest_cursor(partition);
+        let lowest = broker.core.catalogue.logs.lowest_cursor(partition);
         assert_eq!(
             lowest,
             Some(Offset::new(50)),
@@ -159,7 +159,7 @@ fn a_binding_that_is_removed_holds_no_retention_back() {
 
         let view = broker.catalogue().borrow().clone();
         let (_, partition) = view.require_partition(&address(TOPIC), 0).unwrap();
-        assert_eq!(broker.node.catalogue.logs.lowest_cursor(partition), None);
+        assert_eq!(broker.core.catalogue.logs.lowest_cursor(partition), None);
     });
 }
 
@@ -209,7 +209,7 @@ fn a_queue_that_is_full_from_the_start_counts_what_it_misses() {
         assert_eq!(taken(&host, &broker, &name(0)).await.0, ["fill"]);
         host.sleep(SECOND * 3).await;
 
-        assert_eq!(broker.node.figures.missed_messages.get(), 3);
+        assert_eq!(broker.core.figures.missed_messages.get(), 3);
     });
 }
 

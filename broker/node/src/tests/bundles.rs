@@ -8,7 +8,7 @@ use super::host::TestHost;
 use super::simulated::World;
 use super::starts::{change, declare_topic};
 use super::*;
-use crate::Pipeline;
+use crate::base::pipeline::Pipeline;
 
 const QUEUES: usize = 40;
 
@@ -44,13 +44,13 @@ fn many_queues_share_a_command_and_a_body_which_a_replay_gives_to_each() {
     world.live(move |host: TestHost, broker| async move {
         declare_topic(&host, &broker).await;
         change(&broker, (0..QUEUES).map(|it| queue(&name(it))).collect()).await;
-        let journal = || broker.node.disk.journal.stats().bytes;
+        let journal = || broker.core.disk.journal.stats().bytes;
         let before = (commands(&broker).await, journal());
 
         let all = (0..QUEUES).map(|it| (it, batch(&[message(&sent(it), "")])));
         assert_eq!(together(&broker, all.collect()).await, [Ok(()); QUEUES]);
 
-        let shards = u64::from(broker.node.data_shards());
+        let shards = u64::from(broker.core.data_shards());
         assert_eq!(commands(&broker).await - before.0, shards);
         let written = journal() - before.1;
         assert!(written < shards * 15_000, "{written} bytes");

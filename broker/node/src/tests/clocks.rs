@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use millrace_host::Host as _;
+
 use super::host::{TestHost, WALL_START};
 use super::simulated::{World, declare};
 use super::*;
-use crate::{Host as _, Position, Read};
+use crate::model::requests::{Position, Read};
 
 const TOPIC: &str = "topic/test/events";
 const HOUR: Duration = Duration::from_hours(1);

@@ -6,7 +6,7 @@ mod classes;
 mod client_sessions;
 mod clocks;
 mod compaction;
-pub(crate) mod configuring;
+mod configuring;
 mod current;
 mod cuts;
 mod elsewhere;
@@ -41,6 +41,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use millrace_host::Host as _;
 use millrace_replica::{Lane, Role, ShardMessage, Status};
 use millrace_storage::{Crash, DataDir, MemoryDisk};
 use millrace_types::{Founder, Founding, FoundingDraft, LogIndex, NodeId, ShardId};
@@ -48,9 +49,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::host::TestHost;
 use super::*;
-use crate::peers::leaders::Led;
-use crate::worker::input::Input;
-use crate::{Host as _, Network, Unreachable};
+use crate::base::network::{Network, Unreachable};
+use crate::shards::worker::input::Input;
+use crate::view::leaders::Led;
 
 /// Number of data shards in a test's cluster.
 const SHARDS: u32 = 2;
@@ -239,7 +240,7 @@ impl Cluster {
         let ask = Box::new(move |replica: &mut millrace_replica::Replica| {
             sender.send(replica.status()).ok();
         });
-        let slot = broker.node.slots.owned(shard);
+        let slot = broker.core.slots.owned(shard);
         slot.inbox.send(Input::Drive(shard, ask));
         answer.await.unwrap()
     }
@@ -255,7 +256,7 @@ impl Cluster {
         let since = self.host.elapsed();
         loop {
             let leads =
-                |node: &&usize| self.broker(**node).node.peers.leaders.get(shard) == Led::Here;
+                |node: &&usize| self.broker(**node).core.peers.leaders.get(shard) == Led::Here;
             if let Some(node) = of.iter().find(leads) {
                 return *node;
             }
@@ -316,7 +317,7 @@ impl Cluster {
 
     fn shard(&self, queue: &str) -> ShardId {
         let broker = self.broker(self.alive()[0]);
-        let view = broker.node.catalogue.view.borrow().clone();
+        let view = broker.core.catalogue.view.borrow().clone();
         view.require_queue(&address(queue)).unwrap().0
     }
 

@@ -6,7 +6,7 @@ use millrace_types::{Applied, ErrorCode};
 use super::*;
 
 fn on(disk: &FaultyDisk, dir: TempDir, options: NodeOptions) -> Running {
-    let host = Arc::new(crate::SystemHost::current());
+    let host = Arc::new(millrace_host::SystemHost::current());
     let broker = Broker::start_on(
         Arc::new(disk.clone()),
         host,

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
+use millrace_engine::catalogue::ObjectKind;
 use millrace_types::{ErrorCode, ShardId};
 
 use super::*;
-use crate::ObjectKind;
 
 fn shard_of(running: &Running, queue: &str) -> ShardId {
     let view = running.broker.catalogue().borrow().clone();
@@ -78,7 +78,7 @@ async fn a_damaged_shard_is_quarantined_by_name_and_the_others_serve() {
     assert_eq!(object.problems[0].reason, "ShardUnavailable");
     assert_eq!(running.broker.total_damage(), None);
 
-    let last = running.broker.node.slots.owned(shard_of(&running, &sound));
+    let last = running.broker.core.slots.owned(shard_of(&running, &sound));
     last.quarantine("a read has failed".into());
     let damage = running.broker.total_damage().unwrap();
     assert!(damage.contains("all data shards"), "{damage}");

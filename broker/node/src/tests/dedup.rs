@@ -6,7 +6,7 @@ use millrace_types::{Applied, ErrorCode};
 
 use super::host::TestHost;
 use super::*;
-use crate::{Acknowledge, Taken};
+use crate::model::requests::{Acknowledge, Taken};
 
 const QUEUE: &str = "queue/test/orders";
 const TOPIC: &str = "topic/test/events";

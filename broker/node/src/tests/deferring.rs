@@ -1,9 +1,10 @@
 //! Tests of settlements that wait for the sync of the next publish, on virtual time.
 
+use millrace_host::Host as _;
+
 use super::host::TestHost;
 use super::simulated::{World, declare};
 use super::*;
-use crate::Host as _;
 
 const QUEUE: &str = "queue/test/orders";
 const MESSAGES: u64 = 300;
@@ -72,7 +73,7 @@ impl Flow {
     }
 
     fn syncs(&self) -> u64 {
-        self.broker.node.disk.journal.stats().fsyncs
+        self.broker.core.disk.journal.stats().fsyncs
     }
 }
 

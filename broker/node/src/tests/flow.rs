@@ -3,7 +3,8 @@
 use millrace_types::{ErrorCode, Offset, Wall};
 
 use super::*;
-use crate::{List, Peek, PeekedState, Position, Read, SummaryKind};
+use crate::model::facts::{List, SummaryKind};
+use crate::model::requests::{Peek, PeekedState, Position, Read, ReadAnswer};
 
 fn read(from: Position) -> Read {
     Read {
@@ -55,7 +56,7 @@ async fn a_topic_is_read_from_any_position() {
     for text in ["0", "1", "2"] {
         running.publish("topic/test/events", &[text]).await;
     }
-    let offsets = |answer: &crate::ReadAnswer| -> Vec<u64> {
+    let offsets = |answer: &ReadAnswer| -> Vec<u64> {
         answer
             .records
             .iter()

@@ -3,14 +3,16 @@
 
 use std::path::Path;
 
+use millrace_host::Host as _;
 use millrace_replica::{Mark, Member, Replica, Seat};
 use millrace_storage::{Cluster, DataDir, MemoryDisk};
 use millrace_types::{ErrorCode, Founder, Founding, FoundingDraft, NodeId, ReplicaId, ShardId};
 
 use super::host::TestHost;
 use super::*;
-use crate::worker::input::Input;
-use crate::{Alone, Host as _, StartError};
+use crate::base::network::Alone;
+use crate::base::options::StartError;
+use crate::shards::worker::input::Input;
 
 const PATH: &str = "data";
 
@@ -58,7 +60,7 @@ async fn replica(broker: &Broker, shard: ShardId) -> (Vec<Member>, Option<Mark>)
         let mark = replica.point().map(|point| point.mark);
         sender.send((replica.members().iter().collect(), mark)).ok();
     };
-    let slot = broker.node.slots.serving(shard).unwrap();
+    let slot = broker.core.slots.serving(shard).unwrap();
     slot.inbox.send(Input::Drive(shard, Box::new(ask)));
     answer.await.unwrap()
 }
@@ -67,7 +69,7 @@ async fn replica(broker: &Broker, shard: ShardId) -> (Vec<Member>, Option<Mark>)
 async fn refusals(broker: &Broker) -> Vec<ErrorCode> {
     let mut codes = Vec::new();
     for shard in (1..=3).map(ShardId::new) {
-        let asked = broker.node.slots.serving(shard).err();
+        let asked = broker.core.slots.serving(shard).err();
         codes.extend(asked.map(|refusal| refusal.code));
     }
     let declared = broker.apply_topology(TopologyDelta {
@@ -96,7 +98,7 @@ fn one_of_several_founders_has_its_replicas_with_the_members_of_the_record() {
                 let Some(own) = ours.replica(shard, node) else {
                     continue;
                 };
-                assert_eq!(broker.node.disk.data_dir.replica(shard), Some(own));
+                assert_eq!(broker.core.disk.data_dir.replica(shard), Some(own));
                 let (members, mark) = replica(&broker, shard).await;
                 let mut expected = ours.members(shard);
                 expected.sort_unstable();

@@ -11,9 +11,8 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant, SystemTime};
 
 use futures::future::BoxFuture;
+use millrace_host::{Host, Join};
 use millrace_storage::{Next, Routine};
-
-use crate::{Host, Join};
 
 /// The time of day at the beginning of a test: 2026-01-01, in seconds since 1970.
 pub(super) const WALL_START: u64 = 1_767_225_600;

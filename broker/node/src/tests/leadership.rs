@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use futures::future::BoxFuture;
 use millrace_engine::command::{BatchHeader, Command, Entry};
+use millrace_host::Host as _;
 use millrace_replica::{
     Body, Change, Lane, Mark, Members, Message as PeerMessage, Next, Payload, Recovered, Replica,
     ReplicaOptions, Role, ShardMessage, SnapshotAck, SnapshotChunk,
@@ -17,9 +18,10 @@ use millrace_types::{Applied, Elapsed, ErrorCode, NodeId, ReplicaId, ShardId, St
 
 use super::host::TestHost;
 use super::*;
-use crate::pumps::Job;
-use crate::worker::input::Input;
-use crate::{Alone, Host as _, Network, Peer, Route, Unreachable};
+use crate::api::route::{Peer, Route};
+use crate::base::network::{Alone, Network, Unreachable};
+use crate::shards::hooks::Job;
+use crate::shards::worker::input::Input;
 
 const OTHER: ReplicaId = ReplicaId::new(77);
 const OTHER_NODE: NodeId = NodeId::new(777);
@@ -91,7 +93,7 @@ impl Pair {
             .unwrap()
             .require_queue(&address(QUEUE))
             .unwrap();
-        let own = broker.node.disk.data_dir.replica(shard).unwrap();
+        let own = broker.core.disk.data_dir.replica(shard).unwrap();
         let options = ReplicaOptions::new(shard, OTHER);
         let other = Replica::open(options, Recovered::default(), 9).unwrap();
         Self {
@@ -107,7 +109,7 @@ impl Pair {
 
     /// Runs a function on the node's replica.
     fn drive(&self, act: impl FnOnce(&mut Replica) + Send + 'static) {
-        let slot = self.broker.node.slots.serving(self.shard).unwrap();
+        let slot = self.broker.core.slots.serving(self.shard).unwrap();
         slot.inbox.send(Input::Drive(self.shard, Box::new(act)));
     }
 
@@ -379,7 +381,7 @@ fn who_loses_the_lead_tells_everybody_and_who_wins_it_goes_on_from_the_state() {
         // The node applies the entries of another leader but delivers no messages.
         let log = pair
             .broker
-            .node
+            .core
             .catalogue
             .view
             .borrow()
@@ -500,7 +502,7 @@ fn messages_of_a_topic_wait_for_whoever_leads_the_queue() {
     live(|pair| async move {
         pair.join().await;
         pair.hand_over().await;
-        let view = pair.broker.node.catalogue.view.borrow().clone();
+        let view = pair.broker.core.catalogue.view.borrow().clone();
         let partitions = view.require_topic(&address(TOPIC)).unwrap();
         let elsewhere = partitions
             .iter()
@@ -521,7 +523,7 @@ fn messages_of_a_topic_wait_for_whoever_leads_the_queue() {
             shard: pair.shard,
             queue,
         };
-        assert!(pair.broker.node.pumps.blocked(job).is_none());
+        assert!(pair.broker.services().pumps.blocked(job).is_none());
         // This node may lack entries, and it cannot ask the other member.
         let unsure = pair.broker.describe(&address(QUEUE)).await.unwrap_err();
         assert_not_leader(&unsure, Applied::No);

@@ -1,13 +1,14 @@
 //! Tests of features that wait until all brokers of the cluster support them.
 
 use millrace_engine::command::Command;
+use millrace_engine::{FailurePolicy, Needs};
 use millrace_types::{
     DELAY_MS_MAX, ErrorCode, RULES_LEVEL, SESSION_LEASE_LEVEL, SessionId, ShardId,
 };
 
 use super::*;
-use crate::FailurePolicy;
-use crate::peers::calls::Question;
+use crate::shards::calls::Call;
+use crate::shards::calls::proposing::{ConfigureRpc, ProposeRpc};
 
 const QUEUE: &str = "queue/test/orders";
 const LEASE: Duration = Duration::from_secs(5);
@@ -110,17 +111,17 @@ fn a_question_needs_what_its_commands_need() {
         sharing: Default::default(),
         selector: None,
     };
-    let propose = |lease_ms| Question::Propose {
+    let propose = |lease_ms| ProposeRpc {
         shard,
         command: open(lease_ms),
     };
-    let configure = |lease_ms| Question::Configure {
+    let configure = |lease_ms| ConfigureRpc {
         shard,
         commands: vec![open(None), open(lease_ms)],
     };
-    let level = |question: Question| question.needs().map(|needs| needs.level);
-    assert_eq!(level(propose(None)), None);
-    assert_eq!(level(propose(Some(1))), Some(3));
-    assert_eq!(level(configure(None)), None);
-    assert_eq!(level(configure(Some(1))), Some(3));
+    let level = |needs: Option<Needs>| needs.map(|needs| needs.level);
+    assert_eq!(level(propose(None).needs()), None);
+    assert_eq!(level(propose(Some(1)).needs()), Some(3));
+    assert_eq!(level(configure(None).needs()), None);
+    assert_eq!(level(configure(Some(1)).needs()), Some(3));
 }

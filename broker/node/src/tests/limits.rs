@@ -3,7 +3,7 @@
 use millrace_types::ErrorCode;
 
 use super::*;
-use crate::Peek;
+use crate::model::requests::Peek;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_oversized_message_is_refused_with_its_limit() {
@@ -263,7 +263,7 @@ async fn bodies_are_written_sooner_while_clients_leave_no_memory() {
     running
         .publish("queue/test/orders", &[text.as_str(); 7])
         .await;
-    let is_written = || async { running.broker.node.slots.resident_bytes() < 1 << 20 };
+    let is_written = || async { running.broker.core.slots.resident_bytes() < 1 << 20 };
     until("a checkpoint", is_written).await;
 }
 

@@ -2,6 +2,7 @@
 
 use millrace_types::STREAMS_LEVEL;
 
+use super::older::copy;
 use super::*;
 
 const TOPIC: &str = "topic/test/events";
@@ -20,13 +21,13 @@ async fn filled(level: u32, object: Declared, to: &str) -> Running {
         options.journal.file_bytes = 4 << 20;
     });
     running.declare(vec![object]).await;
-    let has_level = || async { running.broker.node.has_level(level) };
+    let has_level = || async { running.broker.core.has_level(level) };
     until("the cluster has its level", has_level).await;
     for number in 0..MESSAGES {
         running.publish(to, &[&large(number)]).await;
         if number % 8 == 7 {
             running.broker.checkpoint();
-            let is_written = || async { running.broker.node.slots.resident_bytes() < 200_000 };
+            let is_written = || async { running.broker.core.slots.resident_bytes() < 200_000 };
             until("the bodies are written", is_written).await;
         }
     }
@@ -115,7 +116,7 @@ async fn segments_that_arrive_after_a_start_from_the_journal_alone_replace_nothi
     running.publish(QUEUE, &["new"]).await;
     let running = running.restarted().await;
 
-    super::older::copy(&rest, &shards);
+    copy(&rest, &shards);
 
     let running = running.restarted().await;
     assert_eq!(texts(&running.receive(QUEUE, 2).await), ["old", "new"]);

@@ -1,10 +1,11 @@
 //! Tests of changes that are not part of a declaration: purge, pause, and messages that a client
 //! moves from one queue to another.
 
+use millrace_engine::command::Change;
+use millrace_engine::spec::Paused;
 use millrace_types::{Offset, PATTERNS_LEVEL};
 
 use super::*;
-use crate::{Change, Paused};
 
 const ORDERS: &str = "queue/test/orders";
 

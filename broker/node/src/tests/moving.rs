@@ -1,10 +1,10 @@
 //! Tests of bindings and dead letters, which move messages between logs of the same or of different
 //! shards.
 
+use millrace_engine::catalogue::ObjectKind;
 use millrace_types::ShardId;
 
 use super::*;
-use crate::ObjectKind;
 
 fn shard_of(view: &CatalogueView, queue: &str) -> ShardId {
     match view.lookup(&address(queue)).unwrap().kind {
@@ -285,7 +285,7 @@ impl Running {
                 ..Default::default()
             },
         };
-        let accepted = self.broker.node.start(home, command, sent.records).answer();
+        let accepted = self.broker.core.start(home, command, sent.records).answer();
         in_time(accepted).await.unwrap();
     }
 
@@ -302,7 +302,7 @@ async fn dead_letters_arrive_once_though_their_queue_changes_before_they_are_con
         running.declare(vec![deletable(old), deletable(new)]).await;
         running.declare(vec![sending("queue/test/a", old, 1)]).await;
         running.publish("queue/test/a", &["1", "2", "3"]).await;
-        in_time(running.broker.node.pumps.stop()).await;
+        in_time(running.broker.core.stop_tasks()).await;
         running.die("queue/test/a", 3).await;
         running.arrive("queue/test/a", old).await;
         let arrived = texts(&running.look(old).await);
@@ -326,13 +326,13 @@ async fn dead_letters_arrive_once_though_their_queue_changes_before_they_are_con
             let view = running.broker.catalogue().borrow().clone();
             let (_, source) = view.require_queue(&address("queue/test/a")).unwrap();
             until("the removed queue has forgotten", || async {
-                let node = &running.broker.node;
-                let departed = |shard| node.ask(shard, |shard| shard.departed().count());
+                let core = &running.broker.core;
+                let departed = |shard| core.ask(shard, |shard| shard.departed().count());
                 let one = departed(ShardId::new(1)).await.unwrap();
                 one + departed(ShardId::new(2)).await.unwrap() == 0
             })
             .await;
-            assert!(running.broker.node.catalogue.logs.shard(source).is_some());
+            assert!(running.broker.core.catalogue.logs.shard(source).is_some());
         }
     }
 }

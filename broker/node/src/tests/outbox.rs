@@ -2,11 +2,14 @@
 
 use futures::future::join_all;
 use millrace_engine::catalogue::ExchangeCommand;
+use millrace_engine::client_sessions::SessionStart;
 use millrace_engine::exchange::{ExchangeBinding, Matching, Selector};
 use millrace_types::{LIVE_LEVEL, Qos, ShardId, SubjectFilter};
 
 use super::*;
-use crate::{ClientSession, ClientWill, ConnectClient, LiveMessage, SessionStart};
+use crate::services::client_sessions::api::{ClientWill, ConnectClient};
+use crate::services::client_sessions::session::ClientSession;
+use crate::services::live::message::LiveMessage;
 
 const ALL: &str = "queue/test/all";
 const SMALL: &str = "queue/test/small";
@@ -57,7 +60,7 @@ impl Running {
 
     /// As `killed`. Sessions keep their node, and with it the lock of its directory.
     async fn killed_with(self, sessions: Vec<ClientSession>) -> Self {
-        let old = Arc::downgrade(&self.broker.node);
+        let old = Arc::downgrade(&self.broker.core);
         self.broker.abort().await;
         drop(sessions);
         until("the node is gone", || async { old.strong_count() == 0 }).await;
@@ -71,7 +74,7 @@ impl Running {
     /// The sum of a figure over the data shards.
     async fn sum_of_shards(&self, figure: fn(&millrace_engine::Shard) -> u64) -> u64 {
         let shards = (1..=self.options.shards).map(ShardId::new);
-        let figures = join_all(shards.map(|shard| self.broker.node.ask(shard, figure))).await;
+        let figures = join_all(shards.map(|shard| self.broker.core.ask(shard, figure))).await;
         figures.into_iter().map(Result::unwrap).sum()
     }
 

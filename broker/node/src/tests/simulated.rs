@@ -2,12 +2,13 @@
 //! the same run, step by step.
 
 use futures::FutureExt as _;
+use millrace_host::Host as _;
 use millrace_storage::{Crash, Disk, MemoryDisk, OpenError};
 use millrace_types::Applied;
 
 use super::host::TestHost;
 use super::*;
-use crate::{Host as _, StartError};
+use crate::base::options::{StartError, WAIT_MAX};
 
 /// A disk on which a node can be started several times, each time after a crash.
 pub(super) struct World {
@@ -131,7 +132,7 @@ fn a_lease_of_a_minute_runs_out_without_a_wait() {
         assert!(results.iter().all(Result::is_ok));
         let mut acquired = Vec::new();
         while acquired.len() < 2 {
-            let wait = super::super::WAIT_MAX;
+            let wait = WAIT_MAX;
             let got = broker.receive(receive("queue/test/orders", 1, wait)).await;
             acquired.extend(got.unwrap().iter().map(|one| one.acquired));
         }

@@ -1,11 +1,12 @@
 //! Where new bindings start, with a clock that stands still unless a test waits.
 
+use millrace_host::Host as _;
 use millrace_types::{Offset, RULES_LEVEL, Wall};
 
 use super::host::TestHost;
 use super::simulated::World;
 use super::*;
-use crate::{Host as _, Position, Read};
+use crate::model::requests::{Position, Read};
 
 pub(super) const TOPIC: &str = "topic/test/events";
 const SECOND: Duration = Duration::from_secs(1);

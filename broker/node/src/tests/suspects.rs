@@ -1,6 +1,7 @@
 //! Tests of clients that vanish: which messages have failed, and which are spared.
 
 use super::*;
+use crate::model::requests::Resume;
 
 const QUEUE: &str = "queue/test/orders";
 
@@ -170,7 +171,7 @@ async fn a_single_consumer_keeps_its_turn_when_the_broker_that_passed_it_on_is_l
     let (_successor, mut waiting) = running.open(QUEUE, plenty()).await;
     let held = vec![got[0].tag.clone()];
     let back = OpenConsumer {
-        resume: Some(crate::Resume { session, held }),
+        resume: Some(Resume { session, held }),
         ..open(QUEUE, plenty())
     };
     drop(in_time(running.broker.open_consumer(back)).await.unwrap());

@@ -7,7 +7,7 @@ use super::*;
 /// A broker that carries out no effects.
 async fn without_effects(objects: Vec<Declared>) -> Running {
     let running = running();
-    let effects_lost = &running.broker.node.effects_lost;
+    let effects_lost = &running.broker.core.effects_lost;
     effects_lost.store(true, Ordering::Release);
     running.declare(objects).await;
     running
@@ -88,7 +88,7 @@ async fn a_removed_log_that_a_late_leader_makes_again_is_removed_again() {
     running.publish(kept, &["1"]).await;
     // A command that a former catalogue leader sent before the removal and that arrives after it.
     // The shard has not been told yet of the revision that ends the round.
-    let late = running.broker.node.ask(shard, move |shard| {
+    let late = running.broker.core.ask(shard, move |shard| {
         let revision = shard.configured_revision() + 1;
         let spec = shard.queue(log).unwrap().spec();
         (revision, millrace_engine::spec::QueueSpec::clone(spec))
@@ -103,13 +103,13 @@ async fn a_removed_log_that_a_late_leader_makes_again_is_removed_again() {
         dead_letters: millrace_engine::spec::DeadLetters::Waiting,
         role: None,
     };
-    let made = running.broker.node.start(shard, late, Bytes::new());
+    let made = running.broker.core.start(shard, late, Bytes::new());
     in_time(made.answer()).await.unwrap();
     running.declare(vec![queue("queue/test/other")]).await;
 
     until("it is gone again", || async {
-        let node = &running.broker.node;
-        let there = node.ask(shard, move |shard| shard.queue(ghost).is_some());
+        let core = &running.broker.core;
+        let there = core.ask(shard, move |shard| shard.queue(ghost).is_some());
         !there.await.unwrap()
     })
     .await;

@@ -5,9 +5,9 @@ use millrace_storage::{Corruption, Limits, PackedBatch, ReadError, StoredRecord,
 use millrace_types::{LogId, Offset};
 
 use super::Bodies;
+use crate::base::options::ANSWER_BYTES_MAX;
 use crate::disk::readers::INLINE_BYTES_MAX;
 use crate::disk::unpacked::BatchKey;
-use crate::node::options::ANSWER_BYTES_MAX;
 
 /// Messages in the order of their offsets, within the limits of a read.
 struct Gathered {

@@ -8,7 +8,7 @@ use millrace_engine::exchange::DeclaredExchange;
 use millrace_types::Address;
 
 use super::DataShard;
-use crate::worker::input::Proposal;
+use crate::shards::worker::input::Proposal;
 
 /// Upper bound of the exchanges that one housekeeping checks, in under a millisecond.
 const CHECKED_MAX: usize = 1_000;
@@ -19,7 +19,7 @@ impl DataShard {
         if self.shard().clients().is_empty() {
             return;
         }
-        let view = self.node.catalogue.view.borrow().clone();
+        let view = self.core.view();
         let Ok(topology) = view.topology() else {
             return;
         };

@@ -6,7 +6,7 @@ use millrace_engine::client_sessions::{ClientCommand, HostView};
 use millrace_engine::command::Command;
 
 use super::DataShard;
-use crate::worker::input::Proposal;
+use crate::shards::worker::input::Proposal;
 
 impl DataShard {
     pub(super) fn has_client_hosts(&self) -> bool {
@@ -15,8 +15,8 @@ impl DataShard {
 
     /// Called about once a second while this replica leads.
     pub(super) fn check_client_hosts(&mut self, now: Instant) {
-        let feeds = &self.node.sessions.feeds;
-        for silent in feeds.silent(self.id, self.shard().clients(), now) {
+        let clients = self.shard().clients();
+        for silent in self.hooks.silent_hosts(self.id, clients, now) {
             let HostView {
                 host,
                 batch,

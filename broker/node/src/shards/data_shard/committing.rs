@@ -21,7 +21,7 @@ impl DataShard {
     pub(super) fn note_commit(&mut self, step: &CommitStep, outcome: &Outcome) {
         let inputs = match (step, outcome) {
             (CommitStep::Decide(commit), Outcome::Committed(it)) if !it.is_duplicate => {
-                let figures = &self.node.figures;
+                let figures = &self.core.figures;
                 figures.commits.add(1);
                 for at in commit.shares.iter().flat_map(|(_, it)| &it.positions) {
                     let bytes = commit.sizes.get(usize::from(*at)).copied();

@@ -8,10 +8,12 @@ use millrace_engine::{CompactionWork, Partition};
 use millrace_types::LogId;
 
 use super::DataShard;
-use crate::pumps::compact::{self, THINNED_RANGES_MAX};
 use crate::shards::owned_shard::OwnedShard as _;
-use crate::worker::input::Proposal;
+use crate::shards::worker::input::Proposal;
 
+/// A pass waits while this many ranges of removed messages wait for a checkpoint. They take about
+/// 60 bytes of memory each, on every replica.
+pub(crate) const THINNED_RANGES_MAX: usize = 100_000;
 /// Upper bound of partitions, and queues bound to them, that one call checks. The rest follows a
 /// second later.
 const CHECKED_MAX: usize = 4_096;
@@ -40,13 +42,13 @@ impl DataShard {
         if self.work.compacting.running.strong_count() > 0 {
             return;
         }
-        let time = self.node.time_of_day();
+        let time = self.core.time_of_day();
         let (mut left, mut last, mut due) = (CHECKED_MAX, None, Vec::new());
         for partition in self.shard().partitions_after(self.work.compacting.checked) {
             let log = partition.log();
             left -= 1;
             if partition.may_need_compaction() && !self.keeps_all(partition) {
-                left = left.saturating_sub(self.node.catalogue.logs.bound_len(log));
+                left = left.saturating_sub(self.core.catalogue.logs.bound_len(log));
                 let wall = |since| self.clock.time_for(since, now, time);
                 due.extend(partition.compaction_work(self.lowest_cursor(log), wall));
             }
@@ -59,7 +61,7 @@ impl DataShard {
         if !due.is_empty() {
             let due = Arc::new(due);
             self.work.compacting.running = Arc::downgrade(&due);
-            compact::start(&self.node, Arc::clone(&self.state.store), due);
+            self.hooks.compact(Arc::clone(&self.state.store), due);
         }
     }
 

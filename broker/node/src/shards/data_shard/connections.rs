@@ -11,9 +11,9 @@ use millrace_engine::{Gone, Semantics};
 use millrace_types::{ErrorCode, LogId, RULES_LEVEL, Refusal, SUSPECTS_LEVEL, SessionId};
 
 use super::DataShard;
-use crate::consumer::connection::{Connection, Health, Notice};
-use crate::consumer::policy;
-use crate::worker::input::Proposal;
+use crate::shards::consumer::connection::{Connection, Health, Notice};
+use crate::shards::consumer::policy;
+use crate::shards::worker::input::Proposal;
 
 /// Upper bound of leases that one command notes as sent. Further leases end without counting as
 /// failures: it is better to count too few failures than too many.
@@ -269,7 +269,7 @@ impl DataShard {
         ) {
             return;
         }
-        if self.semantics() == Semantics::Legacy || !self.node.has_level(RULES_LEVEL) {
+        if self.semantics() == Semantics::Legacy || !self.core.has_level(RULES_LEVEL) {
             policy::leave_to_leader(command);
         } else if let Command::Acquire { queue, waiting, .. } = command
             && self
@@ -291,7 +291,7 @@ impl DataShard {
 
     /// Whether all brokers of the cluster support suspects.
     fn knows_suspects(&self) -> bool {
-        self.node.catalogue.view.borrow().roster().feature_level() >= SUSPECTS_LEVEL
+        self.core.catalogue.view.borrow().roster().feature_level() >= SUSPECTS_LEVEL
     }
 
     /// Lets a paused connection receive messages again.
@@ -337,8 +337,8 @@ impl DataShard {
         let connections = &self.work.connections;
         (self.work.selecting).retain(|(_, session)| connections.contains_key(session));
         let (ttl, stall) = (
-            self.node.options.session_ttl,
-            self.node.options.consumer_stall,
+            self.core.options.session_ttl,
+            self.core.options.consumer_stall,
         );
         let sick: Vec<(Arc<Connection>, Health)> = self
             .work

@@ -13,12 +13,12 @@ use millrace_engine::outcome::Outcome;
 use millrace_types::{Elapsed, Refusal};
 
 use super::{DataShard, holding};
-use crate::catalogue::restored::cluster_held;
-use crate::catalogue::view::CatalogueView;
-use crate::groups::calls::MemberReply;
-use crate::groups::coordinator::{CallTicket, Coordinator, GroupAction, GroupsNow};
-use crate::worker::input::{Caller, GroupInput, Input, Proposal};
-use crate::worker::reply::Reply;
+use crate::base::reply::Reply;
+use crate::model::groups::calls::MemberReply;
+use crate::model::groups::coordinator::{CallTicket, Coordinator, GroupAction, GroupsNow};
+use crate::shards::worker::input::{Caller, GroupInput, Input, Proposal};
+use crate::view::catalogue_view::CatalogueView;
+use crate::view::restored::cluster_held;
 
 /// Approximate upper bound of the cursors that one housekeeping checks, in under a millisecond.
 const CHECKED_MAX: usize = 5_000;
@@ -66,7 +66,7 @@ impl DataShard {
 
     pub(super) fn begin_coordinating(&mut self, now: Instant) {
         // Terms can repeat after a restore, but not at the same time of day.
-        let wall = self.node.time_of_day().wall().as_millis();
+        let wall = self.core.time_of_day().wall().as_millis();
         let leadership = format!("{wall:x}-{}", self.log.term());
         self.coordinate(now, |it, at| *it = Coordinator::new(leadership, at));
     }
@@ -88,7 +88,7 @@ impl DataShard {
         if self.shard().groups().is_empty() || self.shard().is_on_hold() {
             return;
         }
-        let view = self.node.catalogue.view.borrow().clone();
+        let view = self.core.view();
         let (after, elapsed) = (self.work.groups.checked.take(), self.clock.elapsed(now));
         let (mut left, mut changes) = (CHECKED_MAX, Vec::new());
         for (name, group) in self.state.shard.groups().after(None, after.as_ref()) {
@@ -148,7 +148,7 @@ impl DataShard {
             tracing::info!(group = %name, ?members, "members have left their group or timed out");
         }
         let (shard, term) = (self.id, self.log.term());
-        let inbox = std::sync::Arc::clone(&self.node.slots.owned(shard).inbox);
+        let inbox = std::sync::Arc::clone(&self.core.slots.owned(shard).inbox);
         let command = Command::group(name.clone(), change);
         let reply = Reply::to(move |outcome: Result<Outcome, Refusal>| {
             let stored = GroupInput::Stored(term, name, outcome.map(drop));

@@ -11,11 +11,11 @@ use millrace_types::{ErrorCode, LogId, Refusal};
 use tokio::sync::oneshot;
 
 use super::DataShard;
-use crate::activity::counts::{Counted, LEFTOVERS_MAX};
-use crate::activity::tallies::ShardTallies;
-use crate::catalogue::placement::load::work_of_command;
-use crate::node::figures::LeaseEnd;
-use crate::pumps::Job;
+use crate::model::activity::counts::{Counted, LEFTOVERS_MAX};
+use crate::model::activity::tallies::ShardTallies;
+use crate::shards::core::figures::LeaseEnd;
+use crate::shards::hooks::Job;
+use crate::shards::placement::load::work_of_command;
 
 impl DataShard {
     /// Sends the events since the last call, if this replica leads. Unsent events stay.
@@ -31,7 +31,7 @@ impl DataShard {
     pub(super) fn count_work(&self, command: &Command, body_bytes: usize) {
         if self.log.leads() {
             let work = work_of_command(command, body_bytes);
-            self.node.add_work(self.id, work);
+            self.core.add_work(self.id, work);
         }
     }
 
@@ -125,7 +125,7 @@ impl DataShard {
         // A queue's own dead-letter queue is deleted on purpose, and may have gone first.
         let is_deleted_too = |target: LogId| match shard.queue(target) {
             Some(target) => address.dead_letter().as_ref() == Some(target.address()),
-            None => target != DeadLetters::ROUTED && matches!(self.node.home(target), Ok(None)),
+            None => target != DeadLetters::ROUTED && matches!(self.core.home(target), Ok(None)),
         };
         if queue.dead_letter_target().is_some_and(is_deleted_too) {
             return;
@@ -134,12 +134,12 @@ impl DataShard {
             shard: self.id,
             queue: log,
         };
-        let cause = self.node.pumps.blocked(job).map_or_else(
+        let cause = self.hooks.blocked(job).map_or_else(
             || "they had no valid target, or their shard could not move them in time".to_owned(),
             |problem| problem.message,
         );
         tracing::warn!(%address, letters, %cause, "dead letters are deleted with their queue");
-        self.node.figures.deleted_dead_letters.add(letters);
+        self.core.figures.deleted_dead_letters.add(letters);
         self.count_deletion_loss(queue, "dead_letter_deleted", letters);
     }
 
@@ -161,7 +161,7 @@ impl DataShard {
 
     fn count_deletion_loss(&self, queue: &Queue, cause: &'static str, messages: u64) {
         if queue.spec().rules.alerts.disabled & (1 << Kind::Dropping as u32) == 0 {
-            let losses = &self.node.figures.deletion_losses;
+            let losses = &self.core.figures.deletion_losses;
             losses.add((queue.address().clone(), cause), messages);
         }
     }
@@ -185,10 +185,10 @@ impl DataShard {
                 Settle::Release { .. } => (Counted::Released, LeaseEnd::Released),
             };
             counts[event] += 1;
-            self.node.figures.settled(end, 1);
+            self.core.figures.settled(end, 1);
         }
         counts[Counted::Accepted] += accepted;
-        self.node.figures.settled(LeaseEnd::Accepted, accepted);
+        self.core.figures.settled(LeaseEnd::Accepted, accepted);
     }
 }
 

@@ -4,7 +4,7 @@
 use millrace_types::LogId;
 
 use super::DataShard;
-use crate::shards::dedup_windows::TOLD_FROM;
+use crate::model::dedup_windows::TOLD_FROM;
 
 impl DataShard {
     /// Notes that a message with a dedup id was stored.
@@ -16,7 +16,7 @@ impl DataShard {
 
     /// Checks all queues and partitions that had many dedup ids.
     pub(super) fn check_dedup_ids(&mut self) {
-        let (shard, windows) = (&self.state.shard, &self.node.figures.dedup_windows);
+        let (shard, windows) = (&self.state.shard, &self.core.figures.dedup_windows);
         self.work.many_ids.retain(|log| {
             let queue = shard.queue(*log).map(millrace_engine::Queue::address);
             let address = queue.or_else(|| Some(shard.partition(*log)?.topic()));
@@ -32,7 +32,7 @@ impl DataShard {
     /// Stops watching, because this replica does not lead any more.
     pub(super) fn forget_dedup_ids(&mut self) {
         for log in std::mem::take(&mut self.work.many_ids) {
-            self.node.figures.dedup_windows.forget(log);
+            self.core.figures.dedup_windows.forget(log);
         }
     }
 }

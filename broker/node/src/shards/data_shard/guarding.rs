@@ -8,15 +8,15 @@ use millrace_engine::{ClockGuard, Semantics};
 use millrace_types::Stamp;
 
 use super::DataShard;
-use crate::host::clock::Skips;
-use crate::worker::input::Proposal;
+use crate::base::clock::Skips;
+use crate::shards::worker::input::Proposal;
 
 impl DataShard {
     /// The unproven time with which a new leader begins.
     pub(super) fn skips_at_election(&self, now: Instant) -> Skips {
         let skips = Skips::after(self.shard().time_of_day(), self.shard().skip(), now);
-        let time = self.node.time_of_day();
-        match self.log.has_kept_up() && self.node.wall_clock.is_shared(time, now) {
+        let time = self.core.time_of_day();
+        match self.log.has_kept_up() && self.core.wall_clock.is_shared(time, now) {
             true => skips.unbroken(now, time),
             false => skips,
         }
@@ -24,7 +24,7 @@ impl DataShard {
 
     /// The times of a command that is proposed now.
     pub(super) fn stamp(&mut self, now: Instant) -> (Stamp, ClockGuard) {
-        let time = self.node.time_of_day();
+        let time = self.core.time_of_day();
         let stamp = self.clock.stamp(now, time);
         let skip = self.work.skips.read(now, time);
         let guard = match self.semantics() {

@@ -8,8 +8,8 @@ use millrace_engine::{HoldStage, Partition};
 use millrace_types::ErrorCode;
 
 use super::DataShard;
-use crate::catalogue::view::CatalogueView;
-use crate::node::options::RETRY_AFTER_MS;
+use crate::base::options::RETRY_AFTER_MS;
+use crate::view::catalogue_view::CatalogueView;
 
 impl DataShard {
     /// Makes the refusal of a restored object temporary while its declaration may be on its way.
@@ -19,7 +19,7 @@ impl DataShard {
             _ if self.shard().hold() == HoldStage::Never => {}
             Outcome::Several(all) => all.iter_mut().for_each(|it| self.soften_orphaned(it)),
             Outcome::Refused(refusal) if refusal.code == ErrorCode::Orphaned => {
-                let catalogue = &self.node.catalogue;
+                let catalogue = &self.core.catalogue;
                 if catalogue.expects_topology.load(Ordering::Relaxed)
                     || self.shard().configured_revision() < catalogue.view.borrow().revision()
                 {
@@ -47,7 +47,7 @@ impl DataShard {
             HoldStage::Never => false,
             HoldStage::Held => true,
             HoldStage::Ended => {
-                let view = self.node.catalogue.view.borrow();
+                let view = self.core.catalogue.view.borrow();
                 let topology = view.topology().ok();
                 topology.is_none_or(|it| it.has_waiting_queue(partition.topic()))
             }

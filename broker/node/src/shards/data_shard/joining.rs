@@ -10,9 +10,9 @@ use millrace_engine::JOINED_LEVEL;
 use millrace_engine::command::{Command, Entry};
 
 use super::DataShard;
-use crate::broker::api::Acknowledge;
+use crate::model::requests::Acknowledge;
 use crate::shards::shard_log::NotTaken;
-use crate::worker::input::{Caller, Proposal};
+use crate::shards::worker::input::{Caller, Proposal};
 
 /// Upper bound of the records of a command that is joined. Larger ones cost more to copy than an
 /// entry of their own.
@@ -76,7 +76,7 @@ impl DataShard {
             && bytes <= RECORDS_BYTES_MAX
             && !self.state.store.may_link(bytes)
             && proposal.caller.acknowledge() != Some(Acknowledge::OnReceipt)
-            && self.node.has_level(JOINED_LEVEL)
+            && self.core.has_level(JOINED_LEVEL)
     }
 
     /// Appends the commands that wait for their entry, or refuses all of them.

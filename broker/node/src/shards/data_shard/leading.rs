@@ -11,14 +11,14 @@ use millrace_types::Refusal;
 
 use super::DataShard;
 use super::waking::Waking;
-use crate::activity::tallies::ShardTallies;
-use crate::consumer::connection::Notice;
-use crate::worker::input::{Caller, Proposal};
+use crate::model::activity::tallies::ShardTallies;
+use crate::shards::consumer::connection::Notice;
+use crate::shards::worker::input::{Caller, Proposal};
 
 impl DataShard {
     /// Starts everything that only a leader has.
     pub(super) fn begin_leading(&mut self, now: Instant) {
-        let time = self.node.time_of_day();
+        let time = self.core.time_of_day();
         self.work.tallies = ShardTallies::new(time.wall(), self.shard());
         let ahead_seconds = self.clock.ahead_ms(time) / 1000;
         if ahead_seconds > 0 {
@@ -39,8 +39,7 @@ impl DataShard {
         self.work.unheard.clear();
         self.work.waking = Waking::default();
         self.work.ahead = Ahead::default();
-        self.node.pumps.lead(self.id);
-        self.node.sessions.feeds.lead(self.id);
+        self.hooks.lead(self.id);
         // This is the first command of a leader: it detaches all sessions, whose connections are
         // gone.
         self.propose(Proposal::silent(self.id, Command::Lead), now);
@@ -59,9 +58,8 @@ impl DataShard {
         self.work.unrecorded.clear();
         self.work.tallies = ShardTallies::default();
         self.forget_dedup_ids();
-        self.node.pumps.follow(self.id);
-        self.node.sessions.feeds.follow(self.id);
-        self.node.peers.snapshots.follow(self.id);
+        self.hooks.follow(self.id);
+        self.core.peers.snapshots.follow(self.id);
     }
 
     /// Checks the fence again for a command that has stored messages: the process may have been
@@ -73,11 +71,11 @@ impl DataShard {
             | Command::AcceptDead { .. }
             | Command::Transaction { .. }
             | Command::LastValues { .. }
-            | Command::Clients { .. } => self.node.check_fence(self.id, now),
+            | Command::Clients { .. } => self.core.check_fence(self.id, now),
             Command::Outbox {
                 outbox_change: Some(change),
             } if matches!(**change, OutboxChange::Delay(_) | OutboxChange::Commit(_)) => {
-                self.node.check_fence(self.id, now)
+                self.core.check_fence(self.id, now)
             }
             _ => Ok(()),
         }

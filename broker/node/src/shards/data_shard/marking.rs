@@ -12,8 +12,8 @@ use millrace_types::{
 };
 
 use super::DataShard;
-use crate::marks::{self, Survey};
-use crate::worker::input::{Caller, Proposal, Publishing};
+use crate::base::marks::{self, Survey};
+use crate::shards::worker::input::{Caller, Proposal, Publishing};
 
 /// The bits of a stream's id that count streams. The others hold the shard's time, so that the next
 /// leader chooses other ids.
@@ -61,7 +61,7 @@ impl DataShard {
             let marks = marks::of_batch(&proposal.body, survey, stamp.wall, ordering);
             // Brokers of an earlier version cannot read marks. In a cluster with such brokers, no
             // message requests any.
-            if !marks.is_empty() && self.node.has_level(PATTERNS_LEVEL) {
+            if !marks.is_empty() && self.core.has_level(PATTERNS_LEVEL) {
                 batch.marks = marks;
             }
         }
@@ -81,7 +81,7 @@ impl DataShard {
         let needs_sizes = survey.has_mixed_sizes() || queue.spec().bytes_max.is_some();
         let needs_sizes = needs_sizes && batch.count > 1;
         // A node that has just started may know the shard's rules before the cluster's level.
-        if !(needs_sizes || is_ordered_publish) || !self.node.has_level(RULES_LEVEL) {
+        if !(needs_sizes || is_ordered_publish) || !self.core.has_level(RULES_LEVEL) {
             return Ok(());
         }
         if needs_sizes && let Some(sizes) = marks::sizes(&proposal.body) {

@@ -8,8 +8,8 @@ use millrace_engine::outcome::Outcome;
 use millrace_types::{Refusal, Stamp};
 
 use super::DataShard;
-use crate::broker::pipeline::Pipeline;
-use crate::worker::input::{Caller, Proposal, Publishing};
+use crate::base::pipeline::Pipeline;
+use crate::shards::worker::input::{Caller, Proposal, Publishing};
 
 impl DataShard {
     /// Marks each part, and takes out those that have to be refused.

@@ -7,10 +7,10 @@ use millrace_engine::command::{Command, Entry};
 use millrace_types::{REPLICATED_LEVEL, Refusal, Stamp};
 
 use super::DataShard;
-use crate::broker::api::{Acknowledge, Taken};
-use crate::broker::pipeline::Pipeline;
+use crate::base::pipeline::Pipeline;
+use crate::model::requests::{Acknowledge, Taken};
 use crate::shards::shard_log::NotTaken;
-use crate::worker::input::{Caller, Proposal, Published};
+use crate::shards::worker::input::{Caller, Proposal, Published};
 
 /// Whether a command follows from the catalogue, which has checked the feature level already.
 /// This node may learn of a new level later than the catalogue, and a shard must not miss any part
@@ -48,7 +48,7 @@ impl DataShard {
             return proposal.caller.refuse(refusal);
         }
         if !is_configuration(&proposal.command)
-            && let Err(refusal) = self.node.check_level(proposal.command.needs())
+            && let Err(refusal) = self.core.check_level(proposal.command.needs())
         {
             return proposal.caller.refuse(refusal);
         }
@@ -136,7 +136,7 @@ impl DataShard {
     /// Whether a publisher can be told that its messages will be stored as soon as a majority has
     /// them in memory. This requires that the engine is certain to accept them.
     fn may_promise(&self, proposal: &Proposal, stamp: Stamp) -> bool {
-        let level = || self.node.catalogue.view.borrow().roster().feature_level();
+        let level = || self.core.catalogue.view.borrow().roster().feature_level();
         proposal.caller.acknowledge() == Some(Acknowledge::Replicated)
             && level() >= REPLICATED_LEVEL
             && !self.is_delayed(&proposal.command)

@@ -17,9 +17,9 @@ use millrace_engine::outcome::Effect;
 use millrace_types::{Address, LogId, LogIndex};
 
 use super::DataShard;
-use crate::consumer::connection::Connection;
-use crate::pumps::{Job, Pumps};
-use crate::worker::input::Proposal;
+use crate::shards::consumer::connection::Connection;
+use crate::shards::hooks::Job;
+use crate::shards::worker::input::Proposal;
 
 /// Upper bound of queues and partitions that one step checks. This takes well under a millisecond
 /// if nothing is outstanding.
@@ -94,7 +94,7 @@ impl DataShard {
             self.remove_ghosts(now);
             if !self.shard().commits().is_idle() {
                 self.work.sweep.found = true;
-                Pumps::retry(&self.node, Job::Commits { shard: self.id });
+                self.hooks.ensure_running(Job::Commits { shard: self.id });
             }
         }
         let (effects, mut last) = self.shard().outstanding(self.work.sweep.after, LOGS_MAX);
@@ -106,7 +106,7 @@ impl DataShard {
                     last = Some(LogId::new(log.get().saturating_sub(1)));
                     break;
                 }
-                left = left.saturating_sub(self.node.catalogue.logs.bound_len(log));
+                left = left.saturating_sub(self.core.catalogue.logs.bound_len(log));
             }
             self.work.sweep.found |= self.find(effect, now);
         }
@@ -114,11 +114,8 @@ impl DataShard {
         if last.is_none() {
             self.work.sweep.first = None;
             self.work.sweep.quiet = (!self.work.sweep.found).then_some(self.work.sweep.began);
-            self.work.sweep.forgotten = self
-                .work
-                .sweep
-                .forgetting
-                .unwrap_or(self.work.sweep.forgotten);
+            let sweep = &mut self.work.sweep;
+            sweep.forgotten = sweep.forgetting.unwrap_or(sweep.forgotten);
         }
     }
 
@@ -138,20 +135,20 @@ impl DataShard {
                 waited_for
             }
             Effect::TransferDue { queue } => {
-                let behind = self.node.catalogue.logs.behind(queue).into_iter();
+                let behind = self.core.catalogue.logs.behind(queue).into_iter();
                 let mut jobs: BTreeSet<Job> = behind.map(Job::from).collect();
                 if (self.shard().queue(queue)).is_some_and(Queue::has_period_to_finish) {
                     jobs.insert(Job::Transfer { shard, queue });
                 }
-                jobs.iter().for_each(|job| Pumps::retry(&self.node, *job));
+                jobs.iter().for_each(|job| self.hooks.ensure_running(*job));
                 !jobs.is_empty()
             }
             Effect::DeadLettersDue { queue } => {
-                Pumps::retry(&self.node, Job::Dead { shard, queue });
+                self.hooks.ensure_running(Job::Dead { shard, queue });
                 true
             }
             Effect::OutboxDue { lane } => {
-                Pumps::retry(&self.node, Job::Outbox { shard, lane });
+                self.hooks.ensure_running(Job::Outbox { shard, lane });
                 true
             }
             Effect::FinishDue(_) | Effect::ParticipationsOpen => {
@@ -159,14 +156,14 @@ impl DataShard {
                 true
             }
             Effect::Abandoned { queue } => {
-                Pumps::retry(&self.node, Job::Remove { shard, queue });
+                self.hooks.ensure_running(Job::Remove { shard, queue });
                 true
             }
             Effect::Appended { log, end } => {
-                let lagging = self.node.catalogue.logs.lagging_shards(log, end);
+                let lagging = self.core.catalogue.logs.lagging_shards(log, end);
                 self.publish_extent(log);
                 for bound in &lagging {
-                    Pumps::retry(&self.node, Job::from(*bound));
+                    self.hooks.ensure_running(Job::from(*bound));
                 }
                 !lagging.is_empty()
             }
@@ -182,7 +179,7 @@ impl DataShard {
 
     /// The present topology revision; `None` unless all shards have applied it.
     fn settled_revision(&self) -> Option<u64> {
-        let view = self.node.catalogue.view.borrow();
+        let view = self.core.catalogue.view.borrow();
         let settled = view.revision() == view.applied_revision();
         settled.then(|| view.revision())
     }
@@ -206,7 +203,7 @@ impl DataShard {
             Vec::new()
         };
         for queue in departed.into_iter().chain(targets) {
-            Pumps::retry(&self.node, Job::Forget { shard, queue });
+            self.hooks.ensure_running(Job::Forget { shard, queue });
         }
     }
 
@@ -214,15 +211,11 @@ impl DataShard {
     /// catalogue leader may have created them again, before this shard was told of the revision
     /// without them. Done once per topology revision.
     fn remove_ghosts(&mut self, now: Instant) {
-        let Some(revision) = self
-            .work
-            .sweep
-            .forgetting
-            .filter(|it| *it > self.work.sweep.forgotten)
-        else {
+        let sweep = &self.work.sweep;
+        let Some(revision) = sweep.forgetting.filter(|it| *it > sweep.forgotten) else {
             return;
         };
-        let view = self.node.catalogue.view.borrow().clone();
+        let view = self.core.view();
         if view.topology().is_err() || view.revision() < revision {
             return;
         }

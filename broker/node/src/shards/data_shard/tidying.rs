@@ -10,13 +10,13 @@ use std::time::Instant;
 use bytes::Bytes;
 use millrace_engine::command::Command;
 use millrace_engine::last_values::{ExchangeLife, LastValueChange, REMOVED_MAX};
+use millrace_engine::outbox::OutboxChange;
 use millrace_engine::outcome::Outcome;
 use millrace_types::{Address, Elapsed, LogId, Refusal, ShardId};
 
 use super::DataShard;
-use crate::node::Node;
-use crate::pumps::Pumps;
-use crate::shared_groups::UnusedGroup;
+use crate::shards::core::Core;
+use crate::shards::shared_groups::UnusedGroup;
 
 /// Upper bound of the exchanges, and of the queues, that one call checks.
 const CHECKED_MAX: usize = 1_024;
@@ -74,7 +74,7 @@ impl DataShard {
 
     fn remove_delayed(&mut self, now: Elapsed) {
         let before = std::mem::take(&mut self.work.tidying.missing);
-        let (state, view) = (&self.state.shard, self.node.catalogue.view.borrow().clone());
+        let (state, view) = (&self.state.shard, self.core.view());
         if state.is_on_hold() || view.topology().is_err() {
             return;
         }
@@ -88,9 +88,9 @@ impl DataShard {
                 self.work.tidying.missing.insert(exchange, since);
                 continue;
             }
-            let (node, shard) = (Arc::clone(&self.node), self.id);
-            Pumps::errand(&self.node, async move {
-                if let Err(refusal) = node.forget_delayed(shard, &exchange).await {
+            let (core, shard) = (Arc::clone(&self.core), self.id);
+            self.core.spawn(async move {
+                if let Err(refusal) = core.forget_delayed(shard, &exchange).await {
                     tracing::debug!(%shard, %refusal, "delayed messages are removed later");
                 }
             });
@@ -103,11 +103,11 @@ impl DataShard {
             return;
         }
         let mut changes = Vec::new();
-        let (now, skip) = (self.node.time_of_day().wall(), self.state.shard.skip());
+        let (now, skip) = (self.core.time_of_day().wall(), self.state.shard.skip());
         if table.has_expired(now, skip) && !self.state.shard.is_on_hold() {
             changes.push(LastValueChange::Expire);
         }
-        let view = self.node.catalogue.view.borrow().clone();
+        let view = self.core.view();
         // A view that is older than an exchange says nothing about it.
         let is_deleted = |life: &ExchangeLife| {
             let known = view.topology().ok().filter(|it| it.revision() >= life.born);
@@ -121,10 +121,10 @@ impl DataShard {
         if changes.is_empty() {
             return;
         }
-        let (node, shard, running) = (Arc::clone(&self.node), self.id, Arc::new(()));
+        let (core, shard, running) = (Arc::clone(&self.core), self.id, Arc::new(()));
         self.work.tidying.removing = Arc::downgrade(&running);
-        Pumps::errand(&self.node, async move {
-            if let Err(refusal) = remove_all(&node, shard, changes).await {
+        self.core.spawn(async move {
+            if let Err(refusal) = remove_all(&core, shard, changes).await {
                 tracing::debug!(%shard, %refusal, "last values are removed later");
             }
             drop(running);
@@ -147,10 +147,10 @@ impl DataShard {
         if unused.is_empty() {
             return;
         }
-        let (node, shard, running) = (Arc::clone(&self.node), self.id, Arc::new(()));
+        let (core, shard, running) = (Arc::clone(&self.core), self.id, Arc::new(()));
         tidying.asking = Arc::downgrade(&running);
-        Pumps::errand(&self.node, async move {
-            if let Err(refusal) = node.abandon_groups(shard, unused).await {
+        self.core.spawn(async move {
+            if let Err(refusal) = core.abandon_groups(shard, unused).await {
                 tracing::debug!(%shard, %refusal, "unused shared subscriptions are checked later");
             }
             drop(running);
@@ -160,15 +160,31 @@ impl DataShard {
 
 /// Proposes each change until it has nothing left to remove.
 async fn remove_all(
-    node: &Node,
+    core: &Core,
     shard: ShardId,
     changes: Vec<LastValueChange>,
 ) -> Result<(), Refusal> {
     for change in changes {
         let values = Some(Box::new(change));
         let command = Command::LastValues { values };
-        let propose = || node.start(shard, command.clone(), Bytes::new()).answer();
+        let propose = || core.start(shard, command.clone(), Bytes::new()).answer();
         while propose().await? == Outcome::Numbered(REMOVED_MAX as u64) {}
     }
     Ok(())
+}
+
+impl Core {
+    /// Drops the delayed messages of an exchange, if the current catalogue does not have it.
+    async fn forget_delayed(&self, shard: ShardId, exchange: &Address) -> Result<(), Refusal> {
+        while !self.current_view().await?.is_exchange(exchange) {
+            let command = OutboxChange::ForgetDelayed(exchange.clone()).into();
+            let outcome = self.start(shard, command, Bytes::new()).answer().await?;
+            let Outcome::Numbered(messages @ 1..) = outcome else {
+                break;
+            };
+            self.figures.delayed_dropped.add(messages);
+            tracing::warn!(%exchange, messages, "dropped delayed messages of a deleted exchange");
+        }
+        Ok(())
+    }
 }

@@ -8,7 +8,7 @@ use millrace_types::RULES_LEVEL;
 
 use super::DataShard;
 use super::proposing::is_configuration;
-use crate::worker::input::Proposal;
+use crate::shards::worker::input::Proposal;
 
 impl DataShard {
     /// The rules by which the next command of this leader will be applied.
@@ -20,7 +20,7 @@ impl DataShard {
     }
 
     pub(super) fn is_upgrade_due(&self) -> bool {
-        self.semantics() == Semantics::Legacy && self.node.has_level(RULES_LEVEL)
+        self.semantics() == Semantics::Legacy && self.core.has_level(RULES_LEVEL)
     }
 
     /// Proposes the switch if it is due, so that it comes before the command `next`.

@@ -6,9 +6,9 @@ use millrace_engine::command::Command;
 use millrace_types::{Elapsed, LogId, Offset};
 
 use super::DataShard;
-use crate::peers::neighbours::{Hold, Neighbours};
-use crate::shards::retention;
-use crate::worker::input::Proposal;
+use crate::model::retention;
+use crate::shards::peers::neighbours::{Hold, Neighbours};
+use crate::shards::worker::input::Proposal;
 
 /// Upper bound of partitions, and queues bound to them, that retention checks in one turn. This
 /// takes a fraction of a millisecond. The rest follows a second later, which makes no difference to
@@ -75,7 +75,7 @@ impl DataShard {
             || !self.work.connections.is_empty()
             || !self.work.unrecorded.is_empty()
             || self.work.sweep.is_due(applied)
-            || self.node.peers.neighbours.asks(&self.node)
+            || self.core.peers.neighbours.asks(&self.core)
             || !self.shard().groups().is_empty()
             || !self.shard().clients().is_empty()
             || self.shard().partitions().any(retention::has_bounds)
@@ -94,7 +94,7 @@ impl DataShard {
         if self.steering.needs_recheck() {
             self.steering.mark_dirty();
         }
-        Neighbours::look(&self.node);
+        Neighbours::look(&self.core, &self.hooks);
         self.upgrade(None, now);
         for command in std::mem::take(&mut self.work.unrecorded) {
             self.propose(Proposal::silent(self.id, command), now);
@@ -117,11 +117,11 @@ impl DataShard {
         if self.work.trims > 0 {
             return;
         }
-        let time = self.node.time_of_day();
+        let time = self.core.time_of_day();
         let (mut left, mut last, mut trims) = (TRIMS_MAX, None, Vec::new());
         for partition in self.shard().partitions_after(self.work.trimmed) {
             let log = partition.log();
-            left = left.saturating_sub(1 + self.node.catalogue.logs.bound_len(log));
+            left = left.saturating_sub(1 + self.core.catalogue.logs.bound_len(log));
             last = Some(log).filter(|_| left == 0);
             let lowest = self.lowest_cursor(log);
             let oldest = partition.oldest().unwrap_or_default();
@@ -145,8 +145,8 @@ impl DataShard {
 
     /// The first offset of a partition that some bound queue may not have read.
     pub(super) fn lowest_cursor(&self, partition: LogId) -> Option<Offset> {
-        let lowest = self.node.catalogue.logs.lowest_cursor(partition);
-        match self.node.peers.neighbours.hold(&self.node, partition) {
+        let lowest = self.core.catalogue.logs.lowest_cursor(partition);
+        match self.core.peers.neighbours.hold(&self.core, partition) {
             Hold::From(cursor) => Some(lowest.map_or(cursor, |lowest| lowest.min(cursor))),
             Hold::Nothing => lowest,
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use millrace_types::LogId;
 
-use crate::catalogue::logs::{BoundShard, Logs};
+use crate::view::logs::{BoundShard, Logs};
 
 /// Approximate upper bound of pumps that one step wakes. This takes well under a millisecond.
 const WAKES_MAX: usize = 1_024;

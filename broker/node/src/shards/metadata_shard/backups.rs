@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use millrace_engine::catalogue::{BackupCommand, BackupRun, CatalogueCommand};
 
 use super::MetadataShard;
-use crate::pumps::Pumps;
 
 /// A run without a report for this long has failed. Each leader counts from its election, so that
 /// a time without a leader fails no run.
@@ -19,29 +18,29 @@ impl MetadataShard {
         let Some(run) = self.state.catalogue.backups().running() else {
             return;
         };
-        let is_own = run.node == self.node.disk.data_dir.node();
-        let process = is_own.then(|| self.node.backups.process.get().copied().unwrap_or(0));
+        let is_own = run.node == self.core.id();
+        let process = is_own.then(|| self.hooks.backup_process().unwrap_or(0));
         let has_restarted = is_own && process != run.runner.map(|runner| runner.process);
         if !has_restarted && !self.log.leads() {
             return;
         }
-        let (roster, wall) = (self.state.catalogue.roster(), self.node.time_of_day());
+        let (roster, wall) = (self.state.catalogue.roster(), self.core.time_of_day());
         let heard = *self.work.backup_heard.get_or_insert(now);
         let is_silent = now.saturating_duration_since(heard) >= SILENCE_MAX && self.log.leads();
         let cause = run.lapse(roster, process, wall.wall());
         let Some(cause) = cause.or_else(|| is_silent.then(|| silent(run))) else {
             return;
         };
-        let (node, run) = (Arc::clone(&self.node), run.id);
+        let (core, run) = (Arc::clone(&self.core), run.id);
         let end = BackupCommand::End {
             run,
             progress: None,
             cause,
         };
         let backup = Some(Box::new(end));
-        Pumps::errand(&self.node, async move {
+        self.core.spawn(async move {
             // The next housekeeping tries again.
-            let ended = node.order_catalogue(CatalogueCommand::Backup { backup });
+            let ended = core.order_catalogue(CatalogueCommand::Backup { backup });
             if let Err(refusal) = ended.await {
                 tracing::debug!(run, %refusal, "a backup is not recorded as failed yet");
             }

@@ -8,8 +8,7 @@ use millrace_engine::catalogue::CatalogueCommand;
 use millrace_types::{Address, Wall};
 
 use super::MetadataShard;
-use crate::pumps::Pumps;
-use crate::worker::reply::Reply;
+use crate::base::reply::Reply;
 
 /// The wait for the dead letters of orphans that are due.
 #[derive(Default)]
@@ -33,7 +32,7 @@ impl MetadataShard {
         let Some(due) = due.filter(|_| self.log.leads() && !self.has_commands()) else {
             return;
         };
-        let time = self.node.time_of_day();
+        let time = self.core.time_of_day();
         if due <= time.wall() && !time.may_be_early(due) && !self.evacuate(time.wall()) {
             tracing::info!("expired orphans are removed");
             self.change(CatalogueCommand::ExpireOrphans, Reply::none(), now);
@@ -55,11 +54,11 @@ impl MetadataShard {
             evacuation.queues.clear();
             return false;
         }
-        let (node, task) = (Arc::clone(&self.node), Arc::new(()));
+        let (core, task) = (Arc::clone(&self.core), Arc::new(()));
         evacuation.queues.extend(sources.iter().cloned());
         evacuation.task = Arc::downgrade(&task);
-        Pumps::errand(&self.node, async move {
-            node.await_outboxes(&sources).await;
+        self.core.spawn(async move {
+            core.await_outboxes(&sources).await;
             drop(task);
         });
         true

@@ -4,13 +4,14 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use super::MetadataShard;
-use crate::catalogue::placement::balancing::Balancing;
-use crate::catalogue::placement::plan::{plan, plan_keeping_leaders};
-use crate::catalogue::placement::registering;
-use crate::worker::reply::Reply;
 use millrace_engine::catalogue::RosterCommand;
 use millrace_types::{GROWTH_LEVEL, NodeId};
+
+use super::MetadataShard;
+use crate::base::reply::Reply;
+use crate::model::placement::plan::{plan, plan_keeping_leaders};
+use crate::shards::placement::balancing::Balancing;
+use crate::shards::placement::registering;
 
 impl MetadataShard {
     /// Begins the work of a new leader: records the founding of the cluster if the catalogue lacks
@@ -20,7 +21,7 @@ impl MetadataShard {
         if self.state.catalogue.roster().is_founded() {
             return;
         }
-        match registering::founded(&self.node.disk.data_dir) {
+        match registering::founded(&self.core.disk.data_dir) {
             Some(founded) => {
                 let command = RosterCommand::Found(founded);
                 self.change(command.into(), Reply::none(), now);
@@ -54,7 +55,7 @@ impl MetadataShard {
         self.work.replan = false;
         let roster = self.state.catalogue.roster();
         if self.work.balancing.is_none() {
-            self.work.balancing = Balancing::start(&self.node, roster);
+            self.work.balancing = Balancing::start(&self.core, roster);
         }
         let commands = match self.work.balancing.as_ref().is_none_or(Balancing::is_idle) {
             true => plan(roster),

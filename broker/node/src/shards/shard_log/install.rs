@@ -9,7 +9,7 @@ use millrace_replica::{Message, Point, ReadyNumber, SnapshotChunk};
 use millrace_types::{LogIndex, NodeId, ReplicaId};
 
 use super::ShardLog;
-use crate::peers::snapshots::SendOutcome;
+use crate::shards::peers::snapshots::SendOutcome;
 
 /// Progress of installing a snapshot.
 #[derive(Debug, Default)]

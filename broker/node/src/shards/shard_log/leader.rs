@@ -4,9 +4,9 @@ use millrace_replica::{ProposeError, Role, Status};
 use millrace_types::{ErrorCode, Refusal};
 
 use super::ShardLog;
-use crate::node;
-use crate::node::options::RETRY_AFTER_MS;
-use crate::peers::leaders::Led;
+use crate::base::options::RETRY_AFTER_MS;
+use crate::base::refusals;
+use crate::view::leaders::Led;
 
 impl ShardLog {
     /// The leader, if it may have changed since the last call.
@@ -31,7 +31,7 @@ impl ShardLog {
             Led::There(node) => Some(node),
             Led::Here | Led::Nobody => None,
         };
-        node::not_leader(self.replica.shard(), leader)
+        refusals::not_leader(self.replica.shard(), leader)
     }
 
     /// The refusal for a command that the replica did not accept.

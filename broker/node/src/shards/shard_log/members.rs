@@ -7,8 +7,7 @@ use millrace_replica::{
 use millrace_types::{LogIndex, NodeId, Refusal, ReplicaId, ShardId};
 
 use super::{ShardLog, Standing};
-use crate::catalogue::placement::standing::{MemberStanding, ShardStanding};
-use crate::peers::calls::steering::no_voter;
+use crate::model::placement::standing::{MemberStanding, ShardStanding, no_voter};
 
 impl ShardLog {
     /// Whether members or leadership have changed since the last call.

@@ -12,8 +12,8 @@ use millrace_replica::{
 use millrace_types::{NodeId, ReplicaId};
 
 use super::ShardLog;
-use crate::peers::snapshots::Order;
-use crate::worker::outbound::Outbound;
+use crate::shards::peers::snapshots::Order;
+use crate::shards::worker::outbound::Outbound;
 
 /// Upper bound of remembered replicas that are no members: as many as can join or leave at the same
 /// time.

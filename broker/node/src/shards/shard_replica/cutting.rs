@@ -7,20 +7,31 @@
 
 use std::time::{Duration, Instant};
 
+use millrace_storage::FrozenCut;
 use millrace_types::{ErrorCode, Refusal, Term};
+use tokio::sync::watch;
 
 use super::ShardReplica;
-use crate::backups::keeping::FrozenReplica;
-use crate::backups::pooled::Pooled;
-use crate::peers::calls::cutting::LogEnd;
+use crate::base::pooled::Pooled;
+use crate::base::reply::Reply;
+use crate::disk::state::ShardState;
+use crate::model::cuts::{LogEnd, StateFacts};
 use crate::shards::shard_log::Standing;
-use crate::shards::shard_work::{ShardState, ShardWork};
-use crate::worker::reply::Reply;
+use crate::shards::shard_work::ShardWork;
 
 /// Upper bound of a pause. It is far below all timeouts of clients and sessions.
 pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// A pause also ends when records of this size wait: half of what a log takes at once.
 const PAUSED_BYTES_MAX: usize = 32 << 20;
+
+/// A replica right after the cut's entry.
+pub(crate) struct FrozenReplica {
+    pub(crate) cut: Pooled<FrozenCut>,
+    pub(crate) facts: StateFacts,
+    /// Closed when the replica is removed. The node's next replica of the shard has files of the
+    /// same names, which a cut that outlived this one would delete.
+    pub(crate) replica: watch::Receiver<()>,
+}
 
 /// What a worker tells a replica about a cut.
 pub(crate) enum CutStep {
@@ -117,7 +128,7 @@ impl<W: ShardWork> ShardReplica<W> {
         let state = &self.state;
         let cut = state.store().freeze(state.applied(), term, state.freeze());
         frozen.answer(Ok(FrozenReplica {
-            cut: Pooled::new(&self.node.host, cut),
+            cut: Pooled::new(&self.core.host, cut),
             facts: state.facts(),
             replica: self.alive.subscribe(),
         }));

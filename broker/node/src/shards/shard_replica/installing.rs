@@ -2,8 +2,8 @@
 //! the old state is running.
 
 use super::ShardReplica;
-use crate::peers::snapshots;
 use crate::shards::owned_shard::OwnedShard;
+use crate::shards::peers::snapshots;
 use crate::shards::shard_work::ShardWork;
 
 impl<W: ShardWork> ShardReplica<W> {
@@ -20,11 +20,11 @@ impl<W: ShardWork> ShardReplica<W> {
         };
         // Take the staged state first: if it was discarded meanwhile, the replica must not get the
         // message.
-        self.prepared = self.node.peers.snapshots.take_staged(self.id, &message);
+        self.prepared = self.core.peers.snapshots.take_staged(self.id, &message);
         if self.prepared.is_none() {
             return Ok(());
         }
-        self.node.peers.snapshots.confirm(&self.node, self.id);
+        self.core.peers.snapshots.confirm(&self.core, self.id);
         self.log.step(from, message)
     }
 
@@ -38,7 +38,7 @@ impl<W: ShardWork> ShardReplica<W> {
     /// Replaces the state on disk, after the journal has recorded the snapshot.
     pub(super) fn promote(&mut self) {
         if let Some(prepared) = self.prepared.take() {
-            snapshots::promote(&self.node, self.id, prepared);
+            snapshots::promote(&self.core, self.id, prepared);
         }
     }
 }

@@ -3,8 +3,9 @@
 use millrace_types::{LogIndex, Refusal};
 
 use super::ShardReplica;
+use crate::disk::state::ShardState;
 use crate::shards::shard_log::Standing;
-use crate::shards::shard_work::{ShardState, ShardWork};
+use crate::shards::shard_work::ShardWork;
 
 impl<W: ShardWork> ShardReplica<W> {
     /// Answers a question once the state includes everything committed by now. Refuses it if this

@@ -2,7 +2,7 @@
 
 use super::elsewhere::sorted;
 use super::*;
-use crate::broker::facts::{List, SummaryKind};
+use crate::model::facts::{List, SummaryKind};
 
 const TOPIC: &str = "topic/test/events";
 const QUEUE: &str = "queue/test/orders";

@@ -14,7 +14,7 @@ async fn kept(cluster: &Cluster, node: usize, shard: ShardId) -> (LogIndex, LogI
         sender.send(replica.compacted()).ok();
     });
     let broker = cluster.broker(node);
-    let slot = broker.node.slots.owned(shard);
+    let slot = broker.core.slots.owned(shard);
     slot.inbox.send(Input::Drive(shard, ask));
     let checkpoint = broker.stats(0).await.shards[&shard].checkpoint;
     (answer.await.unwrap(), checkpoint)

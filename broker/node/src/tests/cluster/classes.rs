@@ -16,14 +16,14 @@ impl Cluster {
     async fn send(&self, to: &str, text: &str) -> Acknowledged {
         let leader = self.leader(self.shard(to), &self.alive()).await;
         let (broker, since) = (self.broker(leader), self.host.elapsed());
-        while broker.node.check_room_of(self.shard(to)).is_err() {
+        while broker.core.check_room_of(self.shard(to)).is_err() {
             self.wait(since, "a sole voter has its lease").await;
         }
         self.publish(leader, to, text).await.unwrap()
     }
 
     fn hosts(&self, shard: ShardId) -> Vec<usize> {
-        let hosts = |node: &usize| self.broker(*node).node.hosts(shard);
+        let hosts = |node: &usize| self.broker(*node).core.hosts(shard);
         self.alive().into_iter().filter(hosts).collect()
     }
 }

@@ -6,13 +6,16 @@ mod failures;
 mod hold;
 mod managing;
 
+use millrace_engine::client_sessions::{Farewell, SessionStart};
 use millrace_types::{ErrorCode, LIVE_LEVEL, Qos, SubjectFilter, SubjectSubscription};
 
 use super::*;
-use crate::{
-    ClientEvent, ClientSession, ClientWill, ConnectClient, Farewell, LiveMessage, SessionEnd,
-    SessionStart, StoredDelivery, Want, WatchOptions, Watcher,
+use crate::services::client_sessions::api::{
+    ClientEvent, ClientWill, ConnectClient, SessionEnd, StoredDelivery, Want,
 };
+use crate::services::client_sessions::session::ClientSession;
+use crate::services::live::message::LiveMessage;
+use crate::services::live::watcher::{WatchOptions, Watcher};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -44,7 +47,7 @@ fn with_changed_fleet<F>(
 {
     live(seed, change, |cluster| async move {
         for node in cluster.alive() {
-            while !cluster.broker(node).node.has_level(LIVE_LEVEL) {
+            while !cluster.broker(node).core.has_level(LIVE_LEVEL) {
                 cluster.wait(Duration::ZERO, "the level is known").await;
             }
         }
@@ -85,7 +88,7 @@ fn seen(stored: &StoredDelivery) -> (u16, bool, String) {
 impl Fleet {
     fn home(&self, client_id: &str) -> ShardId {
         let broker = self.broker(self.alive()[0]);
-        broker.node.home_shard(&exchange(), client_id)
+        broker.core.home_shard(&exchange(), client_id)
     }
 
     /// The leader of a client's home shard, and the two other nodes.

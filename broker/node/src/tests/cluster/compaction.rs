@@ -4,7 +4,8 @@ use millrace_engine::spec::{Compaction, Paused};
 use millrace_types::Offset;
 
 use super::*;
-use crate::{PartitionFacts, Position, Read};
+use crate::model::facts::PartitionFacts;
+use crate::model::requests::{Position, Read};
 
 const TOPIC: &str = "topic/test/prices";
 const QUEUE: &str = "queue/test/changes";
@@ -176,12 +177,12 @@ fn a_new_leader_goes_on_and_a_replica_that_was_away_gets_the_same() {
             cluster.catches_up(node, leader, shard).await;
             assert_eq!(cluster.offsets(node).await, expected, "node {node}");
             let broker = cluster.broker(node);
-            let hosted = broker.node.slots.serving(shard).unwrap().serving().unwrap();
+            let hosted = broker.core.slots.serving(shard).unwrap().serving().unwrap();
             assert_eq!(hosted.store.thinned_ranges(), 0, "node {node}");
             // Each gap would take four bytes.
             assert!(hosted.store.state_bytes() < KEYS / 4, "node {node}");
         }
-        assert!(cluster.broker(away).node.figures.snapshots_received.get() > 0);
+        assert!(cluster.broker(away).core.figures.snapshots_received.get() > 0);
     });
 }
 

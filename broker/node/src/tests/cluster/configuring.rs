@@ -1,23 +1,7 @@
 //! Tests that a shard gets its whole configuration, also if it refuses a part of it. A real shard
 //! does that when its election or hand-over ends between two commands.
 
-use std::cell::Cell;
-
-use millrace_engine::command::Command;
-
 use super::*;
-
-thread_local! {
-    /// Number of commands that configure a queue and are still to be refused. All nodes of a test
-    /// run on one thread.
-    static REFUSALS: Cell<u32> = const { Cell::new(0) };
-}
-
-/// Whether the running test wants this command to be refused.
-pub(crate) fn is_refused(command: &Command) -> bool {
-    matches!(command, Command::ConfigureQueue { .. })
-        && REFUSALS.replace(REFUSALS.get().saturating_sub(1)) > 0
-}
 
 /// Declares queues through node 0 while `leader` leads the data shards, and uses each queue.
 fn declare_with_a_refusal(leader: usize) {
@@ -30,13 +14,14 @@ fn declare_with_a_refusal(leader: usize) {
                 cluster.lead(leader, shard).await;
             }
             let names = ["a", "b", "c", "d"].map(|name| format!("queue/test/{name}"));
-            REFUSALS.set(1);
+            let core = Arc::clone(&cluster.broker(leader).core);
+            *core.refused_configurations.lock() = 1;
 
             cluster
                 .declare(names.iter().map(|name| queue(name)).collect())
                 .await;
 
-            assert_eq!(REFUSALS.get(), 0);
+            assert_eq!(*core.refused_configurations.lock(), 0);
             for name in &names {
                 cluster.publish(leader, name, "one").await.unwrap();
                 let configured = cluster.broker(leader).describe(&address(name)).await;

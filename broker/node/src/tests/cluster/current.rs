@@ -6,7 +6,8 @@ use millrace_engine::command::{Dedup, DedupId};
 use millrace_types::{ErrorCode, Offset};
 
 use super::*;
-use crate::{Peek, Position, Read, Taken};
+use crate::model::facts::SummaryKind;
+use crate::model::requests::{Peek, Position, Read, Taken};
 
 const QUEUE: &str = "queue/test/orders";
 const TOPIC: &str = "topic/test/events";
@@ -54,8 +55,7 @@ fn whichever_node_is_asked_shows_what_was_acknowledged_before() {
                 for node in [0, 1, 2] {
                     assert_eq!(cluster.peek(node).await, Ok(number), "node {node}");
                     let described = cluster.broker(node).describe(&address(QUEUE)).await;
-                    let Some(crate::SummaryKind::Queue(facts)) = described.unwrap().summary.kind
-                    else {
+                    let Some(SummaryKind::Queue(facts)) = described.unwrap().summary.kind else {
                         panic!("a queue");
                     };
                     assert_eq!(facts.stats.ready, number as u64);
@@ -72,7 +72,7 @@ fn the_end_of_a_partition_is_where_its_leader_has_it() {
         |_| {},
         |cluster| async move {
             cluster.declare(vec![topic(TOPIC, 1)]).await;
-            let view = cluster.broker(0).node.catalogue.view.borrow().clone();
+            let view = cluster.broker(0).core.catalogue.view.borrow().clone();
             let (shard, _) = view.require_topic(&address(TOPIC)).unwrap()[0];
             let leader = cluster.leader(shard, &[0, 1, 2]).await;
             for number in 1..=10 {
@@ -163,7 +163,7 @@ fn a_node_without_the_catalogue_that_reaches_no_peer_waits_and_knows_no_leader()
             let (broker, id) = (cluster.broker(0), cluster.id(0));
             cluster.isolate(0);
             cluster.host.sleep(SOON).await;
-            let catalogue = broker.node.slots.owned(ShardId::METADATA);
+            let catalogue = broker.core.slots.owned(ShardId::METADATA);
             catalogue.quarantine("the volume is a copy".into());
             cluster.net.state().calls.clear();
             let since = cluster.host.elapsed();

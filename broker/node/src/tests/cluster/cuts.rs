@@ -13,9 +13,11 @@ use millrace_storage::ShardCheck;
 use millrace_types::{BACKUP_LEVEL, ErrorCode};
 
 use super::*;
-use crate::peers::calls::cutting::{CutCall, LogEnd};
+use crate::model::cuts::LogEnd;
+use crate::services::backups::calls::CutCall;
+use crate::services::backups::cut::Cut;
+use crate::services::backups::cut_shard::CutShard;
 use crate::shards::shard_replica::cutting::PAUSE_MAX;
-use crate::{Cut, CutShard};
 
 const FIRST: &str = "queue/test/first";
 const SECOND: &str = "queue/test/second";
@@ -57,7 +59,7 @@ impl Cluster {
     /// Waits until all nodes know that the cluster can make backups, and elections are over.
     pub(super) async fn has_backups(&self) {
         let since = self.host.elapsed();
-        let knows = |node: &usize| self.broker(*node).node.has_level(BACKUP_LEVEL);
+        let knows = |node: &usize| self.broker(*node).core.has_level(BACKUP_LEVEL);
         while !self.alive().iter().all(knows) {
             self.wait(since, "the cluster has the level").await;
         }
@@ -103,7 +105,7 @@ impl Cluster {
 
     /// Number of shards that a node keeps for cuts.
     fn kept_shards(&self, node: usize) -> usize {
-        self.broker(node).node.backups.keeper.len()
+        self.broker(node).services().backups.keeper.len()
     }
 
     /// Makes a call of a coordinator on the node that it is meant for.
@@ -113,7 +115,11 @@ impl Cluster {
         call: CutCall,
     ) -> Result<T, Refusal> {
         let broker = self.broker(node);
-        broker.node.call_for_cut(self.id(node), 7, call).await
+        broker
+            .services()
+            .backups
+            .call_for_cut(self.id(node), 7, call)
+            .await
     }
 
     async fn pause(&self, node: usize, shard: ShardId) -> Result<Vec<LogEnd>, Refusal> {
@@ -343,7 +349,9 @@ fn backups_are_refused_until_every_broker_knows_them() {
     founded(710, (1, older), |cluster| async move {
         let cut = cluster.cut(0, SOON).await.unwrap_err();
         let broker = cluster.broker(0);
-        let begun = broker.begin_backup(crate::BackupOrder::default()).await;
+        let begun = broker
+            .begin_backup(millrace_engine::catalogue::BackupOrder::default())
+            .await;
         for refusal in [cut, begun.unwrap_err()] {
             assert_eq!(refusal.code, ErrorCode::InvalidArgument);
             let text = "a backup needs feature level 4, and the cluster has 3";

@@ -5,7 +5,7 @@ use millrace_engine::command::Settle;
 use millrace_types::{ErrorCode, ReplicaId, SessionId};
 
 use super::*;
-use crate::Resume;
+use crate::model::requests::Resume;
 
 const TOPIC: &str = "topic/test/events";
 const QUEUE: &str = "queue/test/orders";
@@ -19,13 +19,13 @@ impl Cluster {
         let own = members.iter().find(|(_, on)| *on == id);
         let replica: ReplicaId = own.unwrap().0;
         let since = self.host.elapsed();
-        while self.broker(node).node.peers.leaders.get(shard) != Led::Here {
+        while self.broker(node).core.peers.leaders.get(shard) != Led::Here {
             let now = self.leader(shard, &self.alive()).await;
             let hand_over = Box::new(move |it: &mut millrace_replica::Replica| {
                 it.transfer_to(replica).ok();
             });
             let broker = self.broker(now);
-            let slot = broker.node.slots.owned(shard);
+            let slot = broker.core.slots.owned(shard);
             slot.inbox.send(Input::Drive(shard, hand_over));
             self.wait(since, "it leads").await;
         }
@@ -144,7 +144,7 @@ fn any_node_takes_a_change_of_the_topology() {
                 removals: Vec::new(),
             };
             let since = cluster.host.elapsed();
-            while other.node.peers.leaders.get(ShardId::METADATA) == Led::Nobody {
+            while other.core.peers.leaders.get(ShardId::METADATA) == Led::Nobody {
                 cluster.wait(since, "it knows who leads").await;
             }
             let revision = other.apply_topology(delta(0, QUEUE)).await.unwrap();

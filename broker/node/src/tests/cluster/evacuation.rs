@@ -41,7 +41,7 @@ async fn delete_source(cluster: &Cluster, to: &str, death: Death) {
     ));
     objects.push(topic(TOPIC, 1));
     cluster.declare(objects).await;
-    let view = cluster.broker(0).node.catalogue.view.borrow().clone();
+    let view = cluster.broker(0).core.catalogue.view.borrow().clone();
     let away = match to {
         TOPIC => view.require(&address(TOPIC)).unwrap().partitions()[0].0,
         _ => cluster.shard(TARGET),

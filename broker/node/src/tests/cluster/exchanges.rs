@@ -7,6 +7,7 @@ use millrace_engine::exchange::{
 use millrace_proto::v1;
 
 use super::*;
+use crate::model::facts::SummaryKind;
 
 const EXCHANGE: &str = "topic/test/amq.topic";
 const WORK: &str = "queue/test/work";
@@ -123,8 +124,7 @@ async fn lose_the_leader_of_dying_messages(cluster: Cluster, pause: Duration) {
 
     let (alive, since) = (cluster.alive(), cluster.host.elapsed());
     let broker = cluster.broker(cluster.leader(cluster.shard(WORK), &alive).await);
-    let is_empty =
-        |kind| matches!(kind, Some(crate::SummaryKind::Queue(it)) if it.stats.bytes == 0);
+    let is_empty = |kind| matches!(kind, Some(SummaryKind::Queue(it)) if it.stats.bytes == 0);
     while !(broker.describe(&address(WORK)).await).is_ok_and(|it| is_empty(it.summary.kind)) {
         cluster.wait(since, "all letters have left").await;
     }
@@ -183,13 +183,12 @@ fn delayed_messages_arrive_once_whenever_their_leader_is_lost() {
 fn delayed_messages_of_a_missing_exchange_are_dropped_after_a_minute() {
     let story = |cluster: Cluster| async move {
         let leader = cluster.delay(&[600_000]).await;
-        let node = &cluster.broker(leader).node;
+        let broker = cluster.broker(leader);
+        let (core, delays) = (&broker.core, &broker.services().delays);
         let (gone, records) = (address("topic/test/gone"), batch(&[after(600_000)]).records);
-        let shard = cluster
-            .broker(leader)
-            .delay_shard(&address(DELAYED))
-            .unwrap();
-        node.delay(shard, &gone, records, None, millrace_engine::Way::Copy)
+        let shard = broker.delay_shard(&address(DELAYED)).unwrap();
+        delays
+            .delay(shard, &gone, records, None, millrace_engine::Way::Copy)
             .unwrap()
             .answer()
             .await
@@ -197,7 +196,7 @@ fn delayed_messages_of_a_missing_exchange_are_dropped_after_a_minute() {
 
         for bodies in [2, 1] {
             cluster.host.sleep(Duration::from_secs(50)).await;
-            assert_eq!(node.ask(shard, |it| it.held().len()).await, Ok(bodies));
+            assert_eq!(core.ask(shard, |it| it.held().len()).await, Ok(bodies));
         }
     };
     live(90, |_| {}, story);

@@ -1,12 +1,13 @@
 //! Tests of a cluster whose number of shards is raised while it runs.
 
 use millrace_engine::Catalogue;
+use millrace_engine::client_sessions::SessionStart;
 use millrace_engine::group::GroupName;
 use millrace_types::{ErrorCode, GROWTH_LEVEL, Offset};
 
 use super::last_values::plant;
 use super::*;
-use crate::{ConnectClient, SessionStart};
+use crate::services::client_sessions::api::ConnectClient;
 
 const RAISED: u32 = 7;
 const OLD: &str = "queue/test/old";
@@ -154,10 +155,10 @@ fn nodes_that_were_down_or_join_later_get_the_added_shards_and_hash_as_the_other
         for node in [2, joined] {
             let broker = cluster.broker(node);
             let mut added = (SHARDS + 1..=RAISED).map(ShardId::new);
-            while !added.clone().any(|shard| broker.node.hosts(shard)) {
+            while !added.clone().any(|shard| broker.core.hosts(shard)) {
                 cluster.wait(since, "it has an added shard").await;
             }
-            assert!(added.all(|shard| broker.node.roster().shard(shard).is_some()));
+            assert!(added.all(|shard| broker.core.roster().shard(shard).is_some()));
         }
         cluster.host.sleep(2 * ELECTION).await;
         cluster.assert_hashed(2).await;
@@ -176,6 +177,6 @@ fn below_level_4_the_number_is_not_raised() {
         assert_eq!(refusal.code, ErrorCode::InvalidArgument);
         let text = "raising the number of shards needs feature level 4, and the cluster has 3";
         assert!(refusal.message.starts_with(text), "{refusal}");
-        assert_eq!(cluster.broker(0).node.data_shards(), SHARDS);
+        assert_eq!(cluster.broker(0).core.data_shards(), SHARDS);
     });
 }

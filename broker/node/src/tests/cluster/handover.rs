@@ -14,7 +14,7 @@ impl Cluster {
     async fn begin_handover(&self, shard: ShardId) -> usize {
         let leader = self.leader(shard, &self.alive()).await;
         let (broker, heir) = (self.broker(leader), self.id((leader + 1) % 3));
-        broker.node.hand_over_here(shard, heir).await.unwrap();
+        broker.core.hand_over_here(shard, heir).await.unwrap();
         leader
     }
 

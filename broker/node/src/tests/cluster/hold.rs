@@ -4,13 +4,17 @@ use std::collections::VecDeque;
 
 use millrace_engine::Restored;
 use millrace_engine::catalogue::Refounding;
+use millrace_engine::command::Change;
 use millrace_engine::group::GroupName;
 use millrace_engine::spec::Paused;
 use millrace_storage::{Covered, FrameChunk, ShardBuilder, ShardOutline};
 use millrace_types::{ErrorCode, Offset};
 
 use super::*;
-use crate::{Change, CutShard, Deletion, MemberCall, MemberClaim, Position, Read};
+use crate::api::declare::Deletion;
+use crate::model::groups::calls::{MemberCall, MemberClaim};
+use crate::model::requests::{Position, Read};
+use crate::services::backups::cut_shard::CutShard;
 
 const QUEUE: &str = "queue/test/orders";
 const FAILED: &str = "queue/test/failed";

@@ -10,7 +10,7 @@ use millrace_engine::outcome::Outcome;
 use millrace_types::{LiveSource, Qos, SubjectFilter, SubjectSubscription, Wall};
 
 use super::*;
-use crate::LiveMessage;
+use crate::services::live::message::LiveMessage;
 
 const EXCHANGE: &str = "topic/test/amq.topic";
 const OWN: &str = "topic/test/own";
@@ -25,7 +25,7 @@ impl Cluster {
     async fn order_batch(&self, number: u64, changes: Vec<ClientChange>) -> ClientAnswer {
         let leader = self.broker(self.leader(HOME, &self.alive()).await);
         let since = self.host.elapsed();
-        while !leader.node.has_level(millrace_types::LIVE_LEVEL) {
+        while !leader.core.has_level(millrace_types::LIVE_LEVEL) {
             self.wait(since, "the feature level is known").await;
         }
         let host = HOST;
@@ -34,7 +34,7 @@ impl Cluster {
             number,
             changes,
         });
-        match leader.node.order(HOME, command, Bytes::new()).await {
+        match leader.core.order(HOME, command, Bytes::new()).await {
             Ok(Outcome::Clients(ClientOutcome::Answers(mut all))) => all.remove(0).unwrap(),
             other => panic!("{other:?}"),
         }
@@ -90,7 +90,8 @@ impl Cluster {
         };
         let (broker, exchange) = (self.broker(node), address(EXCHANGE));
         broker
-            .node
+            .services()
+            .live
             .offer_to_inboxes(HOME, source, &exchange, messages)
             .await
     }
@@ -99,10 +100,10 @@ impl Cluster {
     async fn inbox_texts(&self, node: usize) -> Vec<Bytes> {
         let broker = self.broker(node);
         let bodies = broker
-            .node
+            .core
             .ask_current(HOME, |it| it.clients().bodies().collect());
         let bodies: Vec<_> = bodies.await.unwrap();
-        let records = broker.node.read_held_records(HOME, &bodies).await.unwrap();
+        let records = broker.core.read_held_records(HOME, &bodies).await.unwrap();
         let decoded = records
             .into_iter()
             .map(|it| LiveMessage::decode(it.unwrap()).unwrap());
@@ -163,7 +164,7 @@ fn sessions_go_with_their_exchange_and_those_of_a_built_in_one_stay() {
         let base_revision = broker.catalogue().borrow().revision();
         cluster.leave_session(3, OWN, base_revision).await;
         let exchanges = || {
-            broker.node.ask_current(HOME, |state| {
+            broker.core.ask_current(HOME, |state| {
                 let all = state.clients().exchanges_after(None);
                 all.map(|(it, _)| it.to_string()).collect::<Vec<_>>()
             })

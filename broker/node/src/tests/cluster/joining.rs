@@ -56,7 +56,7 @@ impl Cluster {
 
     async fn is_settled(&self, nodes: &[usize]) -> bool {
         let broker = self.broker(nodes[0]);
-        let view = broker.node.catalogue.view.borrow().clone();
+        let view = broker.core.catalogue.view.borrow().clone();
         let mut shards = view.roster().shards();
         if view.topology().is_err() || !shards.all(|(_, replicas)| replicas.is_converged()) {
             return false;
@@ -72,7 +72,7 @@ impl Cluster {
 
     /// Nodes with a voting replica of a shard, as the catalogue has them.
     pub(super) fn voters(&self, through: usize, shard: ShardId) -> Vec<NodeId> {
-        let view = self.broker(through).node.catalogue.view.borrow().clone();
+        let view = self.broker(through).core.catalogue.view.borrow().clone();
         let members = view.roster().shard(shard).unwrap().actual().members();
         let voters = members.iter().filter(|it| it.role == Seat::Voter);
         voters.map(|it| it.node).collect()
@@ -94,7 +94,7 @@ impl Cluster {
         let since = self.host.elapsed();
         while self
             .broker(node)
-            .node
+            .core
             .disk
             .data_dir
             .replica(shard)
@@ -119,14 +119,14 @@ impl Cluster {
         let mut all = Vec::new();
         for node in self.alive() {
             let broker = self.broker(node);
-            let view = broker.node.catalogue.view.borrow().clone();
+            let view = broker.core.catalogue.view.borrow().clone();
             let missing = view.topology().err();
             all.push(format!("{node}: {:x} {missing:?}", self.id(node).get()));
             let nodes = view.roster().nodes();
             all.extend(nodes.map(|(id, it)| format!("  {:x} {it:?}", id.get())));
             for (shard, replicas) in view.roster().shards() {
-                let held = broker.node.disk.data_dir.replica(shard);
-                let led = broker.node.led(shard);
+                let held = broker.core.disk.data_dir.replica(shard);
+                let led = broker.core.led(shard);
                 all.push(format!("  {shard} {held:?} {led:?} {replicas:?}"));
             }
         }

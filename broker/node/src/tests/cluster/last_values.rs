@@ -6,7 +6,8 @@ use millrace_storage::Store;
 use millrace_types::{ErrorCode, LiveSource, Qos, SubjectFilter};
 
 use super::*;
-use crate::{LastValueConfirm, LiveMessage};
+use crate::services::last_values::keeper::LastValueConfirm;
+use crate::services::live::message::LiveMessage;
 
 const EXCHANGE: &str = "topic/test/plant";
 
@@ -82,7 +83,7 @@ impl Cluster {
 
     fn store_of(&self, node: usize, shard: ShardId) -> Arc<Store> {
         let broker = self.broker(node);
-        let slot = broker.node.slots.serving(shard).unwrap();
+        let slot = broker.core.slots.serving(shard).unwrap();
         slot.serving().unwrap().store
     }
 
@@ -98,7 +99,7 @@ impl Cluster {
     async fn holds_bodies(&self, node: usize, count: usize) {
         let (broker, since) = (self.broker(node), self.host.elapsed());
         loop {
-            let held = data_shards().map(|it| broker.node.ask(it, |shard| shard.held().len()));
+            let held = data_shards().map(|it| broker.core.ask(it, |shard| shard.held().len()));
             let held = join_all(Vec::from_iter(held)).await;
             if held.into_iter().flatten().sum::<usize>() == count {
                 return;
@@ -129,7 +130,9 @@ fn every_node_finds_the_newest_values_in_the_order_of_their_subjects() {
         let values = cluster.broker(2).last_values(&address(EXCHANGE), filter);
         let page = values.after("d.998.state").next_page().await;
         assert_eq!(page.unwrap().unwrap()[0].subject, "d.999.state");
-        let usage = join_all((0..3).map(async |it| cluster.broker(it).node.usage().await)).await;
+        let usage =
+            join_all((0..3).map(async |it| cluster.broker(it).services().usage.usage().await))
+                .await;
         let kept = usage.into_iter().flat_map(|it| it.kept);
         let bytes: u64 = kept.flat_map(|(_, it)| it).map(|(_, bytes)| bytes).sum();
         assert!(bytes > 20_000, "quotas count {bytes} bytes");
@@ -158,7 +161,7 @@ fn values_survive_in_the_journal_and_in_checkpoints_and_reach_a_replica_by_snaps
             assert_eq!(cluster.values(node, "#").await, all, "node {node}");
             cluster.holds_bodies(node, all.len()).await;
         }
-        assert!(cluster.broker(2).node.figures.snapshots_received.get() > 0);
+        assert!(cluster.broker(2).core.figures.snapshots_received.get() > 0);
     });
 }
 
@@ -212,7 +215,7 @@ fn another_node_repeats_numbered_values_without_effect() {
     with_plant(121, |cluster| async move {
         let (source, exchange) = (LiveSource::Outbox(ShardId::new(1)), address(EXCHANGE));
         let will = |number, subject| (number, cluster.value(0, &message("offline", subject)));
-        let (first, second) = (cluster.broker(0), cluster.broker(1));
+        let [first, second] = [0, 1].map(|it| cluster.broker(it).services().last_values.clone());
         let kept = first.keep_numbered(source, &exchange, vec![will(5, "a")]);
         kept.await.unwrap();
         cluster.keep(2, ["a=online"]).await;
@@ -234,7 +237,7 @@ fn thousands_of_readers_share_the_confirmations_of_the_leader() {
         let read = join_all((0..3_000).map(|_| cluster.values(1, "#"))).await;
         assert!(read.iter().all(|values| *values == ["a=1"]));
         let broker = cluster.broker(1);
-        let rounds = &broker.node.barriers.rounds;
+        let rounds = &broker.services().last_values.barriers.rounds;
         let rounds = rounds.load(std::sync::atomic::Ordering::Relaxed);
         assert!(rounds < 20, "{rounds} confirmations");
     });
@@ -245,7 +248,7 @@ fn a_node_without_a_replica_stores_and_finds_values() {
     with_plant(123, |cluster| async move {
         let new = cluster.add(0, None).await;
         cluster.settles(&[0, 1, 2, new]).await;
-        let lacks = |node: &usize| data_shards().any(|it| !cluster.broker(*node).node.hosts(it));
+        let lacks = |node: &usize| data_shards().any(|it| !cluster.broker(*node).core.hosts(it));
         let node = (0..4).find(lacks).unwrap();
         let all: Vec<_> = (100..500).map(|n| format!("{n}={n}")).collect();
         cluster.keep(node, &all).await;

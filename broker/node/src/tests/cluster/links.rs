@@ -14,10 +14,10 @@ use millrace_proto::v1::promote_link_request::Mode;
 use millrace_types::{ErrorCode, Offset};
 
 use super::*;
-use crate::{
-    LINK_FRAME_BYTES, LinkEndpoint, LinkFrames, LinkPull, LinkRight, LinkRights, LinkTransport,
-    NewCursor, Position, Read,
-};
+use crate::api::groups::NewCursor;
+use crate::model::requests::{Position, Read};
+use crate::services::mirrors::serving::{LINK_FRAME_BYTES, LinkPull};
+use crate::services::mirrors::{LinkEndpoint, LinkFrames, LinkRight, LinkRights, LinkTransport};
 
 const TOPIC: &str = "topic/shop/orders";
 const JOBS: &str = "queue/shop/jobs";

@@ -50,7 +50,7 @@ impl Cluster {
     pub(super) fn leading(&self, shard: ShardId) -> Option<Broker> {
         let state = self.net.state();
         let mut brokers = state.brokers.values();
-        let leads = |broker: &&Broker| broker.node.peers.leaders.get(shard) == Led::Here;
+        let leads = |broker: &&Broker| broker.core.peers.leaders.get(shard) == Led::Here;
         brokers.find(leads).cloned()
     }
 

@@ -78,7 +78,7 @@ impl Cluster {
         let since = self.host.elapsed();
         let other = (node + 1) % 3;
         loop {
-            let now = self.broker(node).node.disk.data_dir.replica(shard);
+            let now = self.broker(node).core.disk.data_dir.replica(shard);
             let votes = self.voters(other, shard).contains(&self.id(node));
             if votes && now.is_some_and(|now| now != former) {
                 return;
@@ -88,7 +88,7 @@ impl Cluster {
     }
 
     fn replica(&self, node: usize, shard: ShardId) -> ReplicaId {
-        let dir = &self.broker(node).node.disk.data_dir;
+        let dir = &self.broker(node).core.disk.data_dir;
         dir.replica(shard).unwrap()
     }
 }
@@ -149,7 +149,7 @@ fn a_disk_is_rolled_back(seed: u64, led: bool) {
             cluster.isolate(node);
             cluster.start(node);
             cluster.broker(node).disown().await.unwrap();
-            let damage = cluster.broker(node).node.slots.owned(shard).damage();
+            let damage = cluster.broker(node).core.slots.owned(shard).damage();
             assert!(damage.unwrap().contains("older"), "it does not vote");
             cluster.join(node);
 
@@ -202,8 +202,8 @@ fn what_a_majority_with_old_disks_has_is_kept_for_a_repair() {
                 cluster.host.sleep(ELECTION).await;
                 for node in [0, 1] {
                     let broker = cluster.broker(node);
-                    assert!(broker.node.disk.data_dir.is_outdated(shard));
-                    assert_ne!(broker.node.peers.leaders.get(shard), Led::Here);
+                    assert!(broker.core.disk.data_dir.is_outdated(shard));
+                    assert_ne!(broker.core.peers.leaders.get(shard), Led::Here);
                 }
                 assert!(cluster.leading(shard).is_none(), "one of three leads");
             }

@@ -3,7 +3,8 @@
 use millrace_types::{EMPTY_SHARD_LEVEL, ErrorCode, Offset};
 
 use super::*;
-use crate::catalogue::placement::standing::BlockerReason;
+use crate::model::placement::standing::BlockerReason;
+use crate::shards::worker::bereft::Recovery;
 
 const QUEUE: &str = "queue/test/scratch";
 const TOPIC: &str = "topic/test/scratch";
@@ -200,7 +201,7 @@ fn a_majority_that_returns_after_a_recovery_confirms_only_what_stays() {
         cluster.isolate(1);
         cluster.isolate(2);
         cluster.host.sleep(STEP * 100).await;
-        let recovery = crate::Recovery {
+        let recovery = Recovery {
             at: cluster.broker(0).wall(),
             ..Default::default()
         };

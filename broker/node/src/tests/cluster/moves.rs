@@ -1,9 +1,10 @@
 //! Tests of moving replicas and leaderships while messages are published.
 
+use millrace_engine::catalogue::Leading;
 use millrace_types::ErrorCode;
 
 use super::*;
-use crate::{Leading, Position, Read};
+use crate::model::requests::{Position, Read};
 
 const QUEUE: &str = "queue/test/orders";
 
@@ -114,7 +115,7 @@ fn a_node_is_drained_and_comes_back_while_messages_are_published() {
             cluster.start(drained);
             cluster.settles(&[0, 1, 2]).await;
             let led = || (0..=SHARDS).map(ShardId::new);
-            let leaders = &cluster.broker(drained).node.peers.leaders;
+            let leaders = &cluster.broker(drained).core.peers.leaders;
             assert!(led().all(|shard| leaders.get(shard) != Led::Here));
             cluster.broker(drained).undrain_node(id).await.unwrap();
             let nodes = cluster.broker(drained).nodes().await.unwrap();
@@ -181,7 +182,7 @@ fn a_node_learns_of_its_removal_also_if_its_last_leader_is_gone() {
             cluster.follows(learner, shard).await;
             let since = cluster.host.elapsed();
             cluster.isolate(learner);
-            let Led::There(last) = cluster.broker(learner).node.led(shard) else {
+            let Led::There(last) = cluster.broker(learner).core.led(shard) else {
                 panic!("it follows a leader");
             };
             let (gone, others): (Vec<usize>, Vec<usize>) =
@@ -189,7 +190,7 @@ fn a_node_learns_of_its_removal_also_if_its_last_leader_is_gone() {
             let through = cluster.broker(others[0]);
             through.cordon_node(id).await.unwrap();
             let is_member = || {
-                let roster = through.node.roster();
+                let roster = through.core.roster();
                 roster.shard(shard).unwrap().nodes().any(|it| it == id)
             };
             while is_member() {

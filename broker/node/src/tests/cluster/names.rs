@@ -38,7 +38,7 @@ fn a_node_that_is_behind_asks_who_leads_before_it_says_that_a_name_is_unknown() 
             let declared = cluster.broker(leader).apply_topology(declared).await;
             let revision = declared.unwrap();
             let known = broker
-                .node
+                .core
                 .catalogue
                 .view
                 .borrow()

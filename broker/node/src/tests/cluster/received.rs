@@ -4,7 +4,7 @@
 use millrace_types::{ErrorCode, Offset};
 
 use super::*;
-use crate::{Acknowledge, Peek, Taken};
+use crate::model::requests::{Acknowledge, Peek, Taken};
 
 const QUEUE: &str = "queue/test/orders";
 
@@ -26,7 +26,8 @@ impl Cluster {
         known.await.unwrap();
         // Publishers wait for disks while the shard switches to the rules of that level. The
         // switch is over when a later command has been applied.
-        let nothing = crate::Change::Pause(crate::Paused::default());
+        let nothing =
+            millrace_engine::command::Change::Pause(millrace_engine::spec::Paused::default());
         let queue = address(QUEUE);
         self.broker(leader).manage(&queue, nothing).await.unwrap();
     }

@@ -5,7 +5,7 @@ use millrace_engine::JOINED_LEVEL;
 use millrace_types::{ErrorCode, FEATURE_LEVEL};
 
 use super::*;
-use crate::{Acknowledge, Taken};
+use crate::model::requests::{Acknowledge, Taken};
 
 const QUEUES: usize = 30;
 const HOME: ShardId = ShardId::new(1);
@@ -32,7 +32,8 @@ impl Busy {
         let known = view.wait_for(|view| view.roster().feature_level() == level);
         known.await.unwrap();
         // The shard has switched to the rules of that level when a later command is applied.
-        let nothing = crate::Change::Pause(crate::Paused::default());
+        let nothing =
+            millrace_engine::command::Change::Pause(millrace_engine::spec::Paused::default());
         broker.manage(&address(&queues[0]), nothing).await.unwrap();
         Self {
             cluster,

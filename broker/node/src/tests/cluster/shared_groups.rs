@@ -5,7 +5,8 @@ use millrace_engine::shared_subscription::GROUP_UNUSED_MS;
 use millrace_types::{Qos, SubjectFilter, SubjectSubscription};
 
 use super::*;
-use crate::{ConnectClient, Wanted};
+use crate::api::declare::Wanted;
+use crate::services::client_sessions::api::ConnectClient;
 
 const TEXT: &str = "$share/workers/jobs/+";
 const QUEUE: &str = "queue/test/share:workers:jobs.*";

@@ -360,14 +360,15 @@ async fn change(cluster: &Cluster, (leader, shard): (usize, ShardId), change: Ch
         sender.send(replica.change_members(&[change])).ok();
     });
     let broker = cluster.broker(leader);
-    let slot = broker.node.slots.owned(shard);
+    let slot = broker.core.slots.owned(shard);
     slot.inbox.send(Input::Drive(shard, drive));
     answer.await.unwrap().unwrap();
 }
 
 #[test]
 fn a_replica_that_gets_a_snapshot_keeps_no_cut() {
-    use crate::peers::calls::cutting::{CutCall, KeptFacts};
+    use crate::services::backups::calls::CutCall;
+    use crate::services::backups::calls::KeptFacts;
     live(711, SLOW, |cluster| async move {
         let (shard, _, away) = behind(&cluster).await;
         cluster.start(away);
@@ -378,9 +379,17 @@ fn a_replica_that_gets_a_snapshot_keeps_no_cut() {
 
         let (broker, id) = (cluster.broker(away), cluster.id(away));
         let keep = CutCall::Keep(vec![(shard, cluster.status(away, shard).await.term)]);
-        broker.node.call_for_cut::<()>(id, 7, keep).await.unwrap();
+        broker
+            .services()
+            .backups
+            .call_for_cut::<()>(id, 7, keep)
+            .await
+            .unwrap();
         let refusal = loop {
-            let awaited = broker.node.call_for_cut(id, 7, CutCall::Await(shard));
+            let awaited = broker
+                .services()
+                .backups
+                .call_for_cut(id, 7, CutCall::Await(shard));
             match awaited.await {
                 Ok(facts) => assert_eq!(None::<KeptFacts>, facts),
                 Err(refusal) => break refusal,

@@ -3,10 +3,10 @@
 use millrace_engine::spec::Compaction;
 use millrace_storage::{Area, CountedDisk, Disk, OpenMode};
 use millrace_types::ErrorCode;
-use proptest::prelude::*;
 
 use super::last_values::plant;
 use super::*;
+use proptest::prelude::*;
 
 const QUEUE: &str = "queue/test/jobs";
 const TOPIC: &str = "topic/test/prices";

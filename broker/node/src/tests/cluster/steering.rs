@@ -1,7 +1,8 @@
 //! Tests of registering and draining nodes by their ids.
 
+use millrace_engine::catalogue::Leading;
+
 use super::*;
-use crate::Leading;
 
 #[test]
 fn a_drained_node_hands_over_and_can_be_stopped() {

@@ -8,7 +8,7 @@ use millrace_engine::transaction::{
 use millrace_types::{ErrorCode, Offset};
 
 use super::*;
-use crate::{Isolation, Position, Read};
+use crate::model::requests::{Isolation, Position, Read};
 
 const TOPIC: &str = "topic/test/events";
 /// Two of them share a shard, and so a pump.
@@ -156,7 +156,7 @@ fn readers_and_bound_queues_get_only_what_is_committed_and_pass_a_gap_at_the_end
             };
             assert_eq!([1, 2].map(|it| ends.lag(&cursor(it))), [Some(1), Some(0)]);
             let since = cluster.host.elapsed();
-            while broker.node.catalogue.logs.lowest_cursor(log) != Some(Offset::new(3)) {
+            while broker.core.catalogue.logs.lowest_cursor(log) != Some(Offset::new(3)) {
                 cluster.wait(since, "all bindings pass the gap").await;
             }
             for queue in QUEUES {

@@ -7,7 +7,10 @@ use millrace_engine::exchange::{DeclaredExchange, ExchangeType};
 use millrace_types::{ErrorCode, LIVE_LEVEL, LiveSource, Qos, SubjectFilter, SubjectSubscription};
 
 use super::*;
-use crate::{LiveConfirm, LiveDelivery, LiveMessage, Takes, WatchOptions, Watcher};
+use crate::services::live::confirm::LiveConfirm;
+use crate::services::live::delivery::LiveDelivery;
+use crate::services::live::message::LiveMessage;
+use crate::services::live::watcher::{Takes, WatchOptions, Watcher};
 
 const EXCHANGE: &str = "topic/test/amq.topic";
 const OWN: &str = "topic/test/own";
@@ -322,8 +325,8 @@ fn numbered_messages_that_another_node_repeats_arrive_once() {
             };
             let (broker, source) = (cluster.broker(node), LiveSource::Outbox(ShardId::new(1)));
             let (exchange, messages) = (address(EXCHANGE), range.map(numbered).collect());
-            broker
-                .deliver_numbered(source, &exchange, messages)
+            let live = &broker.services().live;
+            live.deliver_numbered(source, &exchange, messages)
                 .await
                 .unwrap();
         }

@@ -1,7 +1,7 @@
 //! Tests of a leader that refuses commands for a moment, and then goes on leading.
 
 use super::*;
-use crate::Pipeline;
+use crate::base::pipeline::Pipeline;
 
 #[test]
 fn what_is_behind_a_refused_message_does_not_overtake_it() {

@@ -124,7 +124,7 @@ fn clients_that_do_not_read_stay_within_a_budget_and_hold_up_nobody() {
             let stored = fleet.stored(&mut reader).await;
             assert_eq!(seen(&stored).2, id);
             reader.acknowledge(stored.packet_id);
-            let used = fleet.broker(0).node.fetched_bytes() as u64;
+            let used = fleet.broker(0).services().sessions.fetched_bytes() as u64;
             assert!(used < MEMORY / 4 + (1 << 20), "{used}");
         }
 
@@ -134,7 +134,7 @@ fn clients_that_do_not_read_stay_within_a_budget_and_hold_up_nobody() {
                 (1, false, large.clone())
             );
         }
-        assert_eq!(fleet.broker(0).node.fetched_bytes(), 0);
+        assert_eq!(fleet.broker(0).services().sessions.fetched_bytes(), 0);
     });
 }
 

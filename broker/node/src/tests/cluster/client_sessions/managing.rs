@@ -3,7 +3,7 @@
 use futures::future::join_all;
 
 use super::*;
-use crate::ClientSearch;
+use crate::services::client_sessions::managing::ClientSearch;
 
 #[test]
 fn pages_have_each_session_once_in_order_and_the_first_has_the_totals() {

@@ -145,7 +145,7 @@ fn a_keeper_lets_go_of_a_replica_before_its_successor_gets_the_names_of_its_file
         cluster.two_queues().await;
         let cut = cluster.cut(2, SOON).await.unwrap();
         let broker = cluster.broker(2);
-        let slot = broker.node.slots.owned(cluster.shard(FIRST));
+        let slot = broker.core.slots.owned(cluster.shard(FIRST));
 
         slot.quarantine("damaged".into());
         slot.inbox.send(Input::Roster);

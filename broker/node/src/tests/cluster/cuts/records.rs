@@ -1,9 +1,9 @@
 //! Tests of the records of backups across nodes, and of runs that their node does not end.
 
+use millrace_engine::catalogue::{BackupOrder, BackupPhase, BackupProgress, BackupRun};
+
 use super::*;
-use crate::{
-    BackupBegun, BackupCancel, BackupOrder, BackupPhase, BackupProgress, BackupRun, BackupVerdict,
-};
+use crate::api::backups::{BackupBegun, BackupCancel, BackupVerdict};
 
 fn order(id: &str) -> BackupOrder {
     BackupOrder {
@@ -55,7 +55,8 @@ fn one_backup_runs_at_a_time_and_every_node_knows_how_it_ended() {
         assert_eq!(verdict, Ok(BackupVerdict::GoOn));
         progress.backup = "ours/1".into();
         runner.end_backup(run.id, progress, None).await.unwrap();
-        assert_eq!(runner.known_backups(), ["ours/1"]);
+        let view = runner.core.view();
+        assert_eq!(view.backups().successes().next(), Some("ours/1"));
 
         let next = cluster.begin(2, order("b")).await;
         let status = other.backup_status().unwrap();

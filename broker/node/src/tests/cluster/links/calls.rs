@@ -3,9 +3,9 @@
 use millrace_engine::mirror::{Demotion, GroupProgress, MirrorChange};
 use serde::Serialize;
 
-use super::super::transactions::{begin, declare, until_stable};
 use super::exchanges::DELAYED;
 use super::*;
+use crate::tests::cluster::transactions::{begin, declare, until_stable};
 
 /// The positions of the variants of `SourceCall`, and of `FlushFor::Promotion`.
 const FLUSH: u8 = 5;
@@ -80,7 +80,7 @@ fn progress_goes_on_after_a_driver_whose_clock_was_ahead() {
         });
         let shard = group.shard(SHARDS);
         let broker = west.0.broker(west.0.leader(shard, &[0, 1, 2]).await);
-        let ordered = broker.node.order(shard, ahead.into(), Bytes::new());
+        let ordered = broker.core.order(shard, ahead.into(), Bytes::new());
         ordered.await.unwrap();
         let cursors = vec![NewCursor {
             topic: address(TOPIC),

@@ -5,8 +5,8 @@ use millrace_engine::exchange::{
     DeclaredExchange, ExchangeBinding, ExchangeType, Matching, Selector,
 };
 
-use super::super::exchanges::after;
 use super::*;
+use crate::tests::cluster::exchanges::after;
 
 pub(super) const DELAYED: &str = "topic/shop/later";
 const DUE: &str = "queue/shop/due";
@@ -37,7 +37,7 @@ impl Site {
         for shard in (1..=SHARDS).map(ShardId::new) {
             let broker = self.0.broker(self.0.leader(shard, &self.0.alive()).await);
             let counted = broker
-                .node
+                .core
                 .ask(shard, |it| (it.delays().messages(), it.held().len()));
             let (messages, bodies) = counted.await.unwrap();
             sum = (sum.0 + messages, sum.1 + bodies);

@@ -1,6 +1,7 @@
 //! The manual's way to more replicas for an existing queue or topic: there and back again.
 
 use super::*;
+use crate::model::requests::Taken;
 
 const WORK: &str = "queue/shop/work";
 const EVENTS: &str = "topic/shop/events";
@@ -29,7 +30,7 @@ impl Site {
             let Acknowledged {
                 taken, replicas, ..
             } = published.unwrap();
-            let crate::Taken::Stored(offsets) = taken else {
+            let Taken::Stored(offsets) = taken else {
                 panic!("{taken:?}");
             };
             stored.push((offsets.start.get(), replicas));

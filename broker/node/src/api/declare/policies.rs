@@ -1,0 +1,48 @@
+//! Proposes changes of queue policies, and of the settings that they give.
+
+use millrace_engine::catalogue::{CatalogueCommand, Declared, PolicyChange};
+use millrace_types::Refusal;
+
+use crate::api::Broker;
+use crate::shards::core::attempts::Attempts;
+
+impl Broker {
+    /// Stores a change of a policy, and returns when every node that serves clients knows it.
+    ///
+    /// # Errors
+    /// `NOT_ALLOWED`, `REVISION_CONFLICT`; otherwise as [`Broker::declare`].
+    #[crate::boxed]
+    pub async fn change_policy(&self, change: PolicyChange) -> Result<(), Refusal> {
+        let command = CatalogueCommand::Policy(Box::new(change.clone()));
+        self.core.await_level(command.needs()).await?;
+        let attempts = Attempts::new(&self.core);
+        let revision = loop {
+            match self.core.order_catalogue(command.clone()).await {
+                Ok(revision) => break revision,
+                Err(refusal) => attempts.pause(refusal).await?,
+            }
+        };
+        let (namespace, name, owner) = (change.namespace, change.name, change.owner);
+        let removed = change.wire.is_none();
+        tracing::info!(
+            namespace,
+            name,
+            ?owner,
+            removed,
+            "a queue policy is changed"
+        );
+        self.known_everywhere(revision, Vec::new()).await
+    }
+
+    /// Gives queues the settings that follow from their namespace's policies at a revision. Does
+    /// not wait for their shards, of which one may be down.
+    ///
+    /// # Errors
+    /// As [`Broker::declare`].
+    #[crate::boxed]
+    pub async fn govern(&self, queues: Vec<Declared>, revision: u64) -> Result<(), Refusal> {
+        let command = CatalogueCommand::Govern { queues, revision };
+        let revision = Attempts::begin(&self.core)?.order_surely(command).await?;
+        self.applied(revision, Vec::new()).await
+    }
+}

@@ -1,0 +1,152 @@
+//! Links between clusters. The receiver's catalogue leader drives each link, and any node of the
+//! source answers. All that has to last is in the catalogue and the shards, so a driver can be
+//! lost at any point and started again. The source keeps nothing for a link, and never waits.
+
+mod book;
+mod delays;
+mod driver;
+mod following;
+mod orders;
+mod promoting;
+mod pulling;
+mod reading;
+mod remote;
+mod rounds;
+pub(crate) mod serving;
+pub(crate) mod shard_calls;
+mod status;
+mod wire;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use millrace_engine::Needs;
+use millrace_engine::catalogue::{Declared, LinkCommand};
+use millrace_engine::group::GroupName;
+use millrace_engine::mirror::LINKS_LEVEL;
+use millrace_types::{Address, ErrorCode, Refusal};
+use tokio::sync::watch;
+
+use super::delays::Delays;
+use super::transactions::Transactions;
+use crate::base::refusals::not_yet;
+use crate::shards::core::Core;
+
+pub(crate) const NEEDS: Needs = Needs {
+    level: LINKS_LEVEL,
+    field: "a link between clusters",
+};
+/// How long a change of roles may take to reach the shards, with an election.
+const APPLIED_WITHIN: Duration = Duration::from_secs(5);
+
+/// The frames of a pull, each from `LinkPull::next_frame` at the source.
+pub type LinkFrames = BoxStream<'static, Result<Bytes, Refusal>>;
+
+/// Where a link's source is reached.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LinkEndpoint {
+    /// Name of the link, which chooses the credentials.
+    pub link: String,
+    /// As the link has stored it.
+    pub address: String,
+}
+
+/// What a receiver needs from outside the node. The node limits the time of each call.
+pub trait LinkTransport: Send + Sync + 'static {
+    /// Has any node of the source run `Broker::answer_link`.
+    fn call(&self, to: LinkEndpoint, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>>;
+
+    /// Has any node of the source run `Broker::serve_pull`, and read ahead within a window.
+    fn pull(&self, to: LinkEndpoint, request: Bytes) -> BoxFuture<'_, Result<LinkFrames, Refusal>>;
+
+    /// False if the encoded form of a source's declaration is malformed, which a node never reads.
+    fn accepts(&self, _declared: &Declared) -> bool {
+        true
+    }
+
+    /// False if this cluster's policies would give a source's queue other settings than it has.
+    fn keeps_settings(&self, _declared: &Declared) -> bool {
+        true
+    }
+
+    /// Checks the namespace's quota for more bytes, and counts them as memory until the result is
+    /// dropped.
+    fn admit(&self, _to: Address, _bytes: u64) -> BoxFuture<'_, Result<Box<dyn Send>, Refusal>> {
+        Box::pin(async { Ok(Box::new(()) as Box<dyn Send>) })
+    }
+}
+
+/// A permission that a receiver needs at its source.
+#[derive(Clone, Debug)]
+pub enum LinkRight {
+    /// To copy an object.
+    Browse(Address),
+    /// To stop an object, or let it serve again.
+    Manage(Address),
+    /// To copy the offsets of a group.
+    BrowseGroup(GroupName),
+}
+
+/// The permissions of the caller of a source.
+pub trait LinkRights: Send + Sync {
+    /// Fails if that cannot be decided now, or the caller's credential has ended.
+    fn has(&self, right: LinkRight) -> BoxFuture<'_, Result<bool, Refusal>>;
+}
+
+/// The node's part in the links of its cluster.
+pub(crate) struct Mirrors {
+    pub(super) core: Arc<Core>,
+    delays: Arc<Delays>,
+    transactions: Arc<Transactions>,
+    transport: OnceLock<Arc<dyn LinkTransport>>,
+    /// The links that this node drives, by epoch.
+    books: watch::Sender<BTreeMap<u64, book::SharedBook>>,
+}
+
+impl Mirrors {
+    pub(crate) fn new(
+        core: &Arc<Core>,
+        delays: &Arc<Delays>,
+        transactions: &Arc<Transactions>,
+    ) -> Self {
+        Self {
+            core: Arc::clone(core),
+            delays: Arc::clone(delays),
+            transactions: Arc::clone(transactions),
+            transport: OnceLock::new(),
+            books: watch::Sender::default(),
+        }
+    }
+
+    /// Returns the topology revision with the change.
+    async fn order_link(&self, command: LinkCommand) -> Result<u64, Refusal> {
+        self.change_catalogue(command.into()).await
+    }
+
+    /// Waits until all shards have applied a revision.
+    async fn await_roles(&self, revision: u64) -> Result<(), Refusal> {
+        let applied = self.await_view(|view| view.applied_revision() >= revision);
+        let late = "not every shard has applied the change";
+        self.limited(APPLIED_WITHIN, late, applied.map(|_| Ok(())))
+            .await
+    }
+
+    async fn limited<T>(
+        &self,
+        limit: Duration,
+        late: &str,
+        work: impl Future<Output = Result<T, Refusal>>,
+    ) -> Result<T, Refusal> {
+        let done = self.host.within(limit, work).await;
+        done.unwrap_or_else(|| Err(not_yet(format!("{late} within {limit:?}"))))
+    }
+}
+
+fn invalid(why: impl Into<String>) -> Refusal {
+    Refusal::new(ErrorCode::InvalidArgument, why)
+}

@@ -1,0 +1,224 @@
+//! Copies the messages that wait in delayed exchanges. A pass copies the new ones, and the round
+//! removes those that have left the source, after they have arrived in their queues here.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use millrace_engine::Shard;
+use millrace_engine::mirror::{DelayChange, DelayFacts, DelaySource, DelayStep, MirrorChange};
+use millrace_engine::outcome::Outcome;
+use millrace_storage::records::{RECORD_BYTES_MAX, push_record};
+use millrace_types::{Address, Offset, Refusal, ShardId};
+
+use super::driver::LinkDriver;
+use super::following::PROPOSALS_MAX;
+use super::wire::{DelayPage, FlushFor, FlushReply, PAGE_BYTES, ShardCall, SourceCall};
+use super::{Mirrors, invalid};
+use crate::base::partition::shard_of;
+use crate::base::refusals::not_yet;
+use crate::services::live::message::LiveMessage;
+
+const PAGE_MESSAGES_MAX: usize = 4_000;
+
+impl LinkDriver {
+    /// Waits for the source's outboxes, follows its topology, and copies new delayed messages.
+    /// Returns the removals that may be applied when the mirrors have reached the source's ends.
+    pub(super) async fn flush_source(&self) -> Result<Vec<DelayChange>, Refusal> {
+        let own = self.own_copies().await?;
+        let named = own.values().filter(|it| it.first.is_some());
+        let named = named.map(|it| it.exchange.clone()).collect();
+        let (mut removals, mut news) = (Vec::new(), Vec::new());
+        for mut there in self.flush(named).await? {
+            there.source.cluster = self.source.link.source_cluster.clone();
+            if !self.is_delayed_mirror(&there.exchange)? {
+                continue;
+            }
+            let here = own.get(&(there.exchange.clone(), there.source.clone()));
+            let (oldest, from) = here.map_or_else(Default::default, |it| (it.first, it.end));
+            if there.end < from {
+                let text = "has an older state than its copy, as after a restore of its disk";
+                return Err(invalid(format!("{} at the source {text}", there.exchange)));
+            }
+            if oldest.is_some_and(|oldest| there.first.is_none_or(|first| oldest < first)) {
+                let (source, first, end) = (there.source.clone(), there.first, there.end);
+                let step = DelayStep::Remove { source, first, end };
+                removals.push(self.delay_change(&there.exchange, step));
+            }
+            news.extend((there.last >= Some(from)).then_some((there, from)));
+        }
+        for some in news.chunks(PROPOSALS_MAX / 8) {
+            let mut copying = Vec::new();
+            for (there, from) in some {
+                copying.push(self.copy_delayed(there, *from));
+            }
+            try_join_all(copying).await?;
+        }
+        if !news.is_empty() {
+            // Messages that have become due before they were read are in the outboxes now.
+            self.flush(BTreeSet::new()).await?;
+        }
+        Ok(removals)
+    }
+
+    /// Applies the removals of `flush_source`. On the way back it also drops what this cluster had
+    /// handed over, once for each exchange that is not in `dropped`.
+    pub(super) async fn remove_delayed(
+        &self,
+        removals: Vec<DelayChange>,
+        dropped: &mut BTreeSet<Address>,
+    ) -> Result<(), Refusal> {
+        for change in removals {
+            self.repeat(self.copies_shard(&change.exchange), change)
+                .await?;
+        }
+        let returning = self.book.borrow().returning.clone();
+        for exchange in returning {
+            if !dropped.contains(&exchange) {
+                for shard in (1..=self.mirrors.data_shards()).map(ShardId::new) {
+                    let change = self.delay_change(&exchange, DelayStep::DropHandedOver);
+                    self.repeat(shard, change).await?;
+                }
+                dropped.insert(exchange);
+            }
+        }
+        Ok(())
+    }
+
+    async fn flush(&self, named: BTreeSet<Address>) -> Result<Vec<DelayFacts>, Refusal> {
+        let call = SourceCall::Flush(FlushFor::Pass, named);
+        let FlushReply { revision, delays } = self.source.call(call).await?;
+        if self.book.borrow().revision < Some(revision) {
+            self.doubt.notify_one();
+            self.await_book(|book| book.revision >= Some(revision))
+                .await;
+        }
+        Ok(delays)
+    }
+
+    async fn own_copies(&self) -> Result<BTreeMap<(Address, DelaySource), DelayFacts>, Refusal> {
+        let delayed = self.book.borrow().delayed.clone();
+        let mut calls = Vec::new();
+        for shard in BTreeSet::from_iter(delayed.iter().map(|it| self.copies_shard(it))) {
+            let call = ShardCall::DelayedCopies;
+            calls.push(self.mirrors.mirror_call::<Vec<DelayFacts>>(shard, call));
+        }
+        let all = try_join_all(calls).await?.into_iter().flatten();
+        let own = all.filter(|it| delayed.contains(&it.exchange));
+        Ok(own
+            .map(|it| ((it.exchange.clone(), it.source.clone()), it))
+            .collect())
+    }
+
+    /// False for an exchange that is not copied; the status has the reason.
+    fn is_delayed_mirror(&self, exchange: &Address) -> Result<bool, Refusal> {
+        let book = self.book.borrow();
+        let is_copied = book.objects.as_ref().and_then(|it| it.get(exchange)) == Some(&None);
+        match is_copied && !self.delays_here(exchange) {
+            true => Err(invalid(format!(
+                "{exchange} holds delayed messages at the source, but is not declared as delayed"
+            ))),
+            false => Ok(is_copied),
+        }
+    }
+
+    pub(super) fn delays_here(&self, exchange: &Address) -> bool {
+        let view = self.mirrors.view();
+        let declared = view.topology().ok().and_then(|it| it.exchange(exchange));
+        declared.is_some_and(|it| it.is_delayed)
+    }
+
+    async fn copy_delayed(&self, there: &DelayFacts, mut from: Offset) -> Result<(), Refusal> {
+        let (exchange, source) = (&there.exchange, &there.source);
+        while there.last >= Some(from) {
+            let call = SourceCall::Delayed(source.shard, exchange.clone(), from);
+            let page: DelayPage = self.source.call(call).await?;
+            if page.life != source.life || page.to <= from {
+                return Err(not_yet(format!("{exchange} has changed at the source")));
+            }
+            let (mut body, mut messages) = (Vec::new(), Vec::new());
+            for (key, record) in &page.messages {
+                let bytes = checked_size(record).filter(|_| messages.len() < PAGE_MESSAGES_MAX);
+                let text = "it has sent malformed delayed messages";
+                messages.push((
+                    *key,
+                    bytes.ok_or_else(|| self.source.blame(&invalid(text)))?,
+                ));
+                push_record(&mut body, record);
+            }
+            self.mirrors.delays.check_delay_memory(exchange)?;
+            let transport = self.source.transport()?;
+            let _memory = transport.admit(exchange.clone(), body.len() as u64).await?;
+            let step = DelayStep::Append {
+                source: source.clone(),
+                from,
+                to: page.to,
+                messages,
+            };
+            let change = MirrorChange::Delayed(self.delay_change(exchange, step));
+            let (shard, body) = (self.copies_shard(exchange), body.into_boxed_slice().into());
+            from = match self.change(shard, change, body).await? {
+                Outcome::Cursor(end) => end,
+                _ => page.to,
+            };
+        }
+        Ok(())
+    }
+
+    async fn repeat(&self, shard: ShardId, change: DelayChange) -> Result<(), Refusal> {
+        let change = MirrorChange::Delayed(change);
+        while let Outcome::Cursor(_) = self.change(shard, change.clone(), Bytes::new()).await? {}
+        Ok(())
+    }
+
+    fn delay_change(&self, exchange: &Address, step: DelayStep) -> DelayChange {
+        DelayChange {
+            exchange: exchange.clone(),
+            epoch: self.source.link.epoch,
+            step,
+        }
+    }
+
+    fn copies_shard(&self, exchange: &Address) -> ShardId {
+        shard_of(
+            &exchange.to_string(),
+            self.mirrors.disk.data_dir.data_shards(),
+        )
+    }
+}
+
+impl Mirrors {
+    /// Answers `ShardCall::Delayed`. Leaves out the messages that become due meanwhile.
+    pub(super) async fn read_delayed(
+        &self,
+        shard: ShardId,
+        exchange: Address,
+        from: Offset,
+    ) -> Result<DelayPage, Refusal> {
+        let find = move |it: &Shard| {
+            let (mut keys, mut bytes, mut to) = (Vec::new(), 0, it.held().end());
+            for (key, size) in it.delays().newer(&exchange, from) {
+                if bytes >= PAGE_BYTES || keys.len() == PAGE_MESSAGES_MAX {
+                    to = key.1;
+                    break;
+                }
+                bytes += size as usize;
+                keys.push(key);
+            }
+            (it.life(), keys, to)
+        };
+        let (life, keys, to) = self.ask_current(shard, find).await?;
+        let bodies = Vec::from_iter(keys.iter().map(|it| it.1));
+        let records = self.read_held_records(shard, &bodies).await?;
+        let both = keys.into_iter().zip(records);
+        let messages = both.filter_map(|(key, it)| Some((key, it?))).collect();
+        Ok(DelayPage { life, to, messages })
+    }
+}
+
+/// `None` unless the outbox can route the record. One that it cannot decode would stop it.
+fn checked_size(record: &Bytes) -> Option<u32> {
+    LiveMessage::decode(record.clone())?.message().ok()?;
+    let bytes = u32::try_from(record.len()).ok();
+    bytes.filter(|_| record.len() <= RECORD_BYTES_MAX as usize)
+}

@@ -1,0 +1,345 @@
+//! Compares the objects of both sides, declares mirrors, and keeps a pull running for their logs.
+//! Deletes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use millrace_engine::catalogue::{LinkCommand, Origin, SourceObject, Topology};
+use millrace_engine::mirror::{
+    Demotion, MirrorAppend, MirrorChange, MirrorFacts, MirrorFault, Promotion,
+};
+use millrace_types::{Address, ErrorCode, Refusal, Wall};
+use tokio_util::sync::DropGuard;
+
+use super::book::{Cautions, Halt, LogPair, ObjectHalts};
+use super::driver::LinkDriver;
+use super::remote::{RemoteSource, sliced};
+use super::status::members;
+use super::wire::{NAMES_MAX, ObjectPage, OfferedObject, SourceCall};
+use crate::base::refusals::not_yet;
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Permissions and the messages of stopped objects change without a revision.
+const COMPARE_EVERY: Duration = Duration::from_secs(10);
+/// More offsets than a source gives between two comparisons.
+const OUT_OF_REACH: u64 = 1 << 40;
+const COMPARE_PAUSE: Duration = Duration::from_millis(50);
+/// Upper bound of the proposals that a driver makes at a time for objects or progress.
+pub(super) const PROPOSALS_MAX: usize = 64;
+
+#[derive(Default)]
+struct FollowedObjects {
+    /// As the catalogue was last told, and the mirror that it made. Clients can rebind that.
+    told: BTreeMap<Address, (SourceObject, Option<SourceObject>)>,
+    pulls: BTreeMap<Vec<LogPair>, DropGuard>,
+    /// This cluster's revision at the last comparison, and its time.
+    compared: Option<(u64, Instant)>,
+}
+
+impl RemoteSource {
+    /// Finds the objects that cannot follow their source.
+    pub(super) async fn compare(&self, offer: &ObjectPage) -> Result<ObjectHalts, Refusal> {
+        let view = self.mirrors.current_view().await?;
+        let (topology, mut pairs, mut halts) = (view.topology()?, Vec::new(), ObjectHalts::new());
+        let mut beyond = Vec::new();
+        for offered in &offer.objects {
+            let halt = unfit(offered).map(Halt::because);
+            if halt.is_none() {
+                pairs.extend(LogPair::all_of(&offered.object, topology));
+                beyond.extend(LogPair::beyond(&offered.object, topology));
+            }
+            halts.insert(offered.object.declared.address.clone(), halt);
+        }
+        let shared = pairs.len();
+        pairs.extend(beyond);
+        let here = self.mirrors.own_facts(&pairs).await;
+        // Read last, so that no sound source ends before its mirror.
+        let there = self.facts(&pairs[..shared]).await?;
+        let cluster = self.mirrors.cluster_id();
+        for pair in &pairs {
+            let address = &*pair.address;
+            let is_shown = there.contains_key(&pair.there.1) || pair.there == Default::default();
+            let Some(own) = here.get(&pair.here.1).filter(|_| is_shown) else {
+                if self.is_mirror(topology, address) {
+                    // Its shard checks each append again, and the others need not wait for it.
+                    continue;
+                }
+                return Err(not_yet(format!("a shard of {address} has not answered")));
+            };
+            let checked = match (own.role.mirror(), there.get(&pair.there.1)) {
+                (Some(known), _) if known.cluster != offer.cluster => {
+                    Err(MirrorFault::SourceReplaced)
+                }
+                (_, Some(source)) => match own.check_source(&source.mark, &cluster) {
+                    Ok(()) if self.has_gone_back(pair, own, source).await? => {
+                        Err(MirrorFault::SourceReplaced)
+                    }
+                    checked => checked,
+                },
+                (_, None) if own.is_unused => Ok(()),
+                (Some(_), None) => Err(MirrorFault::SourceReplaced),
+                (None, None) => Err(MirrorFault::Diverged(own.mark.first)),
+            };
+            if let Err(fault) = checked {
+                let halt = halts.entry(address.clone()).or_default();
+                add_fault(halt.get_or_insert_default(), pair, own, fault);
+            }
+        }
+        Ok(halts)
+    }
+
+    /// True if the source's log ends before its mirror: a broker without peers cannot know that its
+    /// disk is an old copy. The mirror then skips so far ahead that the source never reaches it.
+    async fn has_gone_back(
+        &self,
+        pair: &LogPair,
+        own: &MirrorFacts,
+        source: &MirrorFacts,
+    ) -> Result<bool, Refusal> {
+        if own.followed.is_none() {
+            return Ok(false);
+        }
+
+        let (from, to, behind) = (
+            own.end,
+            own.end.plus(2 * OUT_OF_REACH),
+            source.end.until(own.end),
+        );
+        if (1..OUT_OF_REACH).contains(&behind) {
+            let skip = MirrorChange::Append(MirrorAppend {
+                log: pair.here.1,
+                epoch: own.role.mirror().map_or(0, |it| it.epoch),
+                source: source.mark.clone(),
+                from,
+                to,
+                skips: Vec::from_iter(Some(from..to)),
+                runs: Vec::new(),
+            });
+            self.mirrors
+                .order(pair.here.0, skip.into(), Default::default())
+                .await?;
+        }
+        Ok(behind > 0)
+    }
+
+    pub(super) async fn cautions(&self, offer: &ObjectPage) -> Result<Cautions, Refusal> {
+        let (view, mut found) = (self.mirrors.view(), Cautions::default());
+        let (topology, transport) = (view.topology()?, self.transport()?);
+        for offered in &offer.objects {
+            let (declared, address) = (&offered.object.declared, &offered.object.declared.address);
+            let is_of_client = topology
+                .lookup(address)
+                .is_none_or(|it| *it.origin == Origin::Client);
+            if address.is_queue() && is_of_client && !transport.keeps_settings(declared) {
+                found.regoverned.insert(address.clone());
+            }
+            found
+                .split
+                .extend(offered.routes_outside.then(|| address.clone()));
+        }
+        let mut missing = members(topology, &self.link);
+        let shown = BTreeSet::from_iter(offer.objects.iter().map(|it| &it.object.declared.address));
+        missing.retain(|it| self.link.matches(it) && !shown.contains(it));
+        let own = self.mirrors.cluster_id();
+        let is_forced_back = offer.objects.iter().any(|offered| {
+            let former = offered.object.role.source.as_ref();
+            former.is_some_and(|it| it.cluster == own && it.promoted == Some(Promotion::Forced))
+        });
+        for (address, _) in topology.iter().take_while(|_| is_forced_back) {
+            if self.link.matches(address)
+                && !shown.contains(address)
+                && topology.source_object(address).is_some_and(|it| {
+                    !it.logs.is_empty() && !it.role.has_reached(Demotion::Draining)
+                })
+            {
+                found.only_here.insert(address.clone());
+            }
+        }
+        for some in missing.chunks(NAMES_MAX) {
+            found.has_hidden |= !self
+                .call::<bool>(SourceCall::MayBrowse(some.to_vec()))
+                .await?;
+        }
+        Ok(found)
+    }
+
+    fn is_mirror(&self, topology: &Topology, address: &Address) -> bool {
+        let source = topology.role(address).and_then(|it| it.mirror());
+        source.is_some_and(|it| it.epoch == self.link.epoch)
+    }
+
+    /// Records the source's id, and the time up to which all has arrived.
+    pub(super) async fn record(&self, cluster: &str, synced_at: Wall) -> Result<u64, Refusal> {
+        let (name, source_cluster) = (self.link.name.clone(), cluster.to_owned());
+        self.mirrors
+            .order_link(LinkCommand::Note {
+                name,
+                source_cluster,
+                synced_at,
+            })
+            .await
+    }
+}
+
+impl LinkDriver {
+    pub(super) async fn follow(self: Arc<Self>) {
+        let mut followed = FollowedObjects::default();
+        loop {
+            let problem = self
+                .follow_once(&mut followed)
+                .await
+                .err()
+                .map(|it| it.message);
+            let has_failed = problem.is_some();
+            self.book.send_modify(|book| {
+                if let (None, Some(why)) = (&book.source_problem, &problem) {
+                    tracing::warn!(link = self.source.link.name, why, "a link cannot follow");
+                }
+                book.source_problem = problem;
+            });
+            self.mirrors.host.sleep(COMPARE_PAUSE).await;
+            tokio::select! {
+                biased;
+                () = self.doubt.notified(), if !has_failed => followed.compared = None,
+                () = self.mirrors.host.sleep(LOOK_EVERY) => {}
+            }
+        }
+    }
+
+    async fn follow_once(self: &Arc<Self>, followed: &mut FollowedObjects) -> Result<(), Refusal> {
+        if let Some((own, at)) = followed.compared.take()
+            && own == self.mirrors.view().revision()
+            && self.mirrors.host.now() < at + COMPARE_EVERY
+        {
+            let revision = self.source.call(SourceCall::Revision).await?;
+            self.book.send_modify(|it| it.contact = Some(self.now()));
+            if self.book.borrow().revision == Some(revision) {
+                followed.compared = Some((own, at));
+                return Ok(());
+            }
+        }
+        let own = self.mirrors.view().revision();
+        let offer = self.source.describe().await?;
+        self.book.send_modify(|it| it.contact = Some(self.now()));
+        if self.source.link.source_cluster.is_empty() {
+            // The next driver has the id.
+            self.source.record(&offer.cluster, Wall::default()).await?;
+            return Ok(());
+        }
+        let mut halts = self.source.compare(&offer).await?;
+        if self.declare(&offer, &mut halts, followed).await? {
+            followed.told.clear();
+            self.declare(&offer, &mut halts, followed).await?;
+        }
+        let cautions = self.source.cautions(&offer).await?;
+        let (view, mut pairs) = (self.mirrors.current_view().await?, Vec::new());
+        followed
+            .told
+            .retain(|address, _| halts.get(address) == Some(&None));
+        let (mut delayed, mut returning) = (BTreeSet::new(), BTreeSet::new());
+        for (address, (object, _)) in &followed.told {
+            pairs.extend(LogPair::all_of(object, view.topology()?));
+            if self.delays_here(address) {
+                let is_returning = object.role.source.as_ref().is_some_and(|it| {
+                    it.promoted == Some(Promotion::Planned)
+                        && it.cluster == self.mirrors.cluster_id()
+                });
+                returning.extend(is_returning.then(|| address.clone()));
+                delayed.insert(address.clone());
+            }
+        }
+        let slices = sliced(&pairs, |it| it.there.0);
+        self.book.send_modify(|book| {
+            book.set_pairs(pairs);
+            (book.delayed, book.returning, book.cautions) = (delayed, returning, cautions);
+            (book.objects, book.revision) = (Some(halts), Some(offer.revision));
+        });
+        let mut before = std::mem::take(&mut followed.pulls);
+        for (shard, pairs) in slices {
+            let start = || self.spawn(Box::pin(Arc::clone(self).pull(shard, pairs.clone())));
+            let pull = before.remove(&pairs).unwrap_or_else(start);
+            followed.pulls.insert(pairs, pull);
+        }
+        followed.compared = Some((own, self.mirrors.host.now()));
+        Ok(())
+    }
+
+    /// Tells the catalogue of new and changed objects. True if an exchange is new, so that others
+    /// may lack their bindings to it.
+    async fn declare(
+        &self,
+        offer: &ObjectPage,
+        halts: &mut ObjectHalts,
+        followed: &mut FollowedObjects,
+    ) -> Result<bool, Refusal> {
+        let (view, link) = (self.mirrors.view(), &self.source.link);
+        let (topology, mut changed, mut has_new_exchange) = (view.topology()?, Vec::new(), false);
+        // Topics come last in an offer, and have to be declared first.
+        for OfferedObject { object, .. } in offer.objects.iter().rev() {
+            let address = &object.declared.address;
+            let is_told = followed.told.get(address).is_some_and(|(told, made)| {
+                told == object && *made == topology.source_object(address)
+            }) && self.source.is_mirror(topology, address);
+            if !is_told && halts.get(address) == Some(&None) {
+                changed.push(object);
+            }
+        }
+        for some in changed.chunks(PROPOSALS_MAX) {
+            let mut orders = Vec::new();
+            for object in some {
+                orders.push(self.mirrors.order_link(LinkCommand::Follow {
+                    name: link.name.clone(),
+                    epoch: link.epoch,
+                    object: Box::new(SourceObject::clone(object)),
+                    anew: false,
+                }));
+            }
+            for (done, object) in join_all(orders).await.into_iter().zip(some) {
+                let address = object.declared.address.clone();
+                match done {
+                    Ok(_) => {
+                        has_new_exchange |=
+                            object.logs.is_empty() && view.lookup(&address).is_none();
+                        let made = self.mirrors.view().topology()?.source_object(&address);
+                        followed
+                            .told
+                            .insert(address, (SourceObject::clone(object), made));
+                    }
+                    Err(it) if it.code.is_retryable() && it.code != ErrorCode::LimitReached => {
+                        followed.told.clear();
+                        return Err(it);
+                    }
+                    Err(it) => drop(halts.insert(address, Some(Halt::because(it.message)))),
+                }
+            }
+        }
+        Ok(has_new_exchange)
+    }
+}
+
+/// Why an object cannot be copied, whatever this cluster has.
+fn unfit(offered: &OfferedObject) -> Option<String> {
+    let address = &offered.object.declared.address;
+    if offered.object.role.mirror().is_some() {
+        return Some(format!(
+            "{address} is a mirror at the source; link to the original"
+        ));
+    }
+    let outside = offered.outside.as_ref()?;
+    Some(format!(
+        "{address} needs {outside}, which the link's patterns leave out"
+    ))
+}
+
+fn add_fault(halt: &mut Halt, pair: &LogPair, own: &MirrorFacts, fault: MirrorFault) {
+    (halt.fault, halt.text) = (Some(fault), fault.refusal(&pair.address).message);
+    let start = match fault {
+        MirrorFault::Diverged(start) => start.max(own.mark.first),
+        MirrorFault::SourceReplaced | MirrorFault::TombstoneMissed => own.mark.first,
+    };
+    if start < own.end {
+        halt.only_here.push((pair.index, start..own.end));
+    }
+}

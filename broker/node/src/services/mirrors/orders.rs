@@ -1,0 +1,355 @@
+//! The orders that people give to links, at any node. Each can be repeated, and one that is refused
+//! for its content has changed nothing.
+
+use std::sync::Arc;
+
+use millrace_engine::catalogue::{ClusterLink, LinkCommand, LinkStage, Topology, no_such_link};
+use millrace_engine::mirror::{Demotion, MirrorFault, Promotion};
+use millrace_proto::v1;
+use millrace_proto::v1::promote_link_request::Mode;
+use millrace_types::{Address, ErrorCode, Refusal, Wall};
+
+use super::book::{LinkBook, ObjectHalts};
+use super::promoting::busy;
+use super::remote::RemoteSource;
+use super::status::{members, patterns, status};
+use super::wire::ObjectPage;
+use super::{Mirrors, NEEDS, invalid};
+
+impl Mirrors {
+    pub(crate) async fn create_link(
+        self: &Arc<Self>,
+        asked: v1::CreateLinkRequest,
+    ) -> Result<v1::LinkStatus, Refusal> {
+        let spec = asked.spec.unwrap_or_default();
+        let known = self.find_link(&spec.name).await?;
+        let (view, now) = (self.view(), self.time_of_day().wall);
+        let source = self.source_of(ClusterLink {
+            patterns: patterns(&spec),
+            name: spec.name,
+            address: spec.source,
+            source_cluster: known
+                .as_ref()
+                .map(|it| it.source_cluster.clone())
+                .unwrap_or_default(),
+            epoch: known.as_ref().map_or(0, |it| it.epoch),
+            stage: known.as_ref().map_or(LinkStage::Copying, |it| it.stage),
+            synced_at: known.as_ref().map_or(now, |it| it.synced_at),
+        });
+        let (link, topology) = (&source.link, view.topology()?);
+        if known.as_ref() != Some(link) && !matches!(link.stage, LinkStage::Promoted(_)) {
+            topology.check_link(&link.name, &link.address, &link.patterns)?;
+            let is_moving = matches!(link.stage, LinkStage::Promoting | LinkStage::Cancelling);
+            if is_moving
+                && known
+                    .as_ref()
+                    .is_some_and(|it| it.patterns != link.patterns)
+            {
+                return Err(promoting(&link.name));
+            }
+            let offer = match source.describe().await {
+                // The mirrors of a deleted link can be promoted although their source is lost.
+                Err(_) if known.is_none() && !members(topology, link).is_empty() => {
+                    ObjectPage::default()
+                }
+                offer => offer?,
+            };
+            let halts = source.compare(&offer).await?;
+            self.check_new_objects(&offer, &halts, known.as_ref())?;
+            check_exchanges(&offer, link, topology)?;
+            if asked.dry_run {
+                let book = LinkBook {
+                    objects: Some(halts),
+                    cautions: source.cautions(&offer).await?,
+                    ..LinkBook::default()
+                };
+                let source_cluster_id = offer.cluster;
+                return Ok(v1::LinkStatus {
+                    source_cluster_id,
+                    ..status(topology, link, &book, self)
+                });
+            }
+            source.store(&offer.cluster).await?;
+        }
+        if asked.resume && !asked.dry_run && link.stage == LinkStage::Paused {
+            source
+                .set_stage(LinkStage::Paused, LinkStage::Copying)
+                .await?;
+        }
+        self.one_link_status(&link.name).await
+    }
+
+    pub(crate) async fn delete_link(self: &Arc<Self>, name: &str) -> Result<bool, Refusal> {
+        let Some(link) = self.find_link(name).await? else {
+            return Ok(false);
+        };
+        if link.stage == LinkStage::Promoting {
+            return Err(promoting(name));
+        }
+        // The driver ends with the link. A source that is lost must not prevent the deletion.
+        if link.stage == LinkStage::Cancelling
+            && let Err(refusal) = self.source_of(link).cancel_promotion().await
+            && refusal.code != ErrorCode::RevisionConflict
+        {
+            tracing::warn!(
+                link = name,
+                why = refusal.message,
+                "the source of a deleted link may stay read-only; run `link reclaim` there"
+            );
+        }
+        let delete = LinkCommand::Delete(name.to_owned());
+        self.order_link(delete).await.map(|_| true)
+    }
+
+    pub(crate) async fn promote_link(
+        self: &Arc<Self>,
+        asked: v1::PromoteLinkRequest,
+    ) -> Result<v1::LinkStatus, Refusal> {
+        let name = &asked.name;
+        let link = self.find_link(name).await?;
+        let source = self.source_of(link.ok_or_else(|| no_such_link(name))?);
+        let (stage, before) = (source.link.stage, self.one_link_status(name).await?);
+        let next = match (asked.mode(), stage) {
+            (Mode::Unspecified, _) => return Err(invalid("mode is not set").with("field", "mode")),
+            (Mode::Cancel, LinkStage::Promoted(_)) => {
+                let text = format!("link {name} is promoted; the way back is a link at its source");
+                return Err(invalid(text));
+            }
+            (Mode::Cancel, LinkStage::Promoting) => LinkStage::Cancelling,
+            (Mode::Cancel, _)
+            | (_, LinkStage::Promoted(_))
+            | (Mode::Planned, LinkStage::Promoting) => stage,
+            (Mode::Forced, _) => LinkStage::Promoted(Promotion::Forced),
+            (Mode::Planned, LinkStage::Paused) => return Err(invalid(before.problem)),
+            (Mode::Planned, LinkStage::Cancelling) => return Err(promoting(name)),
+            (Mode::Planned, LinkStage::Copying) => {
+                check_complete(&before)?;
+                source.check_promotion().await?;
+                source.check_policies().await?;
+                LinkStage::Promoting
+            }
+        };
+        if asked.dry_run || next == stage {
+            return Ok(before);
+        }
+        let LinkStage::Promoted(promotion) = next else {
+            source.set_stage(stage, next).await?;
+            return self.one_link_status(name).await;
+        };
+        let (epoch, incomplete, lag_messages) =
+            (source.link.epoch, Vec::new(), before.lag_messages);
+        let command = LinkCommand::Promote {
+            name: name.clone(),
+            epoch,
+            promotion,
+            incomplete,
+        };
+        let revision = self.order_link(command).await?;
+        let lag_seconds = before.lag.map(|it| it.seconds);
+        tracing::warn!(
+            link = name,
+            lag_messages,
+            lag_seconds,
+            "a link is promoted by force"
+        );
+        // A shard without a leader follows later, and the stage says so.
+        self.await_roles(revision).await.ok();
+        Ok(v1::LinkStatus {
+            lag_messages,
+            ..self.one_link_status(name).await?
+        })
+    }
+
+    pub(crate) async fn discard_link(
+        self: &Arc<Self>,
+        asked: v1::DiscardLinkRequest,
+    ) -> Result<v1::LinkStatus, Refusal> {
+        let name = &asked.name;
+        let link = self.find_link(name).await?;
+        let source = self.source_of(link.ok_or_else(|| no_such_link(name))?);
+        if source.link.stage != LinkStage::Copying {
+            return Err(invalid(format!(
+                "link {name} is not copying; nothing was discarded"
+            )));
+        }
+        let offer = source.describe().await?;
+        let (mut halts, mut chosen) = (source.compare(&offer).await?, Vec::new());
+        for text in &asked.addresses {
+            let address = text.parse::<Address>().ok();
+            match address.and_then(|it| halts.get_key_value(&it)) {
+                None => {
+                    return Err(invalid(format!(
+                        "the source of link {name} has no {text:?}"
+                    )));
+                }
+                Some((_, Some(halt))) if halt.fault.is_none() => return Err(invalid(&halt.text)),
+                Some((address, halt)) => chosen.extend(halt.as_ref().map(|_| address.clone())),
+            }
+        }
+        chosen.sort();
+        if asked.copy_anew {
+            for offered in offer.objects.into_iter().rev() {
+                let address = offered.object.declared.address.clone();
+                if chosen.binary_search(&address).is_ok() {
+                    let (name, epoch) = (name.clone(), source.link.epoch);
+                    let object = Box::new(offered.object);
+                    self.order_link(LinkCommand::Follow {
+                        name,
+                        epoch,
+                        object,
+                        anew: true,
+                    })
+                    .await?;
+                    tracing::warn!(%address, "messages are discarded, and the source's are copied");
+                    halts.insert(address, None);
+                }
+            }
+        } else {
+            self.demote(&chosen, &offer.cluster, Some(Demotion::Stopped))
+                .await?;
+            // The caller saves what this says, so it has to be from after the stop.
+            halts = source.compare(&offer).await?;
+        }
+        let book = LinkBook {
+            objects: Some(halts),
+            ..LinkBook::default()
+        };
+        Ok(status(self.view().topology()?, &source.link, &book, self))
+    }
+
+    pub(crate) async fn reclaim_demoted(&self, spec: v1::LinkSpec) -> Result<u64, Refusal> {
+        let mut objects = 0;
+        for (receiver, addresses) in self.demoted(&patterns(&spec)).await? {
+            self.demote(&addresses, &receiver, None).await?;
+            tracing::warn!(
+                receiver,
+                objects = addresses.len(),
+                "demoted objects serve again"
+            );
+            objects += addresses.len() as u64;
+        }
+        Ok(objects)
+    }
+
+    async fn find_link(&self, name: &str) -> Result<Option<ClusterLink>, Refusal> {
+        self.check_serving()?;
+        self.await_level(Some(NEEDS)).await?;
+        Ok(self.current_view().await?.topology()?.link(name).cloned())
+    }
+
+    fn source_of(self: &Arc<Self>, link: ClusterLink) -> RemoteSource {
+        RemoteSource {
+            mirrors: Arc::clone(self),
+            link,
+        }
+    }
+
+    async fn one_link_status(&self, name: &str) -> Result<v1::LinkStatus, Refusal> {
+        self.link_status(name)
+            .await?
+            .pop()
+            .ok_or_else(|| no_such_link(name))
+    }
+
+    /// Refuses objects that cannot be copied. On the way back from a promotion, and among earlier
+    /// mirrors, they are expected: the link is stored, and waits for the order to discard.
+    fn check_new_objects(
+        &self,
+        offer: &ObjectPage,
+        halts: &ObjectHalts,
+        known: Option<&ClusterLink>,
+    ) -> Result<(), Refusal> {
+        let own = self.cluster_id();
+        let mut formers = offer
+            .objects
+            .iter()
+            .filter_map(|it| it.object.role.source.as_ref());
+        let is_way_back = formers.any(|it| it.cluster == own);
+        let new = halts
+            .iter()
+            .filter(|(address, _)| known.is_none_or(|it| !it.matches(address)));
+        for halt in new.filter_map(|(_, halt)| halt.as_ref()) {
+            let code = match halt.fault {
+                None => ErrorCode::InvalidArgument,
+                Some(MirrorFault::Diverged(_)) if !is_way_back => ErrorCode::NotEmpty,
+                Some(_) => continue,
+            };
+            return Err(Refusal::new(
+                code,
+                format!("{}; nothing was changed", halt.text),
+            ));
+        }
+        Ok(())
+    }
+}
+
+impl RemoteSource {
+    async fn check_policies(&self) -> Result<(), Refusal> {
+        let problem = self
+            .cautions(&self.describe().await?)
+            .await?
+            .policy_problem();
+        problem.map_or(Ok(()), |text| Err(invalid(text)))
+    }
+
+    async fn store(&self, cluster: &str) -> Result<(), Refusal> {
+        let ClusterLink {
+            name,
+            address,
+            patterns,
+            ..
+        } = self.link.clone();
+        self.mirrors
+            .order_link(LinkCommand::Put {
+                name,
+                address,
+                patterns,
+            })
+            .await?;
+        tracing::info!(link = self.link.name, cluster, "a link is stored");
+        if !cluster.is_empty() {
+            self.record(cluster, Wall::default())
+                .await
+                .map_err(Refusal::unknown)?;
+        }
+        Ok(())
+    }
+}
+
+/// Refuses new copies that would lack bindings. A running link copies such objects all the same,
+/// since their messages matter more.
+fn check_exchanges(offer: &ObjectPage, link: &ClusterLink, here: &Topology) -> Result<(), Refusal> {
+    for object in offer.objects.iter().map(|it| &it.object) {
+        let address = &object.declared.address;
+        if here.role(address).is_none()
+            && let Some(lacking) = object.lacks(link, here)
+        {
+            return Err(invalid(format!(
+                "{address} needs {lacking}, which the link's patterns leave out; nothing was \
+                 changed"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses if a planned promotion would wait for a person.
+fn check_complete(status: &v1::LinkStatus) -> Result<(), Refusal> {
+    use v1::linked_object::State::{Copying, SourceMissing};
+    match status
+        .objects
+        .iter()
+        .find(|it| !matches!(it.state(), Copying | SourceMissing))
+    {
+        Some(stopped) => Err(invalid(&stopped.problem)),
+        None => status
+            .busy_groups
+            .first()
+            .map_or(Ok(()), |group| Err(busy(group))),
+    }
+}
+
+fn promoting(name: &str) -> Refusal {
+    let text = format!("link {name} is in a planned promotion, which has to end or be cancelled");
+    Refusal::new(ErrorCode::InUse, text)
+}

@@ -1,0 +1,413 @@
+//! Applies the progress of the source's consumers: settlements, and the cursors of bindings and
+//! groups. A round reads it, waits until all that these consumers have published has arrived, and
+//! only then applies it. So a forced promotion repeats work, and does not miss it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures::future::{join_all, try_join, try_join_all};
+use millrace_engine::group::{CURSOR_TEXT_BYTES_MAX, GroupCursor, GroupName};
+use millrace_engine::mirror::{
+    DelayChange, GroupProgress, MirrorChange, MirrorFacts, ProgressPage, QueueProgress,
+};
+use millrace_engine::outcome::Outcome;
+use millrace_types::{Address, ErrorCode, LogId, Offset, Refusal, ShardId, Wall, mutant};
+use serde::Serialize;
+
+use super::book::{LinkBook, LogPair};
+use super::driver::LinkDriver;
+use super::following::PROPOSALS_MAX;
+use super::invalid;
+use super::remote::{FactsByLog, GATHERED_BYTES_MAX, RemoteSource, named, sliced};
+use super::wire::{GroupPage, LogSize, NamedLogs, QueuePage, SourceCall, encoded_bytes};
+use crate::base::refusals::not_yet;
+
+/// Work is missed only if it escapes the copying in this many queues within one round.
+const PASSES_MAX: usize = 8;
+/// While a pass waits, the source's ends are read at this interval for the status.
+const MEASURE_EVERY: Duration = Duration::from_secs(1);
+/// Interval at which the catalogue learns of the lag, for the next driver.
+const RECORD_EVERY: Duration = Duration::from_secs(30);
+/// Unchanged progress is applied again at this interval, which keeps idle groups from expiring.
+const REFRESH_EVERY: Duration = Duration::from_secs(600);
+const BUSY_GROUPS_MAX: usize = 100;
+
+/// What earlier rounds have applied, so that idle objects cost no entries.
+#[derive(Default)]
+pub(super) struct AppliedProgress {
+    changes: BTreeMap<ProgressKey, MirrorChange>,
+    refreshed: Option<Instant>,
+    recorded: Option<Instant>,
+    /// The exchanges that have dropped what they had handed over.
+    returned: BTreeSet<Address>,
+}
+
+/// What the passes of a round have found.
+#[derive(Default)]
+struct Passes {
+    /// The logs of the last pass.
+    pairs: Vec<LogPair>,
+    /// The delayed messages that had left the source before the first pass.
+    removals: Vec<DelayChange>,
+    /// True if the last pass still found a hole.
+    is_at_limit: bool,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum ProgressKey {
+    Queue(LogId, Offset),
+    Group(GroupName, Address),
+}
+
+/// A change without its round.
+struct ProgressStep {
+    key: ProgressKey,
+    shard: ShardId,
+    change: MirrorChange,
+}
+
+impl RemoteSource {
+    async fn group_pages(&self, bytes: &AtomicUsize) -> Result<GroupPage, Refusal> {
+        let (mut all, mut next) = (GroupPage::default(), Some((ShardId::new(1), None)));
+        while let Some((shard, after)) = next {
+            let page: GroupPage = self.call(SourceCall::Groups(shard, after)).await?;
+            count(bytes, &page)?;
+            all.groups.extend(page.groups);
+            all.hidden = all.hidden.saturating_add(page.hidden);
+            all.is_pending |= page.is_pending;
+            next = page.next;
+        }
+        Ok(all)
+    }
+
+    pub(super) async fn check_groups(&self) -> Result<(), Refusal> {
+        check_hidden(self.group_pages(&AtomicUsize::new(0)).await?.hidden)
+    }
+}
+
+impl LinkDriver {
+    /// Returns true if a queue was missing, or a transaction may still move a group's cursor.
+    pub(super) async fn round(&self, applied: &mut AppliedProgress) -> Result<bool, Refusal> {
+        self.await_book(|book| book.revision.is_some()).await;
+        let (start, wall, bytes) = (self.mirrors.host.now(), self.now(), AtomicUsize::new(0));
+        let has_passed = |since: Option<Instant>, span| since.is_none_or(|it| start >= it + span);
+        // The time only suggests the number: clocks differ between brokers, and can be set back.
+        let round = wall
+            .as_millis()
+            .max(self.book.borrow().last_round.saturating_add(1));
+        self.note_round(round);
+        let mut queues = self.book.borrow().pairs();
+        queues.retain(|it| it.address.is_queue());
+        let mut reads = Vec::new();
+        for (shard, pairs) in sliced(&queues, |it| it.there.0) {
+            reads.push(self.queue_pages(named(shard, &pairs), &bytes));
+        }
+        let (pages, groups) =
+            try_join(try_join_all(reads), self.source.group_pages(&bytes)).await?;
+        let read = BTreeSet::from_iter(pages.iter().flatten().map(|it| it.source.log)).len();
+        let (hidden, is_partial) = (groups.hidden, groups.is_pending || read < queues.len());
+        let Passes {
+            pairs,
+            removals,
+            is_at_limit,
+        } = self.passes().await?;
+        if has_passed(applied.refreshed, REFRESH_EVERY) {
+            (applied.changes, applied.refreshed) = (BTreeMap::new(), Some(start));
+        }
+        let steps = self.translate(&pairs, pages, groups)?;
+        self.apply_all(steps, round, applied).await?;
+        self.remove_delayed(removals, &mut applied.returned).await?;
+        self.book.send_modify(|book| {
+            book.progressed = Some(start);
+            book.rounds += 1;
+            book.rounds_at_limit += u64::from(is_at_limit);
+        });
+        let is_complete = self.book.borrow().synced >= Some(start);
+        if has_passed(applied.recorded, RECORD_EVERY) && is_complete {
+            self.source
+                .record(&self.source.link.source_cluster, wall)
+                .await?;
+            applied.recorded = Some(start);
+        }
+        check_hidden(hidden).map(|()| is_partial)
+    }
+
+    fn note_round(&self, round: u64) {
+        self.book
+            .send_modify(|it| it.last_round = it.last_round.max(round));
+    }
+
+    pub(super) async fn await_book(&self, holds: impl FnMut(&LinkBook) -> bool) {
+        // The driver owns the sender.
+        self.book.subscribe().wait_for(holds).await.ok();
+    }
+
+    async fn queue_pages(
+        &self,
+        NamedLogs { shard, mut logs }: NamedLogs,
+        bytes: &AtomicUsize,
+    ) -> Result<Vec<ProgressPage>, Refusal> {
+        let mut all = Vec::new();
+        while !logs.is_empty() {
+            let call = SourceCall::Progress(NamedLogs {
+                shard,
+                logs: logs.clone(),
+            });
+            let pages: Vec<QueuePage> = self.source.call(call).await?;
+            count(bytes, &pages)?;
+            if pages.is_empty() {
+                // The other queues are deleted.
+                all.retain(|page: &ProgressPage| logs.iter().all(|it| it.1.log != page.source.log));
+                break;
+            }
+            let mut next = BTreeMap::new();
+            for QueuePage { page, has_more } in pages {
+                page.check()?;
+                next.insert(page.source.log, has_more.then_some(page.offsets.end));
+                all.push(page);
+            }
+            logs.retain(|it| next.get(&it.1.log) != Some(&None));
+            for (_, position) in &mut logs {
+                position.from = next
+                    .remove(&position.log)
+                    .flatten()
+                    .unwrap_or(position.from);
+            }
+        }
+        Ok(all)
+    }
+
+    async fn passes(&self) -> Result<Passes, Refusal> {
+        let mut found = Passes::default();
+        if mutant!(ProgressBeforeMessages) {
+            found.pairs = self.book.borrow().pairs();
+            return Ok(found);
+        }
+        for number in 0..PASSES_MAX {
+            let holes = self.book.borrow().holes;
+            let start = Some(self.mirrors.host.now());
+            let removals = self.flush_source().await?;
+            if number == 0 {
+                found.removals = removals;
+            }
+            found.pairs = self.pass(|it| it.end).await?;
+            self.book.send_modify(|book| {
+                // What a stopped or hidden object gets at the source would be lost, too.
+                if book.first_halt().is_none() && !book.cautions.has_hidden {
+                    book.synced = start;
+                }
+            });
+            // The work of a hole may have moved on, behind the ends that this pass has read.
+            if holes == self.book.borrow().holes || mutant!(OnePassDespiteHoles) {
+                return Ok(found);
+            }
+        }
+        found.is_at_limit = true;
+        Ok(found)
+    }
+
+    /// Waits until the mirrors have reached the present ends of the source. Returns their logs.
+    /// `flush_source` comes first.
+    pub(super) async fn pass(
+        &self,
+        end_of: fn(&MirrorFacts) -> Offset,
+    ) -> Result<Vec<LogPair>, Refusal> {
+        let mut pairs = self.book.borrow().pairs();
+        let (mut ends, mut left) = (self.measure(&pairs).await?, pairs.clone());
+        loop {
+            let has_all = |book: &LinkBook| {
+                let is_done = |pair: &mut LogPair| {
+                    book.logs.get(&pair.here.1).is_none_or(|copy| {
+                        let there = ends.get(&pair.there.1);
+                        there.is_some_and(|it| {
+                            copy.life == Some(it.mark.life) && copy.end >= end_of(it)
+                        })
+                    })
+                };
+                while left.pop_if(is_done).is_some() {}
+                left.is_empty()
+            };
+            let (host, arrived) = (&self.mirrors.host, self.await_book(has_all));
+            if host.within(MEASURE_EVERY, arrived).await.is_some() {
+                break;
+            }
+            let (now, mut why) = (self.measure(&pairs).await?, None);
+            for LogPair { address, there, .. } in &left {
+                if let Some(now) = now.get(&there.1)
+                    && now.stable_end < end_of(ends.entry(there.1).or_insert_with(|| now.clone()))
+                {
+                    why = Some(format!("{address} waits for a transaction at the source"));
+                }
+            }
+            self.book.send_modify(|book| book.round_problem = why);
+        }
+        let book = self.book.borrow();
+        let is_copied = |it: &LogPair| {
+            book.objects
+                .as_ref()
+                .is_some_and(|all| all.get(&*it.address) == Some(&None))
+        };
+        if pairs
+            .iter()
+            .any(|it| is_copied(it) && !book.logs.contains_key(&it.here.1))
+        {
+            return Err(not_yet("a mirror was made anew during a round"));
+        }
+        pairs.retain(is_copied);
+        Ok(pairs)
+    }
+
+    pub(super) async fn measure(&self, pairs: &[LogPair]) -> Result<FactsByLog, Refusal> {
+        let facts = self.source.facts(pairs).await?;
+        for pair in pairs {
+            match facts.get(&pair.there.1) {
+                Some(&MirrorFacts { end, messages, .. }) => {
+                    self.note(pair, |it| it.source = LogSize { end, messages })
+                }
+                None => self.doubt.notify_one(),
+            }
+        }
+        Ok(facts)
+    }
+
+    /// Replaces the source's log ids, and leaves out what concerns other logs.
+    fn translate(
+        &self,
+        pairs: &[LogPair],
+        pages: Vec<Vec<ProgressPage>>,
+        groups: GroupPage,
+    ) -> Result<Vec<ProgressStep>, Refusal> {
+        let pairs = BTreeMap::from_iter(pairs.iter().map(|it| (it.there.1, it)));
+        let (epoch, round, mut steps) = (self.source.link.epoch, 0, Vec::new());
+        for mut page in pages.into_iter().flatten() {
+            let Some((shard, log)) = pairs.get(&page.source.log).map(|it| it.here) else {
+                continue;
+            };
+            page.bindings.retain(|it| pairs.contains_key(&it.partition));
+            for binding in &mut page.bindings {
+                binding.partition = pairs[&binding.partition].here.1;
+            }
+            let key = ProgressKey::Queue(log, page.offsets.start);
+            let change = MirrorChange::Queue(QueueProgress {
+                log,
+                epoch,
+                round,
+                page,
+            });
+            steps.push(ProgressStep { key, shard, change });
+        }
+        for (name, topics) in groups.groups {
+            let group = GroupName::new(name.namespace(), name.name())?;
+            let shard = group.shard(self.mirrors.disk.data_dir.data_shards());
+            for (topic, cursors) in topics {
+                let translated = |(index, cursor): (u32, GroupCursor)| {
+                    let pair = pairs.get(&cursor.log)?;
+                    let is_sound = (&*pair.address, pair.index) == (&topic, index)
+                        && !topic.is_queue()
+                        && cursor.text.len() <= CURSOR_TEXT_BYTES_MAX;
+                    let (log, committed) = (pair.here.1, Wall::default());
+                    is_sound.then_some((
+                        index,
+                        GroupCursor {
+                            log,
+                            committed,
+                            ..cursor
+                        },
+                    ))
+                };
+                let cursors = BTreeMap::from_iter(cursors.into_iter().filter_map(translated));
+                if !cursors.is_empty() {
+                    let key = ProgressKey::Group(group.clone(), topic.clone());
+                    let (group, cursors) = (group.clone(), [(topic, cursors)].into());
+                    let change = MirrorChange::Group(GroupProgress {
+                        group,
+                        epoch,
+                        round,
+                        cursors,
+                    });
+                    steps.push(ProgressStep { key, shard, change });
+                }
+            }
+        }
+        Ok(steps)
+    }
+
+    /// One step that fails does not keep the others from being applied.
+    async fn apply_all(
+        &self,
+        steps: Vec<ProgressStep>,
+        round: u64,
+        applied: &mut AppliedProgress,
+    ) -> Result<(), Refusal> {
+        let (before, mut outcomes) = (std::mem::take(&mut applied.changes), Vec::new());
+        let (same, new): (Vec<_>, Vec<_>) = steps
+            .into_iter()
+            .partition(|it| before.get(&it.key) == Some(&it.change));
+        applied
+            .changes
+            .extend(same.into_iter().map(|it| (it.key, it.change)));
+        for some in new.chunks(PROPOSALS_MAX) {
+            let mut applying = Vec::new();
+            for step in some {
+                applying.push(self.apply(step, round));
+            }
+            outcomes.extend(join_all(applying).await);
+        }
+        let (mut busy, mut result) = (BTreeSet::new(), Ok(()));
+        for (step, outcome) in new.into_iter().zip(outcomes) {
+            match (step.key, outcome) {
+                (key, Ok(())) => drop(applied.changes.insert(key, step.change)),
+                (ProgressKey::Group(group, _), Err(it)) if it.code == ErrorCode::InUse => {
+                    busy.extend((busy.len() < BUSY_GROUPS_MAX).then(|| group.to_string()));
+                }
+                (_, Err(refusal)) => {
+                    // The next round reads after this, so it may have a higher number.
+                    let latest = refusal.metadata.get("round").and_then(|it| it.parse().ok());
+                    self.note_round(latest.unwrap_or(0));
+                    result = Err(refusal);
+                }
+            }
+        }
+        self.book.send_modify(|book| book.busy_groups = busy);
+        result
+    }
+
+    async fn apply(&self, step: &ProgressStep, round: u64) -> Result<(), Refusal> {
+        let (mut change, revision) = (step.change.clone(), self.mirrors.view().revision());
+        match &mut change {
+            MirrorChange::Queue(progress) => progress.round = round,
+            MirrorChange::Group(progress) => {
+                progress.round = round;
+                let cursors = progress.cursors.values_mut().flat_map(BTreeMap::values_mut);
+                cursors.for_each(|it| it.revision = revision);
+            }
+            MirrorChange::Append(_) | MirrorChange::Fence(_) | MirrorChange::Delayed(_) => {}
+        }
+        while let Outcome::Cursor(_) = self
+            .change(step.shard, change.clone(), Bytes::new())
+            .await?
+        {}
+        Ok(())
+    }
+}
+
+fn check_hidden(hidden: u64) -> Result<(), Refusal> {
+    match hidden {
+        0 => Ok(()),
+        _ => Err(invalid(format!(
+            "the offsets of {hidden} groups are not copied: the link needs `browse` on groups \
+                 at the source"
+        ))),
+    }
+}
+
+fn count(bytes: &AtomicUsize, more: &impl Serialize) -> Result<(), Refusal> {
+    if bytes.fetch_add(encoded_bytes(more), Ordering::Relaxed) > GATHERED_BYTES_MAX {
+        return Err(invalid(format!(
+            "settlements and offsets exceed {GATHERED_BYTES_MAX} bytes; divide the link"
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,286 @@
+//! The status of links: from the catalogue, and from the driver's book where there is one. Lags
+//! count from the last time that was certain, so they grow while nothing is known.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use millrace_engine::catalogue::{ClusterLink, LinkStage, Topology, no_such_link};
+use millrace_engine::mirror::{MirrorFault, Promotion};
+use millrace_proto::v1;
+use millrace_proto::v1::link_status::Stage;
+use millrace_proto::v1::linked_object::State;
+use millrace_records::encoded_time;
+use millrace_types::{Address, ErrorCode, Refusal, ShardId};
+use prost::Message as _;
+
+use super::Mirrors;
+use super::book::{Halt, LinkBook};
+use super::wire::ShardCall;
+use crate::base::refusals::not_yet;
+use crate::shards::core::Core;
+
+const OBJECTS_SHOWN_MAX: usize = 1_000;
+const STATUS_WITHIN: Duration = Duration::from_secs(2);
+
+impl Mirrors {
+    pub(crate) async fn link_status(&self, name: &str) -> Result<Vec<v1::LinkStatus>, Refusal> {
+        if name.is_empty() && self.view().topology()?.links().next().is_none() {
+            return Ok(Vec::new());
+        }
+        let asked = self.mirror_call::<Bytes>(ShardId::METADATA, ShardCall::Status(name.into()));
+        let reply = self.limited(STATUS_WITHIN, "no answer", asked).await;
+        let decode = |it| v1::LinkStatusResponse::decode(it).map_err(|it| not_yet(it.to_string()));
+        match reply.and_then(decode) {
+            Ok(reply) => Ok(reply.links),
+            Err(refusal) if refusal.code == ErrorCode::InvalidArgument => Err(refusal),
+            Err(Refusal { message, .. }) => {
+                let mut links = self.links_here(name)?.links;
+                for link in links.iter_mut().filter(|it| it.stage() != Stage::Promoted) {
+                    link.problem = format!("the broker that copies cannot be asked: {message}");
+                }
+                Ok(links)
+            }
+        }
+    }
+
+    pub(super) fn links_here(&self, name: &str) -> Result<v1::LinkStatusResponse, Refusal> {
+        let view = self.view();
+        let (topology, mut links) = (view.topology()?, Vec::new());
+        for link in topology
+            .links()
+            .filter(|it| name.is_empty() || it.name == name)
+        {
+            let book = self
+                .books
+                .borrow()
+                .get(&link.epoch)
+                .cloned()
+                .unwrap_or_default();
+            links.push(status(topology, link, &book.borrow(), self));
+        }
+        match links.is_empty() && !name.is_empty() {
+            true => Err(no_such_link(name)),
+            false => Ok(v1::LinkStatusResponse {
+                links,
+                ..Default::default()
+            }),
+        }
+    }
+}
+
+/// The objects that a link has made mirrors, or has promoted.
+pub(super) fn members(topology: &Topology, link: &ClusterLink) -> Vec<Address> {
+    let is_promoted = matches!(link.stage, LinkStage::Promoted(_));
+    let roles = topology
+        .roles()
+        .filter_map(|(address, role)| Some((address, role.source.as_ref()?)));
+    let own = roles.filter(|(_, it)| it.link == link.name && it.promoted.is_some() == is_promoted);
+    own.map(|(address, _)| address.clone()).collect()
+}
+
+/// The objects that were handed to the source and are gone there, each with words for people. Their
+/// messages may have been settled since, so they keep a planned promotion from beginning.
+pub(super) fn left_behind(
+    topology: &Topology,
+    link: &ClusterLink,
+    book: &LinkBook,
+) -> Vec<(Address, String)> {
+    let is_gone = |it: &&Address| {
+        book.objects
+            .as_ref()
+            .is_some_and(|all| !all.contains_key(*it))
+    };
+    let describe = |it: &Address| {
+        let text = format!(
+            "{it} was handed to the source, which has deleted it or hides it from the link; delete \
+             it here, or let it serve its old messages with `link reclaim`"
+        );
+        (it.clone(), text)
+    };
+    topology
+        .handed_to_source(link)
+        .filter(is_gone)
+        .map(describe)
+        .collect()
+}
+
+/// The patterns as the catalogue stores them.
+pub(super) fn patterns(spec: &v1::LinkSpec) -> Vec<String> {
+    let topics = spec.topics.iter().map(|it| format!("topic/{it}"));
+    topics
+        .chain(spec.queues.iter().map(|it| format!("queue/{it}")))
+        .collect()
+}
+
+pub(super) fn status(
+    topology: &Topology,
+    link: &ClusterLink,
+    book: &LinkBook,
+    core: &Core,
+) -> v1::LinkStatus {
+    let (mut objects, is_promoted) = (
+        objects(topology, link, book),
+        matches!(link.stage, LinkStage::Promoted(_)),
+    );
+    let object_count = u32::try_from(objects.len()).unwrap_or(u32::MAX);
+    objects.sort_by_key(|it| (it.problem.is_empty(), Reverse(it.lag_messages)));
+    objects.truncate(OBJECTS_SHOWN_MAX);
+    // The first copy lacks messages that are older than the link.
+    let behind = book.logs.values().filter(|it| it.lag() > 0);
+    let since = |time| Duration::from_millis(core.time_of_day().wall.millis_since(time));
+    let backlog = behind.filter_map(|it| it.reached).min().map(since);
+    let age = |known: Option<Instant>| {
+        // The time of day only adds to the lag, since it can be set back.
+        let passed = known.or(book.started).map(|it| core.host.now() - it);
+        let recorded = known.is_none().then(|| since(link.synced_at));
+        prost_types::Duration::try_from(passed.max(recorded).max(backlog).unwrap_or_default())
+            .ok()
+            .filter(|_| !is_promoted)
+    };
+    let of_kind = |kind: &str| {
+        Vec::from_iter(
+            link.patterns
+                .iter()
+                .filter_map(|it| it.strip_prefix(kind).map(Into::into)),
+        )
+    };
+    v1::LinkStatus {
+        spec: Some(v1::LinkSpec {
+            name: link.name.clone(),
+            source: link.address.clone(),
+            topics: of_kind("topic/"),
+            queues: of_kind("queue/"),
+        }),
+        stage: stage(topology, link).into(),
+        source_cluster_id: link.source_cluster.clone(),
+        epoch: link.epoch,
+        forced: link.stage == LinkStage::Promoted(Promotion::Forced),
+        problem: problem(link, book).unwrap_or_default(),
+        lag_messages: book
+            .logs
+            .values()
+            .map(|it| it.lag())
+            .fold(0, u64::saturating_add),
+        lag: age(book.synced),
+        progress_lag: age(book.progressed),
+        last_contact: book.contact.map(encoded_time),
+        objects,
+        object_count,
+        missed_messages: book
+            .logs
+            .values()
+            .map(|it| it.lost)
+            .fold(0, u64::saturating_add),
+        rounds: book.rounds,
+        rounds_at_limit: book.rounds_at_limit,
+        busy_groups: book.busy_groups.iter().cloned().collect(),
+    }
+}
+
+fn stage(topology: &Topology, link: &ClusterLink) -> Stage {
+    // Clients that hear of a promotion have to find the objects writable.
+    let is_applied = || {
+        members(topology, link)
+            .iter()
+            .all(|it| topology.is_applied(it))
+    };
+    match link.stage {
+        LinkStage::Copying => Stage::Copying,
+        LinkStage::Paused => Stage::Paused,
+        LinkStage::Promoted(_) if is_applied() => Stage::Promoted,
+        LinkStage::Promoted(_) | LinkStage::Promoting | LinkStage::Cancelling => Stage::Promoting,
+    }
+}
+
+fn problem(link: &ClusterLink, book: &LinkBook) -> Option<String> {
+    if link.stage == LinkStage::Paused {
+        return Some("this cluster was restored; the link waits until it is resumed".into());
+    }
+    let of_log = || {
+        let mut logs = book.logs.values();
+        logs.find_map(|it| Some(format!("{}: {}", it.pair.address, it.problem.as_ref()?)))
+    };
+    let is_empty = book.objects.as_ref().is_some_and(BTreeMap::is_empty);
+    let nothing = "the source has nothing that matches the patterns and that the link may browse";
+    let hidden = "the link may no longer browse some of its objects at the source";
+    (book.source_problem.clone().or_else(of_log))
+        .or_else(|| book.round_problem.clone())
+        .or_else(|| book.first_halt().map(|it| it.text.clone()))
+        .or_else(|| book.cautions.has_hidden.then(|| hidden.into()))
+        .or_else(|| book.cautions.policy_problem())
+        .or_else(|| is_empty.then(|| nothing.into()))
+}
+
+fn objects(topology: &Topology, link: &ClusterLink, book: &LinkBook) -> Vec<v1::LinkedObject> {
+    let mut all = BTreeMap::new();
+    for address in members(topology, link) {
+        let (state, problem) = match link.stage {
+            LinkStage::Promoted(_) => (State::Promoted, ""),
+            _ if !link.matches(&address) => (State::SourceMissing, "the patterns leave it out now"),
+            _ if book.objects.is_none() => (State::Copying, ""),
+            _ => (
+                State::SourceMissing,
+                "the source has deleted it, or the link may not browse it",
+            ),
+        };
+        all.insert(address.clone(), object(&address, state, problem));
+    }
+    for address in &book.cautions.only_here {
+        let problem = "only this cluster has it, and it still serves; move its messages to the \
+                       source and delete it, or take it out of the patterns";
+        all.insert(
+            address.clone(),
+            object(address, State::SourceMissing, problem),
+        );
+    }
+    for (address, problem) in left_behind(topology, link, book) {
+        all.insert(address.clone(), object(&address, State::Stopped, &problem));
+    }
+    for (address, halt) in book.objects.iter().flatten() {
+        let copying = || object(address, State::Copying, book.cautions.of(address));
+        all.insert(
+            address.clone(),
+            halt.as_ref().map_or_else(copying, |it| halted(address, it)),
+        );
+    }
+    for copy in book.logs.values() {
+        if let Some(object) = all.get_mut(&*copy.pair.address) {
+            object.lag_messages = object.lag_messages.saturating_add(copy.lag());
+            if let Some(problem) = &copy.problem {
+                object.problem.clone_from(problem);
+            }
+        }
+    }
+    all.into_values().collect()
+}
+
+fn object(address: &Address, state: State, problem: &str) -> v1::LinkedObject {
+    v1::LinkedObject {
+        address: address.to_string(),
+        state: state.into(),
+        problem: problem.into(),
+        ..v1::LinkedObject::default()
+    }
+}
+
+fn halted(address: &Address, halt: &Halt) -> v1::LinkedObject {
+    let state = match halt.fault {
+        Some(MirrorFault::Diverged(_)) => State::Diverged,
+        Some(MirrorFault::SourceReplaced) => State::SourceReplaced,
+        Some(MirrorFault::TombstoneMissed) | None => State::Stopped,
+    };
+    let only_here = halt
+        .only_here
+        .iter()
+        .map(|(partition, offsets)| v1::LinkOffsets {
+            partition: *partition,
+            start: offsets.start.get(),
+            end: offsets.end.get(),
+        });
+    v1::LinkedObject {
+        only_here: only_here.collect(),
+        ..object(address, state, &halt.text)
+    }
+}

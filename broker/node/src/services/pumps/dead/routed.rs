@@ -1,0 +1,321 @@
+//! Routes the dead letters of a queue, each by its own subject and headers.
+//!
+//! Every target queue gets its letters under their outbox numbers and in order, and refuses numbers
+//! that it has passed. So a step can be repeated by any leader, and no queue gets a letter twice. A
+//! letter leaves the outbox when each of its targets has it, or is full and has it in its lane.
+//! Stored topics and delayed exchanges recognise a repeated letter only within their dedup window,
+//! so they get it after the queues. Watchers and inboxes recognise none, and come last.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use millrace_engine::Way;
+use millrace_engine::catalogue::{DeadRoute, Object};
+use millrace_proto::v1::Message;
+use millrace_proto::v1::header::Value;
+use millrace_types::{Address, LogId, MESSAGE_BYTES_MAX, Refusal, ShardId};
+use prost::Message as _;
+
+use super::Outbox;
+use super::handover::{self, Lacking};
+use crate::base::death_counts::{for_routing, is_cycle};
+use crate::base::message;
+use crate::base::options::STEP_BYTES_MAX;
+use crate::services::delays::delayed_record;
+use crate::services::pumps::numbered::{self, PumpHalt};
+use crate::services::pumps::{PumpEnd, Pumps};
+use crate::shards::core::Core;
+use crate::shards::hooks::Job;
+use crate::view::catalogue_view::CatalogueView;
+
+/// Upper bound of the queues that get letters at the same time; each takes a batch in memory.
+const QUEUES_AT_ONCE: usize = 16;
+/// The header of AMQP with further keys, which count unless the letter gets a new subject.
+const MORE_KEYS: &str = "CC";
+
+/// A dead letter as its targets get it.
+struct Letter {
+    number: u64,
+    record: Bytes,
+    /// The record for delayed exchanges; empty if none is among the targets.
+    delayed: Bytes,
+    key: Option<Vec<u8>>,
+    targets: Vec<Address>,
+    /// The exchanges whose watchers and inboxes get the letter.
+    listened: Vec<Address>,
+    /// True if one of those has taken it.
+    is_heard: bool,
+}
+
+/// Routes the first letters of an outbox, and removes those that are done.
+pub(super) async fn send(
+    pumps: &Arc<Pumps>,
+    place: (ShardId, LogId),
+    outbox: &Outbox,
+) -> Result<(), PumpEnd> {
+    let (shard, queue) = place;
+    // A missing exchange needs no lease.
+    let route = route_of(&pumps.catalogue.view.borrow(), queue, &outbox.address)?;
+    // A lease covers bindings, but not queues that are found by their names.
+    let view = match route.to.is_queue() {
+        true => pumps.current_view().await,
+        false => pumps.routing_view().await,
+    };
+    let view = view.map_err(refused)?;
+    let mut letters = letters(pumps, &view, place, outbox).await?;
+    let mut end = outbox.first + letters.len() as u64;
+    let mut ended = None;
+    let mut by_target: BTreeMap<&Address, Vec<&Letter>> = BTreeMap::new();
+    for letter in &letters {
+        for target in &letter.targets {
+            by_target.entry(target).or_default().push(letter);
+        }
+    }
+    let (mut queues, mut topics, mut lacking) = (Vec::new(), Vec::new(), Vec::new());
+    for (target, letters) in &by_target {
+        let object = view.require(target).map_err(refused)?;
+        match object.queue() {
+            Some(home) => queues.push((home, letters)),
+            None => topics.push((*target, object, letters)),
+        }
+    }
+    for some in queues.chunks(QUEUES_AT_ONCE) {
+        let mut sending = Vec::new();
+        for (home, letters) in some {
+            pumps.expect_room(home.1, Job::Dead { shard, queue });
+            let letters = letters.iter().map(|it| (it.number, it.record.clone()));
+            sending.push(handover::offer(pumps, *home, outbox, letters.collect()));
+        }
+        for offered in join_all(sending).await {
+            match offered {
+                Ok(rest) => lacking.extend(rest),
+                Err((number, why)) => (end, ended) = (end.min(number), Some(why)),
+            }
+        }
+    }
+    for (address, topic, letters) in topics {
+        let letters = &letters[..letters.partition_point(|it| it.number < end)];
+        let sent = match topic.is_exchange() {
+            true => to_delay(pumps, address, outbox, letters).await,
+            false => to_topic(pumps, &topic, outbox, letters, &mut lacking).await,
+        };
+        if let Err((number, why)) = sent {
+            (end, ended) = (number, Some(why));
+        }
+    }
+    if let Err((number, why)) = to_listeners(pumps, &view, &mut letters, end).await {
+        (end, ended) = (number, Some(why));
+    }
+    if end > outbox.first {
+        letters.retain(|it| it.targets.is_empty() && !it.is_heard);
+        let dropped = letters.iter().map(|letter| letter.number).collect();
+        handover::confirm(pumps, outbox, end, dropped, lacking).await?;
+    }
+    ended.map_or(Ok(()), Err)
+}
+
+/// The route of a queue's dead letters. The sweep starts the pump again if they have to wait.
+fn route_of(view: &CatalogueView, queue: LogId, address: &Address) -> Result<DeadRoute, PumpEnd> {
+    let topology = view.topology().map_err(refused)?;
+    let is_same = view.lookup(address).is_some_and(|object| object.has(queue));
+    let route = topology.dead_route(address).filter(|route| {
+        let is_there = || view.require(&route.to).is_ok_and(|topic| !topic.orphaned);
+        is_same && (route.to.is_queue() || is_there())
+    });
+    route.cloned().ok_or(PumpEnd::CaughtUp)
+}
+
+/// Reads and routes as many letters as fit into a step; at least one.
+async fn letters(
+    core: &Core,
+    view: &CatalogueView,
+    (shard, queue): (ShardId, LogId),
+    outbox: &Outbox,
+) -> Result<Vec<Letter>, PumpEnd> {
+    let route = route_of(view, queue, &outbox.address)?;
+    let bodies = core.bodies(shard).map_err(refused)?;
+    let offsets = outbox.letters.iter().map(|letter| letter.offset).collect();
+    let bodies = bodies.each(queue, offsets, STEP_BYTES_MAX).await;
+    let mut letters = Vec::new();
+    for (dead, body) in outbox.letters.iter().zip(bodies) {
+        let read = body.map_err(|error| error.to_string()).and_then(|body| {
+            let record = message::bury_routed(&body, &outbox.address, dead, &route);
+            let record = Bytes::from(record.map_err(|error| error.to_string())?);
+            let decoded = Message::decode(record.clone()).map_err(|error| error.to_string())?;
+            Ok((record, decoded))
+        });
+        let (record, decoded) = match read {
+            Ok(read) => read,
+            // The letters before this one go first, and the error is reported when it is the first.
+            Err(_) if !letters.is_empty() => break,
+            Err(why) => {
+                let text = format!("the dead letter at offset {}: {why}", dead.offset);
+                return Err(PumpEnd::Stuck(text));
+            }
+        };
+        if route.to.is_queue() {
+            await_listing(core, view, &by_subject(&route, &decoded)).await?;
+        }
+        let found = targets(view, &outbox.address, &route, &decoded);
+        let (targets, listened) = found.map_err(refused)?;
+        letters.push(Letter {
+            number: dead.number,
+            record,
+            delayed: match targets.iter().any(|it| view.is_exchange(it)) {
+                true => for_delay(&route, &decoded),
+                false => Bytes::new(),
+            },
+            key: decoded.key_bytes().map(<[u8]>::to_vec),
+            targets,
+            listened,
+            is_heard: false,
+        });
+    }
+    Ok(letters)
+}
+
+/// Ends the step if its view lacks a queue only because that was in a node's memory.
+async fn await_listing(core: &Core, view: &CatalogueView, queue: &Address) -> Result<(), PumpEnd> {
+    if view.lookup(queue).is_none() && core.list_unknown(queue).await.map_err(refused)? {
+        return Err(PumpEnd::Away(format!("{queue} is new in the catalogue")));
+    }
+    Ok(())
+}
+
+fn by_subject(route: &DeadRoute, letter: &Message) -> Address {
+    Address::Queue {
+        namespace: route.to.namespace().to_owned(),
+        name: letter.subject.clone(),
+    }
+}
+
+/// The keys by which a letter is routed, with its subject first.
+fn keys<'a>(route: &DeadRoute, letter: &'a Message) -> Vec<&'a str> {
+    let mut keys = vec![letter.subject.as_str()];
+    for header in letter.headers.iter().filter(|it| it.name == MORE_KEYS) {
+        if let (Some(Value::List(list)), None) = (&header.value, &route.subject) {
+            keys.extend(list.entries.iter().filter_map(|it| match &it.value {
+                Some(Value::Text(key)) => Some(key.as_str()),
+                _ => None,
+            }));
+        }
+    }
+    keys
+}
+
+/// A letter leaves a delayed exchange as a copy, so it must not have its time to live any more.
+fn for_delay(route: &DeadRoute, letter: &Message) -> Bytes {
+    let more_keys = Vec::from_iter(keys(route, letter).into_iter().skip(1).map(str::to_owned));
+    let mut letter = letter.clone();
+    letter.ttl = None;
+    // The history may have taken all the room of a record.
+    if letter.encoded_len() > MESSAGE_BYTES_MAX as usize {
+        letter.earlier_deaths.clear();
+    }
+    delayed_record(&letter, &more_keys)
+}
+
+/// The queues and stored topics that get a letter, and the exchanges whose listeners do.
+fn targets(
+    view: &CatalogueView,
+    source: &Address,
+    route: &DeadRoute,
+    letter: &Message,
+) -> Result<(Vec<Address>, Vec<Address>), Refusal> {
+    let keys = keys(route, letter);
+    let start = if route.to.is_queue() {
+        let queue = by_subject(route, letter);
+        let stream = view.stream(&queue);
+        stream
+            .filter(|it| view.may_route(source, route, it))
+            .unwrap_or(queue)
+    } else {
+        route.to.clone()
+    };
+    let routes = view.routes(&start, &keys, &for_routing(letter), view.passage(letter))?;
+    let mut targets = routes.targets;
+    targets.retain(|target| !is_cycle(&letter.death_counts, &target.to_string()));
+    let owned = |all: Vec<&Address>| all.into_iter().cloned().collect();
+    Ok((owned(targets), owned(routes.listened)))
+}
+
+/// Gives the letters below `end` to watchers and inboxes.
+async fn to_listeners(
+    pumps: &Arc<Pumps>,
+    view: &CatalogueView,
+    letters: &mut [Letter],
+    end: u64,
+) -> Result<(), PumpHalt> {
+    let mut confirms = Vec::new();
+    for letter in letters {
+        if letter.number < end
+            && !letter.listened.is_empty()
+            && let Ok(decoded) = Message::decode(letter.record.clone())
+        {
+            let exchanges: Vec<&Address> = letter.listened.iter().collect();
+            let live = &pumps.live;
+            let confirm = live.pass_to_listeners(view, &exchanges, &decoded).await;
+            confirms.push((letter, confirm));
+        }
+    }
+    for (letter, confirm) in confirms {
+        letter.is_heard = confirm.await.map_err(|it| (letter.number, refused(it)))?;
+    }
+    Ok(())
+}
+
+/// Puts letters into a delayed exchange.
+async fn to_delay(
+    pumps: &Pumps,
+    exchange: &Address,
+    outbox: &Outbox,
+    letters: &[&Letter],
+) -> Result<(), PumpHalt> {
+    pumps.wait_for_room(outbox.shard).await;
+    let mut started = Vec::new();
+    for letter in letters {
+        let dedup = Some(numbered::dedup(outbox.source, letter.number, outbox.first));
+        let one = pumps.delays.delay(
+            outbox.shard,
+            exchange,
+            letter.delayed.clone(),
+            dedup,
+            Way::DeadLetter,
+        );
+        started.push((letter.number, one));
+    }
+    for (number, one) in started {
+        let stored = async { one?.answer().await }.await;
+        stored.map_err(|it| (number, refused(it)))?;
+    }
+    Ok(())
+}
+
+async fn to_topic(
+    pumps: &Pumps,
+    topic: &Object<'_>,
+    outbox: &Outbox,
+    letters: &[&Letter],
+    lacking: &mut Vec<Lacking>,
+) -> Result<(), PumpHalt> {
+    let producer = outbox.source.get().to_be_bytes();
+    for letter in letters {
+        let key = letter.key.as_deref().unwrap_or(&producer);
+        let partition = topic
+            .partitioner
+            .partition(key, topic.partition_count().unwrap_or(1));
+        let Some(&place) = topic.partitions().get(partition as usize) else {
+            return Err((letter.number, PumpEnd::CaughtUp));
+        };
+        let numbered = (letter.number, letter.record.clone());
+        let sent = handover::offer_to_partition(pumps, place, outbox, numbered, lacking).await;
+        sent.map_err(|why| (letter.number, why))?;
+    }
+    Ok(())
+}
+
+fn refused(refusal: Refusal) -> PumpEnd {
+    PumpEnd::refused(&refusal)
+}

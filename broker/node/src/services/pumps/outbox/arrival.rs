@@ -1,0 +1,77 @@
+//! Lets the answer to a commit wait for its messages. A pump reports them as soon as their target
+//! has them, which is one sync before its lane records that.
+
+use std::pin::pin;
+
+use millrace_engine::Shard;
+use millrace_engine::commit::CommitReceipt;
+use millrace_types::{ErrorCode, LogId, Refusal, ShardId};
+
+use crate::services::pumps::Pumps;
+use crate::shards::hooks::Job;
+
+impl Pumps {
+    /// Notes that the target of a lane has all messages below a number.
+    pub(super) fn note_arrived(&self, job: Job, end: u64) {
+        if let Some(running) = self.lock(job.shard()).running.get_mut(&job) {
+            running.arrived = end;
+        }
+        self.outbox_moved.notify_waiters();
+    }
+
+    /// `None` if the pump is not running.
+    fn arrived(&self, job: Job) -> Option<u64> {
+        self.lock(job.shard())
+            .running
+            .get(&job)
+            .map(|it| it.arrived)
+    }
+
+    /// Waits for all targets of a commit that are not full.
+    ///
+    /// # Errors
+    /// `QUEUE_FULL` if one is; `NOT_LEADER`.
+    pub(crate) async fn await_arrival(
+        &self,
+        shard: ShardId,
+        receipt: CommitReceipt,
+    ) -> Result<(), Refusal> {
+        let mut result = Ok(());
+        if let Some(number) = receipt.unrouted {
+            result = self.await_pump(shard, None, number + 1).await;
+        }
+        for (log, end) in receipt.lanes {
+            result = result.and(self.await_pump(shard, Some(log), end).await);
+        }
+        result
+    }
+
+    async fn await_pump(
+        &self,
+        shard: ShardId,
+        lane: Option<LogId>,
+        end: u64,
+    ) -> Result<(), Refusal> {
+        let job = Job::Outbox { shard, lane };
+        let is_recorded = move |it: &Shard| match lane {
+            Some(log) => it.outbox().has_arrived(log, end),
+            None => it.outbox().routed_end() >= end,
+        };
+        loop {
+            let mut moved = pin!(self.outbox_moved.notified());
+            moved.as_mut().enable();
+            self.check_leads(shard)?;
+            let has_arrived = match lane.and(self.arrived(job)) {
+                Some(arrived) => arrived >= end,
+                None => self.ask(shard, is_recorded).await?,
+            };
+            if has_arrived {
+                return Ok(());
+            }
+            if let Some(why) = self.blocked(job).filter(|it| it.reason == "TargetFull") {
+                return Err(Refusal::new(ErrorCode::QueueFull, why.message));
+            }
+            moved.await;
+        }
+    }
+}

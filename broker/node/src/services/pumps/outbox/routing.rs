@@ -1,0 +1,217 @@
+//! Routes the first messages of an outbox. Their last values are committed before any subscriber
+//! gets them, so one that subscribes meanwhile finds the value or gets the message.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use millrace_engine::catalogue::Object;
+use millrace_engine::command::outbox_source;
+use millrace_engine::commit::ExchangeWay;
+use millrace_engine::exchange::Passage;
+use millrace_engine::outbox::{LaneShare, LaneTarget, OutboxChange, TargetKind, Unrouted};
+use millrace_engine::{Shard, Way};
+use millrace_proto::v1::Message;
+use millrace_types::{Address, LiveSource, Refusal, ShardId, Wall};
+
+use super::{confirm, read, refused};
+use crate::base::death_counts::{for_routing, is_cycle};
+use crate::base::options::STEP_MESSAGES_MAX;
+use crate::services::delays::{delayed_record, wake};
+use crate::services::live::message::LiveMessage;
+use crate::services::pumps::{PumpEnd, Pumps, numbered};
+use crate::view::catalogue_view::CatalogueView;
+use crate::view::routing::MessageRoutes;
+
+/// A step ends with the message that brings it to this many copies for queues and partitions. That
+/// bounds the size of its command, and the time to apply it.
+const STEP_COPIES_MAX: usize = 8_192;
+
+/// Messages with their numbers, in order, by exchange.
+type ByExchange<'a> = BTreeMap<&'a Address, Vec<(u64, Arc<LiveMessage>)>>;
+
+/// Where the messages of a step go.
+#[derive(Default)]
+struct Routes<'a> {
+    retained: ByExchange<'a>,
+    live: ByExchange<'a>,
+    lanes: BTreeMap<LaneTarget, Vec<u16>>,
+    /// The number and the record of each message that has to wait in a delayed exchange.
+    delayed: Vec<(&'a Address, u64, Bytes)>,
+    /// The exchange of each due message without a route.
+    dropped: Vec<&'a Address>,
+    now: Wall,
+    copies: usize,
+    /// One past the number of the last message.
+    end: u64,
+}
+
+/// Passes on the first messages, and moves them into their lanes.
+pub(super) async fn step(pumps: &Arc<Pumps>, shard: ShardId) -> Result<(), PumpEnd> {
+    let first = |shard: &Shard| {
+        let first = shard.outbox().unrouted().take(STEP_MESSAGES_MAX);
+        Vec::from_iter(first.map(|(number, it)| (number, it.clone())))
+    };
+    let waiting = pumps.ask(shard, first).await.map_err(refused)?;
+    let &(first, _) = waiting.first().ok_or(PumpEnd::CaughtUp)?;
+    let bodies = Vec::from_iter(waiting.iter().map(|(_, it)| (it.body, it.bytes)));
+    let messages = read(pumps, shard, bodies.into_iter()).await?;
+    let view = pumps.routing_view().await.map_err(refused)?;
+    // Without a catalogue, every exchange would seem to be removed.
+    view.topology().map_err(refused)?;
+    let mut routes = Routes {
+        now: pumps.system_time(),
+        ..Routes::default()
+    };
+    for ((position, (number, entry)), message) in (0..).zip(&waiting).zip(messages) {
+        if routes.copies < STEP_COPIES_MAX {
+            let added = routes.add(&view, (position, *number), entry, message);
+            added.map_err(refused)?;
+        }
+    }
+    let source = LiveSource::Outbox(shard);
+    let keep = |(exchange, messages)| pumps.last_values.keep_numbered(source, exchange, messages);
+    let deliver = |(exchange, messages)| pumps.live.deliver_numbered(source, exchange, messages);
+    let keeping = Vec::from_iter(routes.retained.into_iter().map(keep));
+    if millrace_types::mutant!(RoutedBeforeRetained) {
+        let early = Vec::from_iter(routes.live.clone().into_iter().map(deliver));
+        try_join_all(early).await.map_err(refused)?;
+    }
+    try_join_all(keeping).await.map_err(refused)?;
+    let delivering = Vec::from_iter(routes.live.into_iter().map(deliver));
+    try_join_all(delivering).await.map_err(refused)?;
+    let mut delaying = Vec::new();
+    for (exchange, number, record) in routes.delayed {
+        let dedup = Some(numbered::dedup(outbox_source(shard), number, first));
+        delaying.push(
+            pumps
+                .delays
+                .delay(shard, exchange, record, dedup, Way::Copy)
+                .map_err(refused)?
+                .answer(),
+        );
+    }
+    try_join_all(delaying).await.map_err(refused)?;
+    let share = |(target, positions)| LaneShare { target, positions };
+    let (end, shares) = (routes.end, routes.lanes.into_iter().map(share).collect());
+    confirm(pumps, shard, OutboxChange::Routed { first, end, shares }).await?;
+    let figures = &pumps.figures;
+    figures.delayed_dropped.add(routes.dropped.len() as u64);
+    for exchange in routes.dropped {
+        figures.due_unroutable.add(exchange.clone(), 1);
+    }
+    Ok(())
+}
+
+impl<'a> Routes<'a> {
+    /// A commit has routed its message. For a delay, the record is one of `delayed_record`.
+    fn add_committed(&mut self, to: &'a Address, way: ExchangeWay, number: u64, it: LiveMessage) {
+        match way {
+            ExchangeWay::Listeners => self
+                .live
+                .entry(to)
+                .or_default()
+                .push((number, Arc::new(it))),
+            ExchangeWay::Delay => self.delayed.push((to, number, it.record)),
+        }
+    }
+
+    fn add(
+        &mut self,
+        view: &'a CatalogueView,
+        (position, number): (u16, u64),
+        entry: &'a Unrouted,
+        mut message: LiveMessage,
+    ) -> Result<(), Refusal> {
+        self.end = number + 1;
+        let exchange = &entry.exchange;
+        if !view.require(exchange).is_ok_and(|it| it.is_exchange()) {
+            // It was removed, and its bindings and last values with it.
+            self.dropped.extend(entry.was_delayed().then_some(exchange));
+            return Ok(());
+        }
+        if let Some(way) = entry.committed() {
+            self.add_committed(exchange, way, number, message);
+            return Ok(());
+        }
+        // The time to live of a will begins when it is sent, and not at the connect.
+        message.published_at = entry.will_due().unwrap_or(message.published_at);
+        let more_keys = match entry.was_delayed() {
+            true => wake(&mut message, self.now)?,
+            false => Vec::new(),
+        };
+        // Late publishes from a frozen node must not replace their connection's will.
+        message.epoch = entry
+            .will_epoch()
+            .filter(|_| message.retain)
+            .or(message.epoch);
+        let (decoded, message) = (message.message()?, Arc::new(message));
+        let routes = match entry.was_delayed() {
+            true => due_routes(view, exchange, &decoded, &more_keys)?,
+            false => view.routes(
+                exchange,
+                &[&message.subject],
+                &decoded,
+                view.passage(&decoded),
+            )?,
+        };
+        let is_unroutable = routes.targets.is_empty() && routes.listened.is_empty();
+        self.dropped
+            .extend((entry.was_delayed() && is_unroutable).then_some(exchange));
+        for target in routes.targets.iter().filter(|it| view.is_exchange(it)) {
+            self.delayed
+                .push((target, number, delayed_record(&decoded, &[])));
+        }
+        let passes = !routes.targets.contains(&exchange);
+        // Without a key, a client's messages still stay in one partition, and so in order.
+        let sender = message.sender.as_ref().unwrap_or(&message.subject);
+        let key = decoded.key_bytes().unwrap_or(sender.as_bytes());
+        let objects = routes.targets.into_iter().filter_map(|it| view.lookup(it));
+        let objects = objects.filter(|it| !it.is_exchange());
+        for target in objects.filter_map(|object| lane_target(&object, key)) {
+            self.lanes.entry(target).or_default().push(position);
+            self.copies += 1;
+        }
+        // The exchange itself may get its first subscriber before the last value is committed.
+        let further = routes.listened.into_iter().filter(|it| *it != exchange);
+        for exchange in further.chain(passes.then_some(exchange)) {
+            let messages = self.live.entry(exchange).or_default();
+            messages.push((number, Arc::clone(&message)));
+        }
+        if message.retain {
+            let messages = self.retained.entry(exchange).or_default();
+            messages.push((number, message));
+        }
+        Ok(())
+    }
+}
+
+/// Where a message goes that has waited in an exchange. It may be a dead letter.
+fn due_routes<'a>(
+    view: &'a CatalogueView,
+    exchange: &'a Address,
+    message: &Message,
+    more_keys: &[String],
+) -> Result<MessageRoutes<'a>, Refusal> {
+    let keys = std::iter::once(&message.subject).chain(more_keys);
+    let keys = Vec::from_iter(keys.map(String::as_str));
+    if message.death.is_none() {
+        return view.routes(exchange, &keys, message, Passage::Due);
+    }
+    let mut routes = view.routes(exchange, &keys, &for_routing(message), Passage::Due)?;
+    (routes.targets).retain(|target| !is_cycle(&message.death_counts, &target.to_string()));
+    Ok(routes)
+}
+
+fn lane_target(object: &Object<'_>, key: &[u8]) -> Option<LaneTarget> {
+    let (kind, (home, log)) = match object.queue() {
+        Some(place) => (TargetKind::Queue, place),
+        None => {
+            let partition = object.partitioner.partition(key, object.partition_count()?);
+            let place = object.partitions().get(partition as usize)?;
+            (TargetKind::Partition, *place)
+        }
+    };
+    Some(LaneTarget { log, home, kind })
+}
