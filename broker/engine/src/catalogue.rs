@@ -367,6 +367,7 @@ impl Catalogue {
     /// Applies one committed entry; the only function that changes the state.
     pub fn apply(&mut self, index: LogIndex, entry: &CatalogueEntry) -> CatalogueApplied {
         self.applied = index;
+        let before = self.revision();
         let now = entry.stamp.wall;
         let mut objects_looked_at = 0;
         let changed = match &entry.command {
@@ -427,6 +428,7 @@ impl Catalogue {
             CatalogueCommand::ApplyTopology { .. } => self.topology.resources_revision(),
             _ => self.revision(),
         };
+        debug_assert!(self.revision() >= before, "the revision goes back");
         CatalogueApplied {
             changed: *changed.as_ref().unwrap_or(&false),
             outcome: changed.map(|_| revision),

@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use crate::chunks::Chunks;
 use crate::codec::DecodeError;
 use crate::command::{Dedup, DedupId};
+use crate::counter::Counter as _;
 use crate::limits::{DEDUP_IDS_MAX, DEDUP_IDS_OF_SHARD_MAX, PRODUCER_BATCHES_MAX};
 use crate::refusal;
 
@@ -229,7 +230,7 @@ impl Seen {
                 };
                 let gone =
                     Arc::make_mut(&mut producer).note(*sequence, *floor, Stored { first, count });
-                table.batches = (table.batches + 1).saturating_sub(gone);
+                table.batches = (table.batches + 1).minus(gone);
                 What::Producer(producer)
             }
         };
@@ -252,7 +253,7 @@ impl Seen {
             table.order.remove(&number);
             let gone = table.known.remove(&key);
             let gone = gone.map_or(0, |known| known.what.len());
-            table.batches = table.batches.saturating_sub(gone);
+            table.batches = table.batches.minus(gone);
         }
         if table.known.is_empty() {
             self.0 = None;
@@ -332,7 +333,7 @@ impl Table {
         let known = self.known.remove(&key)?;
         let (_, at) = self.order.remove(&known.number)?;
         if time.is_over(at) {
-            self.batches = self.batches.saturating_sub(known.what.len());
+            self.batches = self.batches.minus(known.what.len());
             return None;
         }
         Some(known.what)

@@ -81,6 +81,7 @@ impl HeldBodies {
         sizes: impl IntoIterator<Item = u32>,
         changes: &mut Changes,
     ) -> Offset {
+        debug_assert!(self.fresh.is_none(), "an entry appends bodies twice");
         let first = self.end;
         for bytes in sizes {
             let references = 0;
@@ -125,6 +126,11 @@ impl HeldBodies {
                 self.discard(offset, changes);
             }
         }
+    }
+
+    /// True unless an entry is between `append` and `drop_unheld`.
+    pub(crate) const fn is_settled(&self) -> bool {
+        self.fresh.is_none()
     }
 
     /// Checks a decoded value, and computes the fields that are not stored.

@@ -15,6 +15,7 @@ pub mod client_sessions;
 mod codec;
 pub mod command;
 pub mod commit;
+mod counter;
 mod dedup;
 pub mod exchange;
 pub mod group;

@@ -423,6 +423,17 @@ impl Outbox {
         unrouted.chain(self.lanes.bodies())
     }
 
+    /// The lowest numbers that a new unrouted message and a new lane can get.
+    pub(crate) const fn next_numbers(&self) -> (u64, u64) {
+        (self.next, self.lanes.end())
+    }
+
+    /// True if the stored sums agree with the messages. Looks at all of them.
+    pub(crate) fn adds_up(&self) -> bool {
+        let sizes = self.unrouted.values().map(|it| u64::from(it.bytes));
+        sizes.sum::<u64>() == self.unrouted_bytes && self.lanes.adds_up()
+    }
+
     fn route(
         &mut self,
         end: u64,

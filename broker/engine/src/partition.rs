@@ -194,6 +194,7 @@ impl Partition {
             (age_ms / SPAN_AGE_PARTS).clamp(SPAN_AGE_MS_MIN, SPAN_AGE_MS_MAX)
         });
         let first = self.next();
+        debug_assert!(first >= self.end, "a partition gives an offset twice");
         self.spans.append(first, batch, wall, age_ms_max);
         self.end = first.plus(u64::from(batch.count));
         first

@@ -15,6 +15,7 @@ use crate::chunks::{ChunkSet, Chunks};
 use crate::codec::DecodeError;
 use crate::codec::fields::numbered;
 use crate::command::{Sharing, Window};
+use crate::counter::Counter as _;
 use crate::outcome::SessionView;
 use crate::policy::FailurePolicy;
 
@@ -166,7 +167,7 @@ struct SpecialCounts {
 }
 
 impl SpecialCounts {
-    /// Adds a session with `Count::saturating_add`, or removes it with `Count::saturating_sub`.
+    /// Adds a session with `Count::saturating_add`, or removes it with `Count::minus`.
     fn count(&mut self, session: &Session, change: fn(Count, Count) -> Count) {
         let (is_cancelled, sharing) = (session.is_cancelled, session.sharing);
         let is_attached = session.connection == Connection::Attached;
@@ -208,9 +209,9 @@ impl Sessions {
     /// Number of sessions whose client is connected, without those that are cancelled.
     pub(crate) fn attached(&self) -> Count {
         // Every detached session has a deadline.
-        let attached = self.all.len().saturating_sub(self.deadlines.len());
+        let attached = self.all.len().minus(self.deadlines.len());
         let attached = Count::try_from(attached).unwrap_or(Count::MAX);
-        attached.saturating_sub(self.special.cancelled_and_attached)
+        attached.minus(self.special.cancelled_and_attached)
     }
 
     pub(crate) fn get(&self, id: SessionId) -> Option<&Session> {
@@ -469,7 +470,7 @@ impl Sessions {
             return;
         };
         self.tolerant -= usize::from(!session.isolates());
-        self.special.count(session, Count::saturating_sub);
+        self.special.count(session, Count::minus);
         if let Connection::Detached { until } = session.connection {
             self.deadlines.remove(&(until, id));
         }

@@ -11,11 +11,13 @@ mod commit;
 mod compacting;
 mod cuts;
 mod hold;
+mod invariants;
 mod last_values;
 mod lives;
 mod mirroring;
 mod ordered;
 mod outbox;
+mod outstanding;
 mod publishing;
 mod restored;
 mod schedule;
@@ -174,6 +176,7 @@ impl Shard {
     /// the only time that it sees. Everything that is due at that time happens before the command.
     /// If the stamp is earlier than the previous one, the shard's time stands still.
     pub fn apply(&mut self, index: LogIndex, entry: &Entry) -> Applied {
+        let before = cfg!(debug_assertions).then(|| self.watermarks());
         self.applied = index;
         self.advance(entry);
         let mut changes = Changes::default();
@@ -193,6 +196,9 @@ impl Shard {
         }
         let outcome = self.dispatch(&entry.command, &mut changes);
         self.detach_some(&mut changes);
+        if let Some(before) = before {
+            self.assert_step(before);
+        }
         Applied {
             outcome,
             bodies: changes.bodies,
@@ -467,11 +473,17 @@ impl Shard {
         let Some(queue) = own(&mut self.queues, log) else {
             return Outcome::Refused(refusal::no_such_queue(log));
         };
+        let end = queue.end();
         queue.doubt(self.guard.skip);
         queue.follow(self.leaders, self.stamp.elapsed);
         let outcome = operation(queue, changes);
         let before = changes.effects.len();
         queue.flush(self.stamp, changes);
+        // An unused queue that becomes a standby begins again at 0, for the offsets of its source.
+        debug_assert!(
+            queue.end() >= end || queue.end() == Offset::default(),
+            "the end of a queue goes back"
+        );
         for effect in &changes.effects[before..] {
             if let Effect::SessionClosed { session } = effect {
                 self.sessions.remove(session);
@@ -533,60 +545,6 @@ impl Shard {
             left = left.saturating_sub(detached.unwrap_or(1));
             next = session.get().checked_add(1).map(SessionId::new);
         }
-    }
-
-    /// Computes the work that a leader may have to do from the state alone. Looks at about `max`
-    /// queues and partitions in order of log id, starting after one; each partition that a queue is
-    /// bound to counts too. Each partition has an `Effect::Appended` with its end. Also returns the
-    /// last log id it looked at, or `None` at the end.
-    ///
-    /// A leader that calls this regularly finds the work of every lost effect, and a new leader
-    /// that of its predecessors. Deliveries are not included: a session gets them again when it
-    /// attaches, and `Queue::session_leases` shows what it should have.
-    #[must_use]
-    pub fn outstanding(&self, after: Option<LogId>, max: usize) -> (Vec<Effect>, Option<LogId>) {
-        let mut queues = self.queues.after(after).peekable();
-        let mut partitions = self.partitions.after(after).peekable();
-        let (mut effects, mut last, mut left) = (Vec::new(), None, max);
-        if after.is_none() {
-            self.outbox.outstanding(&mut effects);
-            self.outstanding_transactions(&mut effects);
-        }
-        while left > 0 {
-            left -= 1;
-            let queue = queues.peek().map(|(log, _)| **log);
-            let partition = partitions.peek().map(|(log, _)| **log);
-            if partition.is_none_or(|log| queue.is_some_and(|queue| queue < log)) {
-                let Some((log, queue)) = queues.next() else {
-                    return (effects, None);
-                };
-                queue.outstanding(&mut effects);
-                left = left.saturating_sub(queue.bound_len());
-                last = Some(*log);
-            } else if let Some((log, partition)) = partitions.next() {
-                let (log, end) = (*log, partition.stable_end());
-                effects.push(Effect::Appended { log, end });
-                last = Some(log);
-            }
-        }
-        (effects, last)
-    }
-
-    /// When the next lease, delay, session, message or dedup id ends: a `Tick` is due then. The
-    /// time lies in the past if one entry could not end everything that was due.
-    #[must_use]
-    pub fn next_deadline(&self) -> Option<Elapsed> {
-        if self.detaching.is_some() {
-            return Some(Elapsed::default());
-        }
-        let next = [self.deadlines.first(), self.forgetting.first()];
-        let next = next.into_iter().flatten().map(|(deadline, _)| deadline);
-        next.chain(self.next_appointment())
-            .chain(self.commits.ids.next_deadline())
-            .chain(self.delays.next_deadline(self.stamp))
-            .chain(self.clients.next_deadline(self.stamp.elapsed))
-            .chain(self.transactions.next_deadline(self.stamp.elapsed))
-            .min()
     }
 }
 

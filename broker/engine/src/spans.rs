@@ -20,6 +20,7 @@ use crate::chunks::Chunks;
 use crate::codec::DecodeError;
 use crate::codec::fields::numbered;
 use crate::command::BatchHeader;
+use crate::counter::Counter as _;
 use crate::marks::OrderKey;
 
 pub use browsing::{BrowseCursor, PageSize, ReadOrder};
@@ -127,6 +128,10 @@ impl Spans {
         wall: Wall,
         age_ms_max: u64,
     ) {
+        debug_assert!(
+            (self.by_first.last()).is_none_or(|(start, span)| start.plus(span.width) <= first),
+            "a batch overlaps the last span"
+        );
         let count = u64::from(batch.count);
         self.bytes = self.bytes.saturating_add(batch.bytes);
         if let Some((start, span)) = self.by_first.last_mut()
@@ -219,7 +224,7 @@ impl Spans {
             return;
         };
         let share = span.share(first.until(offset), 1);
-        span.live = span.live.saturating_sub(1);
+        span.live = span.live.minus(1);
         span.bytes = span.bytes.saturating_sub(share);
         self.bytes = self.bytes.saturating_sub(share);
         if span.live == 0 {

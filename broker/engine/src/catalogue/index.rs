@@ -12,6 +12,7 @@ use millrace_types::{Address, LogId, ShardId, Wall};
 use super::clients::Origin;
 use super::placed::{Lane, Placed};
 use super::topology::Topology;
+use crate::counter::Counter as _;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct TopologyIndex {
@@ -91,7 +92,7 @@ impl TopologyIndex {
         if placed.origin == Origin::Client
             && let Some(count) = self.counts_of(placed).get_mut(namespace)
         {
-            *count = count.saturating_sub(1);
+            *count = count.minus(1);
             if *count == 0 {
                 self.counts_of(placed).remove(namespace);
             }
@@ -99,7 +100,7 @@ impl TopologyIndex {
         if placed.origin == Origin::Client
             && let Some(count) = self.client_partitions.get_mut(namespace)
         {
-            *count = count.saturating_sub(placed.partitions().len());
+            *count = count.minus(placed.partitions().len());
             if *count == 0 {
                 self.client_partitions.remove(namespace);
             }
@@ -116,7 +117,7 @@ impl TopologyIndex {
         }
         for lane in placed.lanes() {
             if let Some(load) = self.loads.get_mut(&lane.shard) {
-                *load = load.saturating_sub(1);
+                *load = load.minus(1);
                 if *load == 0 {
                     self.loads.remove(&lane.shard);
                 }

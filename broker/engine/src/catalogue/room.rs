@@ -12,6 +12,7 @@ use super::Catalogue;
 use super::declared::{Declared, DeclaredSpec, DeletionPolicy};
 use super::placed::Placed;
 use super::references::Reference;
+use crate::counter::Counter as _;
 
 /// The size that the catalogue would have after the delta.
 #[derive(Default)]
@@ -40,8 +41,8 @@ pub(super) fn check(
     };
     for placed in gone.iter().filter_map(|address| objects.get(address)) {
         if is_deleted(placed) {
-            sums.objects = sums.objects.saturating_sub(1);
-            sums.logs = sums.logs.saturating_sub(placed.lanes().count());
+            sums.objects = sums.objects.minus(1);
+            sums.logs = sums.logs.minus(placed.lanes().count());
         }
     }
     for declared in upserts {

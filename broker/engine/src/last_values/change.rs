@@ -7,6 +7,8 @@ use alloc::vec::Vec;
 use millrace_types::{Address, LiveSource, Wall};
 use serde::{Deserialize, Serialize};
 
+use crate::counter::Counter as _;
+
 /// A change of a shard's last values. Variants keep their positions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LastValueChange {
@@ -103,8 +105,8 @@ impl ValueAmount {
 
     pub(super) fn without(self, size: u32) -> Self {
         Self {
-            count: self.count.saturating_sub(1),
-            bytes: self.bytes.saturating_sub(size.into()),
+            count: self.count.minus(1),
+            bytes: self.bytes.minus(size.into()),
         }
     }
 }

@@ -70,6 +70,20 @@ impl Delays {
             .sum()
     }
 
+    /// The body of each message that waits.
+    pub(crate) fn bodies(&self) -> impl Iterator<Item = Offset> {
+        let own = self.exchanges.values().flat_map(|it| it.waiting.keys());
+        let copies = self.linked.values().flat_map(LinkedExchange::bodies);
+        own.map(|(_, body)| *body).chain(copies)
+    }
+
+    /// True if the stored sums agree with the messages. Looks at all of them.
+    pub(crate) fn adds_up(&self) -> bool {
+        let sum = |of: &Delayed| of.waiting.values().map(|it| u64::from(*it)).sum::<u64>();
+        self.exchanges.values().all(|it| sum(it) == it.bytes)
+            && self.linked.values().all(LinkedExchange::adds_up)
+    }
+
     /// Stores a batch, unless an earlier attempt has stored it. `release` has to follow.
     pub(crate) fn push(
         &mut self,

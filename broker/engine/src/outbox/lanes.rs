@@ -57,6 +57,24 @@ impl Lanes {
         self.bytes
     }
 
+    pub(super) const fn end(&self) -> u64 {
+        self.end
+    }
+
+    pub(super) fn adds_up(&self) -> bool {
+        let (mut messages, mut bytes) = (0, 0);
+        for (log, lane) in self.lanes.iter() {
+            let own = self.of(*log).fold((0, 0), |(count, sum), it| {
+                (count + 1, sum + u64::from(it.bytes))
+            });
+            if own != (lane.messages, lane.bytes) || lane.next > self.end {
+                return false;
+            }
+            (messages, bytes) = (messages + own.0, bytes + own.1);
+        }
+        (messages, bytes) == (self.messages(), self.bytes)
+    }
+
     pub(super) fn ends(&self) -> impl Iterator<Item = (LogId, u64)> {
         self.lanes.iter().map(|(log, lane)| (*log, lane.next))
     }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::chunks::{ChunkSet, Chunks};
 use crate::codec::DecodeError;
+use crate::counter::Counter as _;
 
 /// The times of messages, by offset and by time.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -123,7 +124,7 @@ impl Calendar {
         let (first, run) = self.run_of(offset)?;
         self.remove(first);
         let before = first.until(offset);
-        let after = run.count.saturating_sub(before).saturating_sub(1);
+        let after = run.count.minus(before).minus(1);
         for (first, count) in [(first, before), (offset.plus(1), after)] {
             if count > 0 {
                 self.len = self.len.saturating_add(count);
@@ -158,7 +159,7 @@ impl Calendar {
     pub(crate) fn remove(&mut self, first: Offset) -> Option<Appointment> {
         let run = Appointment::from(self.by_first.remove(&first)?);
         self.by_time.remove(&(run.at, first));
-        self.len = self.len.saturating_sub(run.count);
+        self.len = self.len.minus(run.count);
         Some(run)
     }
 

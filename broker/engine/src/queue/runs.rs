@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::chunks::Chunks;
 use crate::codec::DecodeError;
+use crate::counter::Counter as _;
 
 /// One set of offsets for each lane. Lanes are priorities or order keys.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -65,7 +66,7 @@ impl<L: Copy + Ord> Runs<L> {
             return false;
         };
         let before = first.until(offset);
-        let after = count.saturating_sub(before).saturating_sub(1);
+        let after = count.minus(before).minus(1);
         if before == 0 {
             self.by_first.remove(&(lane, first));
         } else {
@@ -74,14 +75,14 @@ impl<L: Copy + Ord> Runs<L> {
         if after > 0 {
             self.by_first.insert((lane, offset.plus(1)), after);
         }
-        self.len = self.len.saturating_sub(1);
+        self.len = self.len.minus(1);
         true
     }
 
     /// Removes the run that starts with an offset, and returns its length.
     pub(crate) fn take_run(&mut self, lane: L, first: Offset) -> u64 {
         let count = self.by_first.remove(&(lane, first)).unwrap_or(0);
-        self.len = self.len.saturating_sub(count);
+        self.len = self.len.minus(count);
         count
     }
 

@@ -8,6 +8,7 @@ use crate::ahead::Ahead;
 use crate::command::{
     BatchHeader, Command, Dedup, DedupId, PUBLISH_PARTS_MAX, PublishPart, PurgeExtras,
 };
+use crate::counter::Counter as _;
 use crate::dedup::DedupReach;
 use crate::limits::FORGOTTEN_MAX;
 use crate::log::{Log, PublishRequest};
@@ -142,7 +143,7 @@ impl Shard {
     /// log had.
     pub(super) fn recount(&mut self, log: LogId, before: usize) {
         let now = self.dedup_ids_of(log);
-        self.dedup_ids = (self.dedup_ids + now).saturating_sub(before);
+        self.dedup_ids = (self.dedup_ids + now).minus(before);
         let forgets_at = self.log(log).and_then(Log::forgets_at);
         self.forgetting.set(log, forgets_at);
     }

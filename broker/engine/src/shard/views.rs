@@ -215,8 +215,13 @@ impl Shard {
     }
 
     /// A checksum for comparing replicas: equal on all of them at the same log index.
+    ///
+    /// # Panics
+    /// In a debug build, if [`Self::check_invariants`] fails. So tests and the simulator check each
+    /// state that they compare.
     #[must_use]
     pub fn checksum(&self) -> u64 {
+        debug_assert_eq!(self.check_invariants(), Ok(()));
         self.freeze().checksum()
     }
 }

@@ -181,6 +181,10 @@ impl Bench {
         let entry = Entry::new(stamp, command);
         let entry = Entry::decode(&entry.encode()).unwrap();
         let applied = self.shard.apply(LogIndex::new(self.index), &entry);
+        // A check looks at the whole state, so long stories get only a few.
+        if self.index <= 64 || self.index.is_power_of_two() {
+            assert_eq!(self.shard.check_invariants(), Ok(()), "after {entry:?}");
+        }
         self.history.push(entry);
         applied
     }

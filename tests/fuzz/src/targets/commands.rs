@@ -57,7 +57,8 @@ pub(crate) fn snapshot(bytes: &[u8]) {
         again == shard,
         "restoring a second snapshot changes the shard"
     );
-    assert_eq!(again.checksum(), shard.checksum());
+    // `Shard::checksum` would assert the invariants, which a damaged state may break.
+    assert_eq!(again.freeze().checksum(), shard.freeze().checksum());
     continue_work(shard);
 }
 

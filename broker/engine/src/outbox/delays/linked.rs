@@ -43,6 +43,16 @@ impl LinkedExchange {
         self.stage != ExchangeStage::Mirror || self.handed_over.is_some()
     }
 
+    pub(super) fn bodies(&self) -> impl Iterator<Item = Offset> {
+        let waiting = self.copies.values().flat_map(|it| it.waiting.values());
+        waiting.map(|(body, _)| *body)
+    }
+
+    pub(super) fn adds_up(&self) -> bool {
+        let sum = |of: &Copies| of.waiting.values().map(|it| u64::from(it.1)).sum::<u64>();
+        self.copies.values().all(|it| sum(it) == it.bytes)
+    }
+
     pub(super) fn messages(&self) -> u64 {
         self.copies.values().map(|it| it.waiting.len() as u64).sum()
     }

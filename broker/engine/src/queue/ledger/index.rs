@@ -6,6 +6,7 @@ use millrace_types::{Elapsed, Offset};
 
 use super::exception::{DeliveryState, Exception};
 use crate::chunks::{ChunkSet, Chunks};
+use crate::counter::Counter as _;
 use crate::marks::OrderKey;
 use crate::queue::aside::{Place, Rank, rank};
 
@@ -120,13 +121,13 @@ impl LedgerIndex {
 
     pub(super) fn take(&mut self, offset: Offset, exception: &Exception) {
         let suspect = u64::from(exception.is_suspect);
-        self.suspects_all = self.suspects_all.saturating_sub(suspect);
+        self.suspects_all = self.suspects_all.minus(suspect);
         match exception.state {
             DeliveryState::Returned if exception.is_parked => {
                 self.parked.remove(&offset);
             }
             DeliveryState::Returned if exception.place > 0 => {
-                self.followers_waiting = self.followers_waiting.saturating_sub(1);
+                self.followers_waiting = self.followers_waiting.minus(1);
             }
             DeliveryState::Returned => {
                 let ranked = (rank(exception.priority), offset);
@@ -141,13 +142,13 @@ impl LedgerIndex {
             }
             DeliveryState::Leased(lease) => {
                 self.timers.remove(&(lease.deadline, offset));
-                self.leased = self.leased.saturating_sub(1);
+                self.leased = self.leased.minus(1);
                 self.leased_bytes = self.leased_bytes.wrapping_sub(lease.weight);
                 let isolated = u64::from(exception.is_isolated());
-                self.suspects_leased = self.suspects_leased.saturating_sub(isolated);
+                self.suspects_leased = self.suspects_leased.minus(isolated);
             }
             DeliveryState::Dying => {
-                self.dying = self.dying.saturating_sub(1);
+                self.dying = self.dying.minus(1);
                 self.dying_bytes = self
                     .dying_bytes
                     .wrapping_sub(exception.leaving_bytes.into());
