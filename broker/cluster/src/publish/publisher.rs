@@ -343,6 +343,7 @@ impl Publisher {
 
     fn leave(&self, shard: ShardId, broken: Option<&Refusal>) {
         self.lane(shard, |lane| {
+            debug_assert!(lane.undecided > 0, "a frame leaves a lane twice");
             lane.undecided = lane.undecided.saturating_sub(1);
             if let Some(refusal) = broken {
                 lane.pipeline.refused(refusal);

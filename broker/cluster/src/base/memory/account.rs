@@ -192,6 +192,10 @@ impl MemoryAccount {
         state.held[share as usize] -= bytes;
         let changing = self.0.budget.0.totals[share as usize].changing.lock();
         state.tenant.change(share, |held| held - bytes);
+        debug_assert!(
+            state.held[share as usize] <= state.tenant.held[share as usize].load(Relaxed),
+            "a connection holds more than its tenant"
+        );
         drop(changing);
         match share {
             Share::Replies => self.0.read.notify_waiters(),
@@ -273,11 +277,20 @@ impl TenantMemory {
         held.store(new, Relaxed);
         replace(&total.taken, old, new);
         replace(&total.capped, old.min(cap), new.min(cap));
+        debug_assert!(
+            new.max(total.capped.load(Relaxed)) <= total.taken.load(Relaxed),
+            "a share's total is below its parts"
+        );
     }
 }
 
 impl Drop for TenantMemory {
     fn drop(&mut self) {
+        debug_assert!(
+            self.held.iter().all(|held| held.load(Relaxed) == 0) || std::thread::panicking(),
+            "{} ends with memory that nobody can give back",
+            self.name
+        );
         let mut tenants = self.budget.0.tenants.lock();
         // A successor may have taken the entry already.
         if (tenants.get(&self.name)).is_some_and(|it| it.strong_count() == 0) {

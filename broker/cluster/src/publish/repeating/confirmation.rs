@@ -124,6 +124,7 @@ impl Receipt {
     /// Records the result of one copy: how many targets have stored it, which is 0 or 1.
     pub(super) fn decide(&self, result: CopyCount) {
         let mut tally = self.tally.lock();
+        debug_assert!(tally.undecided > 0, "a copy is decided twice");
         tally.undecided = tally.undecided.saturating_sub(1);
         tally.result = Shortfall::sum(std::mem::replace(&mut tally.result, Ok(0)), result);
     }
