@@ -25,6 +25,10 @@ metadata: {name: brief}
 spec: {delivery: {ackDeadline: 2s, maxDeliveries: 3, backoff: {initial: 10ms, max: 10ms}}}
 ---
 apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: invoices}
+---
+apiVersion: millrace.dev/v1alpha1
 kind: Topic
 metadata: {name: orders}
 spec: {partitions: 3}

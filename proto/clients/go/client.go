@@ -46,17 +46,21 @@ const (
 
 // Client publishes, consumes and reads messages. Several goroutines may use it at the same time.
 type Client struct {
-	servers   []string
-	namespace string
-	tls       *certificates
-	proxy     forwardProxy
-	timeout   time.Duration
-	log       *slog.Logger
-	tracer    Tracer // nil without tracing
-	ctx       context.Context
-	cancel    context.CancelFunc
-	// Whether the cluster is known to support all fields of a message.
-	knowsNewFields atomic.Bool
+	servers    []string
+	namespace  string
+	tls        *certificates
+	proxy      forwardProxy
+	timeout    time.Duration
+	log        *slog.Logger
+	tracer     Tracer // nil without tracing
+	ctx        context.Context
+	cancel     context.CancelFunc
+	token      tokenSource
+	connection *connectionState // nil without OnConnection
+	// The highest feature level that the cluster is known to have.
+	level atomic.Uint32
+	// For each connection, the result of its current probe.
+	probes sync.Map
 	// Time of the last reply on a stream, in nanoseconds of Unix time.
 	heardAt atomic.Int64
 
@@ -120,6 +124,7 @@ func Dial(server string, options ...Option) (*Client, error) {
 		proxy:      proxy,
 		namespace:  fallback(os.Getenv("MILLRACE_NAMESPACE"), "default"),
 		timeout:    time.Minute,
+		token:      defaultToken,
 		tls:        &certificates{shown: map[*shownConn]struct{}{}},
 		log:        slog.Default(),
 		conns:      map[string]*pool{},
@@ -143,6 +148,9 @@ func Dial(server string, options ...Option) (*Client, error) {
 		if err := option(client); err != nil {
 			return nil, err
 		}
+	}
+	if client.connection != nil {
+		go client.connection.report(client)
 	}
 	return client, nil
 }
@@ -194,14 +202,35 @@ func (client *Client) setBusy(publisher *Publisher, isBusy bool) {
 	}
 }
 
-// given returns the route to the current one of the given servers.
+// given returns the route for calls that have no leader: to the current one of the configured servers, or to the node
+// that stands in for it while it is silent.
 func (client *Client) given() (*route, error) {
+	given, err := client.configured(client.currentServer())
+	if err != nil {
+		return nil, err
+	}
+	client.routing.mu.Lock()
+	defer client.routing.mu.Unlock()
+	if standIn := client.routing.direct(client.routing.standIn, given.server); standIn != nil {
+		return standIn, nil
+	}
+	return given, nil
+}
+
+func (client *Client) currentServer() int {
+	client.mu.Lock()
+	defer client.mu.Unlock()
+	return client.server
+}
+
+// configured returns the route to one of the servers that the program has named.
+func (client *Client) configured(number int) (*route, error) {
 	client.mu.Lock()
 	defer client.mu.Unlock()
 	if client.conns == nil {
 		return nil, errClosed()
 	}
-	server := client.servers[client.server]
+	server := client.servers[number]
 	conn := client.conns[server]
 	if conn == nil {
 		parsed, err := url.Parse(server)
@@ -218,7 +247,7 @@ func (client *Client) given() (*route, error) {
 		}
 		client.conns[server] = conn
 	}
-	return &route{conn: conn, server: client.server}, nil
+	return &route{conn: conn, server: number}, nil
 }
 
 // connect creates a connection, which is opened when it is used.
@@ -229,7 +258,7 @@ func (client *Client) connect(address string, isSecure bool, timeout, again time
 	}
 	options := []grpc.DialOption{
 		grpc.WithTransportCredentials(transport),
-		grpc.WithPerRPCCredentials(tokenFile{}),
+		grpc.WithPerRPCCredentials(client.token),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(replyBytesMax)),
 		grpc.WithInitialWindowSize(streamWindow),
 		grpc.WithInitialConnWindowSize(connWindow),
@@ -269,7 +298,7 @@ func (client *Client) callObserved(
 	for {
 		route, err := choose()
 		if err == nil {
-			err = fromStatus(route.conn.Invoke(route.addressed(ctx), "/millrace.v1."+method, request, reply))
+			err = client.invoke(ctx, route, method, request, reply)
 		}
 		if err == nil {
 			client.succeeded(route)
@@ -280,10 +309,23 @@ func (client *Client) callObserved(
 		if !isTransient(err) {
 			return err
 		}
-		if !delays.wait(ctx, retryAfter(err)) {
+		if !client.pause(ctx, route, delays.delay(retryAfter(err))) {
 			return err
 		}
 	}
+}
+
+// invoke makes one attempt. It gives up if the server is silent, or another node has become the leader.
+func (client *Client) invoke(ctx context.Context, route *route, method string, request, reply proto.Message) error {
+	attempt, cancel := context.WithCancel(route.addressed(ctx))
+	defer cancel()
+	defer client.watch(route, func() bool { return true }, cancel).stop()
+	defer client.routing.watchLeader(route, func() { time.AfterFunc(silenceMax, cancel) })()
+	err := route.conn.Invoke(attempt, "/millrace.v1."+method, request, reply)
+	if ctx.Err() != nil {
+		return fromStatus(err)
+	}
+	return endOfCall(err)
 }
 
 // address adds the namespace to an address without one.

@@ -23,15 +23,17 @@ type Delivery struct {
 	// 0.3.0 never set it.
 	LastAttempt bool
 
-	session *session
-	tag     string
-	size    int
-	since   time.Time
-	slowAt  time.Time
-	expires time.Time // zero if the message never expires
-	begun   bool      // the program has taken the message from the buffer
-	settled bool
-	lost    chan struct{}
+	session  *session
+	tag      string
+	size     int
+	since    time.Time
+	slowAt   time.Time
+	expires  time.Time     // zero if the message never expires
+	timeLeft time.Duration // its time to live at its arrival, if the deadline of a request ends it earlier
+	deadline time.Time     // when the caller of a request has given up; zero if not known
+	begun    bool          // the program has taken the message from the buffer
+	settled  bool
+	lost     chan struct{}
 
 	isCommitting bool
 	isLossDue    bool // the lease has ended during a commit
@@ -83,10 +85,13 @@ func (delivery *Delivery) settle(outcome pb.Settlement_Outcome, delay time.Durat
 type ConsumeOption func(*consumeOptions)
 
 type consumeOptions struct {
-	limit    int
-	wait     time.Duration
-	prefetch int
-	name     string
+	limit       int
+	wait        time.Duration
+	prefetch    int
+	hasPrefetch bool
+	name        string
+	selector    string
+	handlers    int // the concurrency of Work; 0 for Consume
 }
 
 // Limit ends the loop after this number of messages.
@@ -100,9 +105,15 @@ func Wait(wait time.Duration) ConsumeOption {
 }
 
 // Prefetch sets the number of messages that the client buffers. By default, it buffers as many as the
-// program handles in 0.2 s.
+// program handles in 0.2 s, and returns them to the queue if one has waited for 0.5 s. For Work, see WorkPrefetch.
 func Prefetch(messages int) ConsumeOption {
-	return func(options *consumeOptions) { options.prefetch = messages }
+	return func(options *consumeOptions) { options.prefetch, options.hasPrefetch = messages, messages > 0 }
+}
+
+// Selector takes only the messages that fulfil a condition, such as `region = 'eu'`. It needs feature level 5. For Work,
+// see WorkSelector.
+func Selector(condition string) ConsumeOption {
+	return func(options *consumeOptions) { options.selector = condition }
 }
 
 // ConsumerName sets the name that `describe` shows for the consumer. The default has the host name and
@@ -117,12 +128,20 @@ func (client *Client) Consume(
 	ctx context.Context, address string, options ...ConsumeOption,
 ) iter.Seq2[*Delivery, error] {
 	return func(yield func(*Delivery, error) bool) {
-		session, err := client.session(address, options)
+		var chosen consumeOptions
+		for _, option := range options {
+			option(&chosen)
+		}
+		session, err := client.session(ctx, address, chosen)
 		if err != nil {
 			yield(nil, err)
 			return
 		}
-		defer session.stopTaking(ctx)
+		defer func() {
+			if session.stopTaking() {
+				session.waitForEnd(ctx)
+			}
+		}()
 		for count := 0; session.limit == 0 || count < session.limit; count++ {
 			delivery, err := session.takeWithin(ctx)
 			if delivery == nil && err == nil {
@@ -135,18 +154,20 @@ func (client *Client) Consume(
 	}
 }
 
-func (client *Client) session(address string, options []ConsumeOption) (*session, error) {
+func (client *Client) session(ctx context.Context, address string, chosen consumeOptions) (*session, error) {
 	whole, err := client.address(address, "queue")
 	if err != nil {
 		return nil, err
 	}
 	host, _ := os.Hostname() // only shown to people
-	chosen := consumeOptions{name: fmt.Sprintf("%s/%d", host, os.Getpid())}
-	for _, option := range options {
-		option(&chosen)
-	}
+	chosen.name = fallback(chosen.name, fmt.Sprintf("%s/%d", host, os.Getpid()))
 	if chosen.limit < 0 || chosen.prefetch < 0 {
 		return nil, errors.New("Limit and Prefetch are at least 1")
+	}
+	if chosen.selector != "" {
+		if err := client.awaitLevel(ctx, levelOfSessions, "a selector"); err != nil {
+			return nil, err
+		}
 	}
 	session := newSession(client, whole, chosen)
 	client.mu.Lock()

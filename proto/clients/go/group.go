@@ -88,7 +88,9 @@ func (client *Client) ReadGroup(
 	if err := chosen.check(group); err != nil {
 		return err
 	}
-	if err := client.requireGroups(ctx); err != nil || ctx.Err() != nil {
+	if err := client.awaitLevel(ctx, levelOfGroups, "a consumer group"); ctx.Err() != nil {
+		return nil
+	} else if err != nil {
 		return err
 	}
 	member := &member{
@@ -109,25 +111,12 @@ func (options *groupOptions) check(group string) error {
 		return errors.New("the name of the group is empty")
 	case options.concurrency < 1:
 		return fmt.Errorf("Concurrency(%d): at least 1", options.concurrency)
+	case options.consuming != consumeOptions{}:
+		return errors.New("WorkPrefetch and WorkSelector are for queues; a group has ReadAhead")
 	case options.attemptsMax < 0:
 		return fmt.Errorf("AttemptsMax(%d): at least 0", options.attemptsMax)
 	case options.session < 6*time.Second || options.session > 30*time.Minute:
 		return fmt.Errorf("SessionTimeout(%v): 6 s to 30 min", options.session)
 	}
 	return nil
-}
-
-// requireGroups waits for a broker until the context ends, and returns an error if the cluster has no groups.
-func (client *Client) requireGroups(ctx context.Context) error {
-	var delays delays
-	for {
-		err := client.askLevel(ctx, levelOfGroups, "a consumer group")
-		if ctx.Err() != nil {
-			return nil
-		}
-		if !isWorthAnotherStream(err) && !errors.Is(err, context.DeadlineExceeded) {
-			return err
-		}
-		delays.wait(ctx, retryAfter(err))
-	}
 }

@@ -3,6 +3,7 @@ package millrace
 import (
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/connectivity"
@@ -64,4 +65,43 @@ func (client *Client) isConnected() bool {
 	}
 	given.conn.Connect()
 	return false
+}
+
+// OnConnection calls a function with true when a broker answers, and with false when calls fail and no broker answers.
+// It is called only for changes, one after the other, in a goroutine of its own.
+func OnConnection(changed func(isConnected bool)) Option {
+	return func(client *Client) error {
+		client.connection = &connectionState{changed: changed, noted: newSignal()}
+		return nil
+	}
+}
+
+// connectionState tells the program whether any broker answers.
+type connectionState struct {
+	changed    func(bool)
+	noted      signal
+	isAnswered atomic.Bool // whether the last call has reached its server
+}
+
+func (state *connectionState) note(isAnswered bool) {
+	if state != nil {
+		state.isAnswered.Store(isAnswered)
+		state.noted.set()
+	}
+}
+
+func (state *connectionState) report(client *Client) {
+	for isKnown, wasConnected := false, false; client.ctx.Err() == nil; {
+		select {
+		case <-state.noted:
+		case <-client.ctx.Done():
+		}
+		// The loss of one broker is no loss of the cluster.
+		isConnected := state.isAnswered.Load() || client.firstToAnswer(client.routesBesides(nil)) != nil ||
+			state.isAnswered.Load()
+		if client.ctx.Err() == nil && (!isKnown || isConnected != wasConnected) {
+			isKnown, wasConnected = true, isConnected
+			state.changed(isConnected)
+		}
+	}
 }

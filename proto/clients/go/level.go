@@ -2,6 +2,7 @@ package millrace
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"millrace.dev/client/internal/pb"
@@ -13,6 +14,9 @@ const levelOfMessages = 3
 
 // levelOfGroups is the lowest feature level with consumer groups.
 const levelOfGroups = 4
+
+// levelOfSessions is the lowest feature level at which consumers can have a selector, and can void their credit.
+const levelOfSessions = 5
 
 // newerField returns the name of a field that is set and needs levelOfMessages, or an empty string.
 func newerField(wire *pb.Message) string {
@@ -42,10 +46,32 @@ func newerField(wire *pb.Message) string {
 // requireLevel returns an error if the cluster does not have levelOfMessages, which `field` needs. A positive
 // answer is remembered, because levels never decrease.
 func (client *Client) requireLevel(ctx context.Context, field string) error {
-	if client.knowsNewFields.Load() {
+	if client.level.Load() >= levelOfMessages {
 		return nil
 	}
 	return client.askLevel(ctx, levelOfMessages, field)
+}
+
+func (client *Client) noteLevel(level uint32) {
+	for known := client.level.Load(); known < level; known = client.level.Load() {
+		client.level.CompareAndSwap(known, level)
+	}
+}
+
+// awaitLevel waits for a broker until the context ends, and returns an error if the cluster is below a level.
+func (client *Client) awaitLevel(ctx context.Context, level uint32, field string) error {
+	var delays delays
+	for client.level.Load() < level {
+		err := client.askLevel(ctx, level, field)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if !isWorthAnotherStream(err) && !errors.Is(err, context.DeadlineExceeded) {
+			return err
+		}
+		delays.wait(ctx, retryAfter(err))
+	}
+	return nil
 }
 
 // askLevel asks the cluster whether it has a level, which is levelOfMessages or higher.
@@ -59,9 +85,9 @@ func (client *Client) askLevel(ctx context.Context, level uint32, field string) 
 		if err != nil && !isUnimplemented(err) {
 			return err
 		}
+		client.noteLevel(state.GetFeatureLevel())
 		switch {
 		case state.GetFeatureLevel() >= level:
-			client.knowsNewFields.Store(true)
 			return nil
 		case state.FeatureLevel == nil || state.GetFeatureLevel() > 0:
 			return &Error{

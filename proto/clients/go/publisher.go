@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -26,40 +27,12 @@ const (
 	frameBatchesMax    = 256
 	frameBytesMax      = 1 << 20
 	framesInFlightMax  = 64
-	failuresKeptMax    = 1_000
 	publisherIdleAfter = 10 * time.Second
 	// A message of at least this size gets a batch of its own, because a broker refuses whole batches.
 	aloneBytes = 64 << 10
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-// item is a message without an answer.
-type item struct {
-	record  []byte
-	key     messageKey // determines the partition, unless the publisher has a fixed one
-	named   bool       // has a dedup id; repeats are recognised by it, not by the number of the batch
-	alone   bool
-	since   time.Time
-	decided func(Receipt, error)
-}
-
-// batch is a batch of messages, which are stored either all or not at all. The broker recognises a repeated
-// batch by its number.
-type batch struct {
-	items     []*item
-	number    uint64
-	sentAt    time.Time
-	attempted bool // an earlier attempt has an unknown outcome
-}
-
-func (batch *batch) size() int {
-	size := 0
-	for _, item := range batch.items {
-		size += len(item.record)
-	}
-	return size
-}
 
 // Publisher publishes messages to one address in batches, and keeps their order.
 type Publisher struct {
@@ -68,6 +41,7 @@ type Publisher struct {
 	partition *uint32 // nil if the broker chooses one for each message
 	producer  []byte
 	changed   signal
+	sends     atomic.Uint64 // number of calls of Send
 
 	mu        sync.Mutex
 	room      int
@@ -82,13 +56,13 @@ type Publisher struct {
 	bytes     uint64
 	draining  bool
 	pause     time.Duration
-	failures  []error
+	failures  FlushError
 
 	hasDecided bool // whether the current stream has had an answer
 }
 
-// Publish publishes a message, and returns when it is stored. If the context ends earlier, the message may be stored
-// all the same: the error then has Applied: Unknown, and the context's error inside.
+// Publish publishes a message, and returns when it is stored. If the context ends earlier, the message is not sent
+// any more, but may be on its way already: the error then has Applied: Unknown, and the context's error inside.
 func (client *Client) Publish(ctx context.Context, address string, message Message) (Receipt, error) {
 	client.mu.Lock()
 	if client.publishers == nil {
@@ -106,17 +80,15 @@ func (client *Client) Publish(ctx context.Context, address string, message Messa
 		err     error
 	}
 	answers := make(chan answer, 1)
-	err := publisher.send(ctx, &message, func(receipt Receipt, err error) { answers <- answer{receipt, err} })
-	if err != nil {
+	decided := func(receipt Receipt, err error) { answers <- answer{receipt, err} }
+	if err := publisher.send(ctx, &message, &item{caller: ctx, decided: decided}); err != nil {
 		return Receipt{}, err
 	}
 	select {
 	case answer := <-answers:
 		return answer.receipt, answer.err
 	case <-ctx.Done():
-		return Receipt{}, &Error{
-			Reason: Cancelled, Message: "no answer yet: " + ctx.Err().Error(), Applied: Unknown, cause: ctx.Err(),
-		}
+		return Receipt{}, errGivenUp(ctx)
 	}
 }
 
@@ -141,24 +113,19 @@ func (client *Client) PartitionPublisher(address string, partition uint32) *Publ
 
 // Send adds a message to the buffer, and waits only while the buffer is full. Flush returns the result.
 func (publisher *Publisher) Send(ctx context.Context, message Message) error {
-	return publisher.send(ctx, &message, func(_ Receipt, err error) {
-		if err != nil && len(publisher.failures) < failuresKeptMax {
-			publisher.failures = append(publisher.failures, err)
-		}
-	})
+	return publisher.send(ctx, &message, &item{index: publisher.sends.Add(1) - 1, decided: func(Receipt, error) {}})
 }
 
-// Flush waits until the broker has answered all messages. The returned error joins the errors of all messages
-// that were not stored since the last Flush.
+// Flush waits until the broker has answered all messages. If some were not stored since the last Flush, the error is a
+// *FlushError, which names them.
 func (publisher *Publisher) Flush(ctx context.Context) error {
 	for {
 		publisher.mu.Lock()
 		if !publisher.hasWork() {
-			failures := publisher.failures
-			publisher.failures = nil
+			failures := publisher.failures.take()
 			publisher.client.setBusy(publisher, publisher.running)
 			publisher.mu.Unlock()
-			return errors.Join(failures...)
+			return failures
 		}
 		free := publisher.free
 		publisher.mu.Unlock()
@@ -170,7 +137,7 @@ func (publisher *Publisher) Flush(ctx context.Context) error {
 	}
 }
 
-func (publisher *Publisher) send(ctx context.Context, message *Message, decided func(Receipt, error)) error {
+func (publisher *Publisher) send(ctx context.Context, message *Message, next *item) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -183,15 +150,13 @@ func (publisher *Publisher) send(ctx context.Context, message *Message, decided 
 		return err
 	}
 	if publisher.client.tracer != nil {
-		return publisher.sendTraced(ctx, address, message, decided)
+		return publisher.sendTraced(ctx, address, message, next)
 	}
-	return publisher.enqueue(ctx, address, message, decided)
+	return publisher.enqueue(ctx, address, message, next)
 }
 
-// enqueue adds a message for a complete address to the buffer. Unless it returns an error, `decided` is called later.
-func (publisher *Publisher) enqueue(
-	ctx context.Context, address string, message *Message, decided func(Receipt, error),
-) error {
+// enqueue adds a message for a complete address to the buffer. Unless it returns an error, the item is decided later.
+func (publisher *Publisher) enqueue(ctx context.Context, address string, message *Message, next *item) error {
 	wire, err := toWire(message)
 	if err != nil {
 		return err
@@ -211,7 +176,7 @@ func (publisher *Publisher) enqueue(
 		return err
 	}
 	named := message.DedupID != ""
-	next := &item{record: record, key: key, named: named, alone: named || length >= aloneBytes, decided: decided}
+	next.record, next.key, next.named, next.alone = record, key, named, named || length >= aloneBytes
 	publisher.mu.Lock()
 	for publisher.room <= 0 {
 		free := publisher.free
@@ -288,7 +253,7 @@ func (publisher *Publisher) endIfIdle() bool {
 		return false
 	}
 	publisher.running = false
-	publisher.client.setBusy(publisher, len(publisher.failures) > 0)
+	publisher.client.setBusy(publisher, publisher.failures.Count > 0)
 	return true
 }
 
@@ -367,6 +332,7 @@ func (publisher *Publisher) frame(address string, sequence uint64) *pb.PublishFr
 	if publisher.draining || len(publisher.sent) >= framesInFlightMax {
 		return nil
 	}
+	publisher.dropGivenUp()
 	batches := publisher.oldBatches()
 	if len(publisher.again) == 0 && len(batches) == 0 {
 		batches = publisher.newBatches()
@@ -402,65 +368,6 @@ func (publisher *Publisher) frame(address string, sequence uint64) *pb.PublishFr
 	}
 	publisher.sent[sequence] = batches
 	return frame
-}
-
-func (publisher *Publisher) oldBatches() []*batch {
-	var batches []*batch
-	size := 0
-	for len(publisher.again) > 0 && len(batches) < frameBatchesMax {
-		next := publisher.again[0]
-		cost := next.size()
-		if len(batches) > 0 && size+cost > frameBytesMax || !publisher.pay(len(next.items), cost) {
-			break
-		}
-		size += cost
-		batches = append(batches, next)
-		publisher.again = publisher.again[1:]
-	}
-	return batches
-}
-
-func (publisher *Publisher) newBatches() []*batch {
-	var batches []*batch
-	open := map[messageKey]*batch{}
-	count, size := 0, 0
-	for len(publisher.waiting) > 0 && count < frameMessagesMax {
-		next := publisher.waiting[0]
-		shared := open[next.key]
-		if next.alone {
-			shared = nil
-		}
-		if count > 0 && size+len(next.record) > frameBytesMax ||
-			shared == nil && len(batches) == frameBatchesMax || !publisher.pay(1, len(next.record)) {
-			break
-		}
-		publisher.waiting = publisher.waiting[1:]
-		count, size = count+1, size+len(next.record)
-		if shared != nil {
-			shared.items = append(shared.items, next)
-			continue
-		}
-		made := &batch{items: []*item{next}, number: publisher.number, sentAt: time.Now()}
-		publisher.undecided[made.number] = struct{}{}
-		publisher.number++
-		batches = append(batches, made)
-		if next.alone {
-			// Later messages with this key must not join an earlier batch.
-			delete(open, next.key)
-		} else {
-			open[next.key] = made
-		}
-	}
-	return batches
-}
-
-func (publisher *Publisher) pay(messages, bytes int) bool {
-	if publisher.messages < uint64(messages) || publisher.bytes < uint64(bytes) {
-		return false
-	}
-	publisher.messages -= uint64(messages)
-	publisher.bytes -= uint64(bytes)
-	return true
 }
 
 func (publisher *Publisher) decide(decision *pb.PublishDecision) error {
@@ -527,6 +434,9 @@ func (publisher *Publisher) fail(batch *batch, err error) {
 
 func (publisher *Publisher) failItems(items []*item, err error) {
 	for _, item := range items {
+		if item.caller == nil {
+			publisher.failures.add(item, err)
+		}
 		item.decided(Receipt{}, err)
 	}
 	publisher.release(items)
@@ -570,6 +480,7 @@ func (publisher *Publisher) streamEnded(err error) {
 		batch.attempted = batch.attempted || !isKnown
 	}
 	publisher.putBack(sent...)
+	publisher.dropGivenUp()
 	if err == nil {
 		return
 	}

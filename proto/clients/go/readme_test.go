@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	millrace "millrace.dev/client"
 )
 
 const (
@@ -37,14 +39,46 @@ rights:
 		"-addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1"
 )
 
+// buildFromReadme compiles the README's program with this number, counted from 1, and returns its path.
+func buildFromReadme(test *testing.T, broker *broker, number int) string {
+	readme, err := os.ReadFile("README.md")
+	check(test, err)
+	source, _, _ := strings.Cut(strings.Split(string(readme), "```go\n")[number], "```")
+	check(test, os.WriteFile(broker.file("main.go"), []byte(source), 0o600))
+	if said, err := exec.Command("go", "build", "-o", broker.file("shop"), broker.file("main.go")).CombinedOutput(); err != nil {
+		test.Fatal(err, string(said))
+	}
+	return broker.file("shop")
+}
+
+func TestTheWorkerInTheReadmeCommits(test *testing.T) {
+	broker := startBroker(test)
+	program := buildFromReadme(test, broker, 3)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	worker := exec.CommandContext(ctx, program)
+	worker.Env, worker.Stderr = append(os.Environ(), "MILLRACE_SERVER="+broker.url()), os.Stderr
+	check(test, worker.Start())
+	client, err := millrace.Dial(broker.url())
+	check(test, err)
+	defer client.Close()
+	publish(test, client, "queue/billing", "5 EUR")
+	for invoice, err := range client.Consume(ctx, "queue/invoices", millrace.Limit(1)) {
+		check(test, err)
+		if string(invoice.Payload) != "invoice for 5 EUR" {
+			test.Errorf("%q", invoice.Payload)
+		}
+	}
+	check(test, worker.Process.Signal(syscall.SIGTERM))
+	check(test, worker.Wait())
+	checkEmpty(ctx, test, client, "queue/billing")
+}
+
 func TestTheServiceInTheReadmeWorksWithMutualTLS(test *testing.T) {
 	broker := startBroker(test)
 	broker.kill()
 	check(test, os.RemoveAll(broker.file("data")))
-	readme, err := os.ReadFile("README.md")
-	check(test, err)
-	source, _, _ := strings.Cut(strings.Split(string(readme), "```go\n")[2], "```")
-	for name, text := range map[string]string{"main.go": source, "topology.yaml": shopTopology, "access.yaml": shopAccess} {
+	for name, text := range map[string]string{"topology.yaml": shopTopology, "access.yaml": shopAccess} {
 		check(test, os.WriteFile(broker.file(name), []byte(text), 0o600))
 	}
 	for _, arguments := range []string{shopAuthority, shopCertificate} {
@@ -52,9 +86,7 @@ func TestTheServiceInTheReadmeWorksWithMutualTLS(test *testing.T) {
 		openssl.Dir = broker.place
 		check(test, openssl.Run())
 	}
-	if said, err := exec.Command("go", "build", "-o", broker.file("shop"), broker.file("main.go")).CombinedOutput(); err != nil {
-		test.Fatal(err, string(said))
-	}
+	program := buildFromReadme(test, broker, 2)
 	broker.options = []string{
 		"--auth=" + broker.file("access.yaml"),
 		"--tls-certificate=" + broker.file("tls.crt"), "--tls-key=" + broker.file("tls.key"),
@@ -63,7 +95,7 @@ func TestTheServiceInTheReadmeWorksWithMutualTLS(test *testing.T) {
 
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	shop := exec.CommandContext(ctx, broker.file("shop"))
+	shop := exec.CommandContext(ctx, program)
 	shop.Env = append(os.Environ(), "MILLRACE_SERVER=https://"+broker.listen, "TLS_DIR="+broker.place)
 	shop.Stderr = os.Stderr
 	output, err := shop.StdoutPipe()

@@ -11,12 +11,8 @@ import (
 	"millrace.dev/client/internal/pb"
 )
 
-const (
-	// replyTimeout limits how long an answer is published again while brokers restart.
-	replyTimeout = 5 * time.Second
-	// requestTTLMax limits the time to live that a request gets from its context.
-	requestTTLMax = 365 * 24 * time.Hour
-)
+// replyTimeout limits how long an answer is published again while brokers restart.
+const replyTimeout = 5 * time.Second
 
 // requests are the requests of a client that wait for answers. They share one address for answers, which the
 // first request opens.
@@ -37,21 +33,19 @@ type answerAddress struct {
 	session []byte
 	ttl     time.Duration
 
-	mu      sync.Mutex
-	lost    bool
-	waiting map[string]chan *Message
-	idle    signal // set when a request has ended
-	gone    chan struct{}
+	mu       sync.Mutex
+	lost     bool
+	watchdog *watchdog // of the stream that receives the answers
+	waiting  map[string]chan *Message
+	idle     signal // set when a request has ended
+	gone     chan struct{}
 }
 
 // Request publishes a request, and returns its answer. The context limits how long it waits. If no answer comes
-// in time, or none can come any more, the Error has the reason NoAnswer.
+// in time, or none can come any more, the Error has the reason NoAnswer. A request that was not sent by then is
+// dropped, and workers skip one whose deadline has passed.
 func (client *Client) Request(ctx context.Context, address string, message Message) (*Message, error) {
 	requests := &client.requests
-	if deadline, ok := ctx.Deadline(); ok && message.TTL == 0 {
-		// A queue does not deliver a request that nobody waits for any more.
-		message.TTL = min(max(time.Until(deadline), time.Millisecond), requestTTLMax)
-	}
 	for {
 		place, err := requests.open(ctx)
 		if err != nil {
@@ -63,6 +57,9 @@ func (client *Client) Request(ctx context.Context, address string, message Messa
 			continue
 		}
 		defer place.forget(message.CorrelationID)
+		if deadline, ok := ctx.Deadline(); ok && message.TTL == 0 {
+			setDeadline(&message, deadline)
+		}
 		return client.ask(ctx, address, message, place, answer)
 	}
 }
@@ -179,6 +176,11 @@ func (requests *requests) run() {
 			address = nil
 			continue
 		}
+		if address != nil && isTransient(err) && !address.isAwaited() {
+			// A new address can be at any broker, but resuming needs that of the old one.
+			address.lose()
+			address = nil
+		}
 		if address == nil && !isTransient(err) {
 			requests.refuse(err)
 			return
@@ -216,7 +218,12 @@ func (requests *requests) receive(route *route, known *answerAddress) (*answerAd
 	}
 	var opened atomic.Pointer[answerAddress]
 	drained := newSignal()
+	isAwaited := func() bool { return opened.Load() != nil && opened.Load().isAwaited() }
+	// A silent broker is left like one that stops.
+	watchdog := requests.client.watch(route, isAwaited, drained.set)
+	defer watchdog.stop()
 	stream.listen(func(reply *pb.AnswersReply) error {
+		watchdog.heard()
 		address := opened.Load()
 		switch {
 		case reply.GetOpened() != nil:
@@ -224,7 +231,10 @@ func (requests *requests) receive(route *route, known *answerAddress) (*answerAd
 				address = newAnswerAddress(reply.GetOpened())
 			}
 			// Brokers open addresses from the feature level on at which they know all fields.
-			requests.client.knowsNewFields.Store(true)
+			requests.client.noteLevel(levelOfMessages)
+			address.mu.Lock()
+			address.watchdog = watchdog
+			address.mu.Unlock()
 			opened.Store(address)
 			requests.set(address, nil)
 		case reply.GetAnswer() != nil && address != nil:
@@ -242,6 +252,10 @@ func (requests *requests) receive(route *route, known *answerAddress) (*answerAd
 	_ = stream.call.CloseSend()
 	select {
 	case <-drained:
+		if opened.Load() == nil {
+			stream.close()
+			return opened.Load(), errNoAnswer()
+		}
 		go func() {
 			defer stream.cancel()
 			opened.Load().leave(stream.ended)
@@ -273,7 +287,14 @@ func (address *answerAddress) expect(id string) (<-chan *Message, bool) {
 	defer address.mu.Unlock()
 	answer := make(chan *Message, 1)
 	address.waiting[id] = answer
+	address.watchdog.expect()
 	return answer, !address.lost
+}
+
+func (address *answerAddress) isAwaited() bool {
+	address.mu.Lock()
+	defer address.mu.Unlock()
+	return len(address.waiting) > 0
 }
 
 func (address *answerAddress) forget(id string) {
@@ -307,13 +328,7 @@ func (address *answerAddress) lose() {
 // leave waits for the last answers from a broker that stops.
 func (address *answerAddress) leave(ended <-chan error) {
 	defer address.lose()
-	for {
-		address.mu.Lock()
-		isIdle := len(address.waiting) == 0
-		address.mu.Unlock()
-		if isIdle {
-			return
-		}
+	for address.isAwaited() {
 		select {
 		case <-address.idle:
 		case <-ended:
@@ -333,7 +348,13 @@ func (delivery *Delivery) Reply(ctx context.Context, answer Message) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
+	// A reply to a frozen broker would hold up the handler for longer than the caller waits.
+	limit := replyTimeout
+	deadline, hasDeadline := delivery.deadline, !delivery.deadline.IsZero()
+	if hasDeadline {
+		limit = min(max(time.Until(deadline), deadlineSlack), limit)
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	request := &pb.PublishRequest{Address: delivery.ReplyTo, Messages: []*pb.Message{wire}}
 	response := &pb.PublishResponse{}
@@ -343,7 +364,8 @@ func (delivery *Delivery) Reply(ctx context.Context, answer Message) error {
 			err = fromWire(refused)
 		}
 	}
-	if hasReason(err, "NO_SUCH_QUEUE") || hasReason(err, "NO_SUCH_TOPIC") {
+	isLate := hasDeadline && time.Now().After(deadline) && (isTransient(err) || isUnanswered(err))
+	if isLate || hasReason(err, "NO_SUCH_QUEUE") || hasReason(err, "NO_SUCH_TOPIC") {
 		return nil
 	}
 	return err

@@ -35,15 +35,17 @@ type routing struct {
 	client   *Client
 	isDirect bool
 
-	mu       sync.Mutex
-	learned  chan struct{} // closed after the first report, or the first failure; nil before the first stream
-	changed  chan struct{} // closed and replaced after each report
-	view     clusterView
-	streams  map[*streamTarget]struct{}
-	other    string // id of the second node that is watched
-	skip     func() // ends watching it
-	isLost   bool   // whether the loss of a connection was logged, and no server has answered since
-	hasNoted bool   // whether it was logged that a node cannot be reached at its own address
+	mu         sync.Mutex
+	learned    chan struct{} // closed after the first report, or the first failure; nil before the first stream
+	changed    chan struct{} // closed and replaced after each report
+	view       clusterView
+	streams    map[*streamTarget]struct{}
+	standIn    string    // id of the node that replaces the configured server while that is silent
+	replacedAt time.Time // when a silent server was last replaced
+	other      string    // id of the second node that is watched
+	skip       func()    // ends watching it
+	isLost     bool      // whether the loss of a connection was logged, and no server has answered since
+	hasNoted   bool      // whether it was logged that a node cannot be reached at its own address
 }
 
 // route is a connection, and why it was chosen.
@@ -53,6 +55,8 @@ type route struct {
 	node   string // id of the node, if this is its own address; otherwise empty
 	to     string // names this node in calls, because another one may have taken over its address
 	target *streamTarget
+	// Whether the server is known to lead the shard of the target.
+	isLeader bool
 }
 
 // streamTarget is the shard of a stream, and the node that led the shard when the route was chosen.
@@ -98,10 +102,12 @@ func (client *Client) routeTo(ctx context.Context, address string, partition uin
 	given.target = &streamTarget{shard: shard, leader: routing.view.leaders[shard]}
 	if leader := routing.view.leaderElsewhere(shard, given.server, time.Now()); leader != "" {
 		if direct := routing.direct(leader, given.server); direct != nil {
-			direct.target = given.target
+			direct.target, direct.isLeader = given.target, true
 			return direct, nil
 		}
 	}
+	view := &routing.view
+	given.isLeader = given.node == "" && given.server == view.server && given.target.leader == view.node
 	return given, nil
 }
 
@@ -185,7 +191,7 @@ func (routing *routing) locate(ctx context.Context, address string, partition ui
 	defer cancel()
 	located := &pb.LocateResponse{}
 	request := &pb.LocateRequest{Addresses: []string{address}}
-	err = given.conn.Invoke(ctx, "/millrace.v1.Routing/Locate", request, located)
+	err = given.conn.Invoke(given.addressed(ctx), "/millrace.v1.Routing/Locate", request, located)
 	if err != nil || len(located.GetLocated()) != 1 {
 		return 0, false
 	}
@@ -200,7 +206,7 @@ func (routing *routing) watchGiven(learned func()) {
 	defer learned()
 	var delays delays
 	for {
-		given, err := routing.client.given()
+		given, err := routing.client.configured(routing.client.currentServer())
 		if err != nil {
 			return
 		}
@@ -284,9 +290,7 @@ func (routing *routing) follow(ctx context.Context, route *route, source int, he
 }
 
 func (routing *routing) update(source, server int, state *pb.RoutingState) {
-	if state.GetFeatureLevel() >= levelOfMessages {
-		routing.client.knowsNewFields.Store(true)
-	}
+	routing.client.noteLevel(state.GetFeatureLevel())
 	var moved []func()
 	routing.mu.Lock()
 	unused := routing.view.update(source, server, state)
@@ -380,6 +384,10 @@ func (client *Client) succeeded(route *route) {
 	defer routing.mu.Unlock()
 	routing.isLost = false
 	routing.view.reached(route.node)
+	if route.node == "" {
+		routing.standIn = ""
+	}
+	client.connection.note(true)
 }
 
 // failed notes the error of a call or stream, so that the next one takes another route if that can help.
@@ -398,6 +406,16 @@ func (client *Client) failed(route *route, err error) {
 		return
 	}
 	isUnreachable := refusal.Reason == ConnectionLost
+	if isUnreachable {
+		client.connection.note(false)
+	}
+	isGiven := !route.isLeader && (route.node == "" || route.node == routing.standIn)
+	if isGiven && !isUnreachable && refusal.Reason != "DRAINING" && time.Since(routing.replacedAt) < replacementStays {
+		return
+	}
+	if route.node == routing.standIn && (isGiven || isUnreachable) {
+		routing.standIn = ""
+	}
 	node := routing.view.nodes[route.node]
 	switch {
 	case route.node == "":

@@ -163,7 +163,7 @@ func TestStreamsAreReplacedBeforeTheirTokenEnds(test *testing.T) {
 	test.Setenv("MILLRACE_TOKEN_FILE", path)
 	const life = 2 * time.Second
 	first := writeToken(test, path, "first", life)
-	if after := renewAfter(time.Now()); after > life*95/100 {
+	if after := tokenSource(defaultToken).renewAfter(time.Now()); after > life*95/100 {
 		test.Errorf("a stream is replaced after %v", after)
 	}
 	broker := startFakes(test, "a")[0]

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -15,10 +16,6 @@ import (
 )
 
 const (
-	// The buffer has as many messages as the program handles within this time.
-	ahead           = 200 * time.Millisecond
-	prefetchMin     = 2
-	prefetchMax     = 4096
 	windowBytes     = 16 << 20
 	settlementsMax  = 1_000
 	outcomesMax     = 100
@@ -47,6 +44,7 @@ type session struct {
 	changed signal
 	arrived signal
 	done    chan struct{}
+	isLate  atomic.Bool // the session has missed the time limit for its end
 
 	mu       sync.Mutex
 	id       []byte
@@ -58,7 +56,6 @@ type session struct {
 	sent     map[uint64][]settlement
 	sequence uint64
 	left     int // with a limit: number of messages that may still be requested
-	size     int // number of messages to buffer
 	expected int
 	owed     uint64 // bytes received since credit was last granted
 	pongDue  bool
@@ -70,20 +67,19 @@ type session struct {
 	end       error
 	lease     time.Duration
 	extendAt  time.Time
-
-	// Measures how fast the program takes messages.
-	since     time.Time
-	taken     int
-	idle      time.Duration
-	idleSince time.Time
+	pace      pace
+	recall    recall
+	baselines baselines
 }
 
 func newSession(client *Client, address string, options consumeOptions) *session {
+	slots := max(options.handlers, 1)
 	return &session{
 		consumeOptions: options, client: client, address: address,
 		changed: newSignal(), arrived: newSignal(), done: make(chan struct{}),
-		held: map[string]*Delivery{}, sent: map[uint64][]settlement{},
-		left: options.limit, size: prefetchMin, lease: leaseAtFirst, since: time.Now(),
+		held: map[string]*Delivery{}, sent: map[uint64][]settlement{}, baselines: baselines{},
+		left: options.limit, lease: leaseAtFirst,
+		pace: pace{slots: slots, free: slots, ahead: options.prefetch, isFixed: options.hasPrefetch},
 	}
 }
 
@@ -100,9 +96,7 @@ func (session *session) take(ctx context.Context) (*Delivery, error) {
 		if session.end != nil {
 			return nil, session.end
 		}
-		if session.idleSince.IsZero() {
-			session.idleSince = time.Now()
-		}
+		session.pace.setFree(max(session.pace.free, 1))
 		session.changed.set()
 		session.mu.Unlock()
 		select {
@@ -115,19 +109,15 @@ func (session *session) take(ctx context.Context) (*Delivery, error) {
 			return nil, ctx.Err()
 		}
 	}
-	if !session.idleSince.IsZero() {
-		session.idle += time.Since(session.idleSince)
-		session.idleSince = time.Time{}
-	}
 	delivery := session.buffer[0]
 	session.buffer = session.buffer[1:]
-	session.taken++
+	session.pace.take()
 	delivery.begun = true
 	session.begun = append(session.begun, delivery)
 	if len(session.buffer) > 0 {
 		session.arrived.set()
 	}
-	if len(session.buffer) == session.size/2 {
+	if len(session.buffer) == session.pace.ahead/2 {
 		session.changed.set()
 	}
 	return delivery, nil
@@ -136,32 +126,38 @@ func (session *session) take(ctx context.Context) (*Delivery, error) {
 // releaseExpired releases the messages at the front of the buffer that have expired there.
 func (session *session) releaseExpired() {
 	for len(session.buffer) > 0 {
-		if expires := session.buffer[0].expires; expires.IsZero() || time.Now().Before(expires) {
+		first := session.buffer[0]
+		if first.expires.IsZero() || time.Now().Before(first.expires) {
 			return
 		}
-		session.giveBack(session.buffer[:1])
+		if first.timeLeft > 0 {
+			session.client.log.Warn("a request is dropped, because its caller has given up",
+				"queue", session.address, "offset", first.Offset)
+		}
+		// With the delay, the queue expires the message before it would deliver it again.
+		first.settled = true
+		session.due = append(session.due, settlement{first, pb.Settlement_RELEASE, first.timeLeft, ""})
 		session.buffer = session.buffer[1:]
 		session.left++
 		session.changed.set()
 	}
 }
 
-// stopTaking releases the buffered messages, and ends the session when the program has settled all others. It
-// does not wait for messages that the program still has.
-func (session *session) stopTaking(ctx context.Context) {
+// stopTaking releases the buffered messages. The session ends when the program has settled all others. The result is
+// true if the program has none.
+func (session *session) stopTaking() bool {
 	session.mu.Lock()
+	defer session.mu.Unlock()
 	session.stopping = true
 	session.giveBack(session.buffer)
 	session.buffer = nil
-	inHand := false
-	for _, delivery := range session.held {
-		inHand = inHand || !delivery.settled
-	}
-	session.mu.Unlock()
 	session.changed.set()
-	if !inHand {
-		session.waitForEnd(ctx)
+	for _, delivery := range session.held {
+		if !delivery.settled {
+			return false
+		}
 	}
+	return true
 }
 
 // close releases all messages that are not settled, and ends the session.
@@ -179,11 +175,16 @@ func (session *session) close(ctx context.Context) {
 	session.waitForEnd(ctx)
 }
 
+// waitForEnd waits for a limited time, and not again after the broker has let that pass.
 func (session *session) waitForEnd(ctx context.Context) {
+	if session.isLate.Load() {
+		return
+	}
 	select {
 	case <-session.done:
 	case <-ctx.Done():
 	case <-time.After(closeTimeout):
+		session.isLate.Store(true)
 	}
 }
 
@@ -273,6 +274,9 @@ func (session *session) attempt(route *route) error {
 			session.mu.Lock()
 			isFinished := session.isFinished()
 			wait := time.Until(session.extendAt)
+			if at := session.recallAt(); !at.IsZero() {
+				wait = min(wait, time.Until(at))
+			}
 			mayLeave := session.draining && len(session.held) == 0
 			outdated := stream.outdated
 			if !session.hasOpened {
@@ -319,7 +323,10 @@ func (session *session) sayGoodbye(stream *stream[pb.ConsumeReply]) error {
 
 func (session *session) opening() *pb.ConsumeFrame {
 	session.expected, session.owed, session.draining, session.pongDue = 0, 0, false, false
-	open := &pb.ConsumeOpen{Address: session.address, Consumer: session.name, Session: session.id}
+	session.recall.isAsked = false
+	open := &pb.ConsumeOpen{
+		Address: session.address, Consumer: session.name, Session: session.id, Selector: session.selector,
+	}
 	waiting := 0
 	session.begun = nil
 	for tag, delivery := range session.held {
@@ -359,6 +366,9 @@ func (session *session) frame() *pb.ConsumeFrame {
 	if session.stopping || session.draining {
 		return nil
 	}
+	if frame := session.beginRecall(); frame != nil {
+		return frame
+	}
 	messages := session.ask()
 	if messages == 0 && session.owed < windowBytes/2 {
 		return nil
@@ -366,42 +376,6 @@ func (session *session) frame() *pb.ConsumeFrame {
 	credit := &pb.ConsumeCredit{Messages: messages, Bytes: session.owed}
 	session.owed = 0
 	return &pb.ConsumeFrame{Frame: &pb.ConsumeFrame_Credit{Credit: credit}}
-}
-
-// ask returns the number of messages to request now, and counts them as expected.
-func (session *session) ask() uint32 {
-	session.adjust()
-	if session.paused && session.takers == 0 {
-		return 0
-	}
-	session.paused = false
-	waiting := len(session.buffer) + session.expected
-	if waiting*2 > session.size {
-		return 0
-	}
-	messages := session.size - waiting
-	if session.limit > 0 {
-		messages = min(messages, session.left)
-		session.left -= messages
-	}
-	session.expected += messages
-	return uint32(messages)
-}
-
-// adjust changes the size of the buffer to the speed of the program. The size at most doubles each time.
-func (session *session) adjust() {
-	if session.prefetch > 0 {
-		session.size = session.prefetch
-		return
-	}
-	passed := time.Since(session.since)
-	if session.taken == 0 || session.taken < session.size/4 && passed < ahead {
-		return
-	}
-	busy := max(passed-session.idle, time.Microsecond)
-	wanted := int(time.Duration(session.taken) * ahead / busy)
-	session.size = max(prefetchMin, min(wanted, session.size*2, prefetchMax))
-	session.since, session.taken, session.idle = time.Now(), 0, 0
 }
 
 func (session *session) settlements() *pb.SettleBatch {
@@ -492,6 +466,8 @@ func (session *session) hear(reply *pb.ConsumeReply) {
 		session.withdraw()
 	case *pb.ConsumeReply_Drain:
 		session.draining = true
+	case *pb.ConsumeReply_CaughtUp:
+		session.endRecall()
 	}
 }
 
@@ -514,6 +490,10 @@ func (session *session) delivered(wire *pb.Delivery) {
 	}
 	if left := wire.GetTimeLeft(); left != nil {
 		delivery.expires = now.Add(left.AsDuration())
+		delivery.deadline = session.baselines.deadline(delivery, wire)
+		if !delivery.deadline.IsZero() && delivery.deadline.Before(delivery.expires) {
+			delivery.expires, delivery.timeLeft = delivery.deadline, left.AsDuration()
+		}
 	}
 	session.held[tag] = delivery
 	if session.stopping {

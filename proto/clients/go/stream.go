@@ -36,14 +36,15 @@ func (signal signal) set() {
 
 // stream is a call in which the client sends frames and receives replies of type R.
 type stream[R any] struct {
-	client *Client
-	route  *route
-	call   grpc.ClientStream
-	mu     sync.Mutex // held while a frame is sent
-	cancel context.CancelFunc
-	opened *time.Timer
-	ended  chan error
-	count  atomic.Uint64 // number of replies
+	client   *Client
+	route    *route
+	call     grpc.ClientStream
+	mu       sync.Mutex // held while a frame is sent
+	cancel   context.CancelFunc
+	opened   *time.Timer
+	watchdog *watchdog
+	ended    chan error
+	count    atomic.Uint64 // number of replies
 	// Set when another stream should take over: the leader has moved, or the token will end.
 	outdated signal
 	listener sync.WaitGroup
@@ -52,16 +53,24 @@ type stream[R any] struct {
 // openStream opens a call on a route. If the leader cannot be reached, it changes the route to the given server.
 func openStream[R any](client *Client, route *route, method string) (*stream[R], error) {
 	ctx, cancel := context.WithCancel(client.ctx)
-	renewal := renewAfter(time.Now())
+	renewal := client.token.renewAfter(time.Now())
 	// If a server has no room for the call, or accepts it but does not answer, the client tries another one.
 	opened := time.AfterFunc(openTimeout, cancel)
-	call, err := route.open(ctx, method)
+	made := &stream[R]{client: client, route: route, ended: make(chan error, 1), outdated: newSignal(), opened: opened}
+	open := func() (err error) {
+		made.watchdog = client.watch(route, func() bool { return made.count.Load() == 0 }, cancel)
+		if made.call, err = route.open(ctx, method); err != nil {
+			made.watchdog.stop()
+		}
+		return err
+	}
+	err := open()
 	if err != nil && ctx.Err() == nil && route.node != "" && isTransient(endOfCall(err)) {
 		client.failed(route, endOfCall(err))
 		if given, closed := client.given(); closed == nil {
 			given.target = route.target
 			*route = *given
-			call, err = route.open(ctx, method)
+			err = open()
 		}
 	}
 	if err != nil {
@@ -72,9 +81,6 @@ func openStream[R any](client *Client, route *route, method string) (*stream[R],
 		}
 		return nil, endOfCall(err)
 	}
-	made := &stream[R]{
-		client: client, route: route, call: call, ended: make(chan error, 1), outdated: newSignal(), opened: opened,
-	}
 	token := time.AfterFunc(renewal, made.outdated.set)
 	forget := client.routing.watchLeader(route, func() {
 		made.outdated.set()
@@ -82,6 +88,7 @@ func openStream[R any](client *Client, route *route, method string) (*stream[R],
 	})
 	made.cancel = func() {
 		token.Stop()
+		made.watchdog.stop()
 		forget()
 		cancel()
 	}
@@ -121,6 +128,7 @@ func (stream *stream[R]) listen(heard func(*R) error, changed signal) {
 				return
 			}
 			stream.client.heardAt.Store(time.Now().UnixNano())
+			stream.watchdog.heard()
 			if stream.count.Add(1) == 1 {
 				stream.opened.Stop()
 				stream.client.succeeded(stream.route)
@@ -165,5 +173,6 @@ func endOfCall(err error) error {
 func (stream *stream[R]) write(frame proto.Message) error {
 	stream.mu.Lock()
 	defer stream.mu.Unlock()
+	stream.watchdog.expect()
 	return stream.call.SendMsg(frame)
 }

@@ -21,35 +21,52 @@ const tokenPath = "/var/run/secrets/millrace.dev/token"
 // renewed already is shown until it is refused.
 var renewalMin = 10 * time.Second
 
-// tokenFile shows the token that proves who the client is: that in the file MILLRACE_TOKEN_FILE, or in
-// the one that a pod mounts. Kubernetes renews it, so each call reads it again.
-type tokenFile struct{}
+// Token sets a function that returns the client's current token. It is called for each call to a broker, from several
+// goroutines, and must not block. The default is the file in MILLRACE_TOKEN_FILE, or the one that a pod mounts.
+func Token(current func() (string, error)) Option {
+	return func(client *Client) error {
+		client.token = current
+		return nil
+	}
+}
 
-func (tokenFile) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
-	token, err := readToken()
+// TokenFile takes the client's token from a file, which is read for each call.
+func TokenFile(path string) Option {
+	return Token(func() (string, error) { return readToken(path) })
+}
+
+// tokenSource returns the token that proves who the client is, or an empty string if it has none.
+type tokenSource func() (string, error)
+
+func (source tokenSource) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
+	token, err := source()
 	if token == "" || err != nil {
 		return nil, err
 	}
 	return map[string]string{"authorization": "Bearer " + token}, nil
 }
 
-// readToken returns the current token, or an empty string if the client has none.
-func readToken() (string, error) {
+func defaultToken() (string, error) {
 	named := os.Getenv("MILLRACE_TOKEN_FILE")
-	token, err := os.ReadFile(fallback(named, tokenPath))
-	switch {
-	case err == nil:
-		return strings.TrimSpace(string(token)), nil
-	case named == "" && errors.Is(err, fs.ErrNotExist):
+	token, err := readToken(fallback(named, tokenPath))
+	if named == "" && errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
-	return "", fmt.Errorf("cannot read the token: %w", err)
+	return token, err
+}
+
+func readToken(path string) (string, error) {
+	token, err := os.ReadFile(path)
+	if err != nil {
+		return "", fmt.Errorf("cannot read the token: %w", err)
+	}
+	return strings.TrimSpace(string(token)), nil
 }
 
 // renewAfter returns the time after which a stream that is opened now is replaced by one with a newer token: 80 to 95 %
 // of what is left of the token's life, at random, so that clients that started together do not return together.
-func renewAfter(now time.Time) time.Duration {
-	token, _ := readToken() // an error fails the call
+func (source tokenSource) renewAfter(now time.Time) time.Duration {
+	token, _ := source() // an error fails the call
 	end := tokenEnd(token)
 	if end.IsZero() {
 		return math.MaxInt64
@@ -71,4 +88,4 @@ func tokenEnd(token string) time.Time {
 	return time.UnixMilli(int64(told.Exp * 1000))
 }
 
-func (tokenFile) RequireTransportSecurity() bool { return false }
+func (tokenSource) RequireTransportSecurity() bool { return false }

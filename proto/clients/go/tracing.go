@@ -22,15 +22,15 @@ func Trace(tracer Tracer) Option {
 }
 
 // sendTraced is enqueue with a span, which ends when the message is answered or cannot be added.
-func (publisher *Publisher) sendTraced(
-	ctx context.Context, address string, message *Message, decided func(Receipt, error),
-) error {
+func (publisher *Publisher) sendTraced(ctx context.Context, address string, message *Message, next *item) error {
 	traceParent, end := publisher.client.tracer.Send(ctx, address)
 	message.TraceParent = fallback(message.TraceParent, traceParent)
-	err := publisher.enqueue(ctx, address, message, func(receipt Receipt, err error) {
+	decided := next.decided
+	next.decided = func(receipt Receipt, err error) {
 		end(err)
 		decided(receipt, err)
-	})
+	}
+	err := publisher.enqueue(ctx, address, message, next)
 	if err != nil {
 		end(err)
 	}

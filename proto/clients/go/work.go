@@ -40,6 +40,7 @@ type workOptions struct {
 	concurrency int
 	byKey       bool
 	grace       time.Duration
+	consuming   consumeOptions
 }
 
 // Concurrency sets the number of handlers that run at the same time. The default is 1.
@@ -56,6 +57,17 @@ func Grace(grace time.Duration) WorkOption {
 	return func(options *workOptions) { options.grace = grace }
 }
 
+// WorkPrefetch sets the number of messages that the worker buffers besides those that it can begin at once; 0 for none.
+// By default, it buffers as many as it handles in 0.2 s, and returns them to the queue if one has waited for 0.5 s.
+func WorkPrefetch(messages int) WorkOption {
+	return func(options *workOptions) { options.consuming.prefetch, options.consuming.hasPrefetch = messages, true }
+}
+
+// WorkSelector is Selector for Work.
+func WorkSelector(condition string) WorkOption {
+	return func(options *workOptions) { options.consuming.selector = condition }
+}
+
 // Work calls the handler for each message of a queue until the context ends. Then running handlers have the
 // grace period to finish, all other messages return to the queue, and Work returns nil. It returns an error if
 // handlers still run one second after their context has ended; their messages return to the queue.
@@ -67,12 +79,19 @@ func (client *Client) Work(ctx context.Context, address string, handler Handler,
 	if chosen.concurrency < 1 {
 		return fmt.Errorf("Concurrency(%d): at least 1", chosen.concurrency)
 	}
-	session, err := client.session(address, nil)
+	if chosen.consuming.prefetch < 0 {
+		return fmt.Errorf("WorkPrefetch(%d): at least 0", chosen.consuming.prefetch)
+	}
+	chosen.consuming.handlers = chosen.concurrency
+	session, err := client.session(ctx, address, chosen.consuming)
 	if err != nil {
+		if err == ctx.Err() {
+			return nil
+		}
 		return err
 	}
 	worker := &worker{
-		client: client, handler: handler, byKey: chosen.byKey,
+		client: client, session: session, handler: handler, byKey: chosen.byKey,
 		places: make(chan struct{}, chosen.concurrency), behind: map[messageKey][]*Delivery{},
 		waiting: make(chan struct{}, behindMax*chosen.concurrency),
 	}
@@ -87,13 +106,14 @@ func (client *Client) Work(ctx context.Context, address string, handler Handler,
 			}
 		}
 	}
+	session.stopTaking()
 	timer := time.AfterFunc(chosen.grace, stop)
 	defer timer.Stop()
-	if running := worker.finish(chosen.grace + lastMoment); running > 0 {
-		session.close(context.WithoutCancel(ctx))
+	running := worker.finish(chosen.grace + lastMoment)
+	session.close(context.WithoutCancel(ctx))
+	if running > 0 {
 		return fmt.Errorf("%d handlers of %s ignore that their context has ended", running, session.address)
 	}
-	session.stopTaking(context.WithoutCancel(ctx))
 	if ctx.Err() != nil {
 		return nil
 	}
@@ -109,6 +129,7 @@ const behindMax = 10
 
 type worker struct {
 	client  *Client
+	session *session
 	handler Handler
 	byKey   bool
 	places  chan struct{}
@@ -147,7 +168,7 @@ func (worker *worker) handOver(ctx context.Context, delivery *Delivery) {
 		}
 		worker.mu.Unlock()
 		if isBusy {
-			<-worker.places
+			worker.vacate()
 			return
 		}
 	}
@@ -161,8 +182,13 @@ func (worker *worker) handOver(ctx context.Context, delivery *Delivery) {
 			worker.work(ctx, delivery)
 			delivery = worker.next(key)
 		}
-		<-worker.places
+		worker.vacate()
 	}()
+}
+
+func (worker *worker) vacate() {
+	worker.session.vacate()
+	<-worker.places
 }
 
 // next returns the next message that waits for a key, or nil.
