@@ -25,6 +25,10 @@ export interface Item {
   isAlone: boolean;
   /** Time at which the program published the message, by `performance.now()`. */
   readonly since: number;
+  /** For `send`: the number of its earlier calls. */
+  readonly index: number | undefined;
+  /** For a message that its caller can give up: whether it still waits. */
+  readonly isWanted: (() => boolean) | undefined;
   decided(outcome: Receipt | MillraceError): void;
 }
 
@@ -66,6 +70,12 @@ export class Backlog {
   /** Numbers of the batches without an answer, in ascending order. */
   readonly #undecided = new Set<number>();
   #number = 0;
+  readonly #dropped: (items: readonly Item[]) => void;
+
+  /** `dropped` gets the messages that are not sent, because their callers have given up. */
+  constructor(dropped: (items: readonly Item[]) => void) {
+    this.#dropped = dropped;
+  }
 
   get isEmpty(): boolean {
     return this.again.length === 0 && this.waiting.length === 0;
@@ -85,10 +95,24 @@ export class Backlog {
     this.again = [...this.again, ...batches].sort((one, other) => one.number - other.number);
   }
 
+  /** Removes the messages that would be sent next, as long as their callers have given up. */
+  dropGivenUp(): void {
+    // A batch that was sent cannot change, so it stays if somebody waits for a part of it.
+    while (this.again.at(0)?.items.every(isGivenUp) === true) {
+      const batch = this.again.shift() as Batch;
+      this.decided(batch);
+      this.#dropped(batch.items);
+    }
+    while (isGivenUp(this.waiting.first())) {
+      this.#dropped([this.waiting.shift() as Item]);
+    }
+  }
+
   /**
    * Returns the batches for the next frame. Empty if there are no messages, or no credit is left.
    */
   next(credit: Credit): Batch[] {
+    this.dropGivenUp();
     return this.again.length > 0 ? this.#old(credit) : this.#new(credit);
   }
 
@@ -98,7 +122,7 @@ export class Backlog {
     for (const batch of this.again) {
       const cost = bytes(batch);
       const isFull = count === FRAME_BATCHES_MAX || (count > 0 && size + cost > FRAME_BYTES_MAX);
-      if (isFull || !credit.pay(batch.items.length, cost)) {
+      if (isFull || batch.items.every(isGivenUp) || !credit.pay(batch.items.length, cost)) {
         break;
       }
       size += cost;
@@ -118,6 +142,7 @@ export class Backlog {
       const shared = item === undefined || item.isAlone ? undefined : open.get(item.key);
       if (
         item === undefined ||
+        isGivenUp(item) ||
         (count > 0 && size + item.record.length > FRAME_BYTES_MAX) ||
         (shared === undefined && batches.length === FRAME_BATCHES_MAX) ||
         !credit.pay(1, item.record.length)
@@ -159,6 +184,10 @@ export function toWire(
   }
   const ageMs = batch.isAttempted ? Math.floor(performance.now() - batch.sentAt) : 0;
   return { ...wire, producer: { ...producer, sequence: batch.number }, ageMs };
+}
+
+function isGivenUp(item: Item | undefined): boolean {
+  return item?.isWanted?.() === false;
 }
 
 function bytes(batch: Batch): number {

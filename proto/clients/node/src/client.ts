@@ -1,7 +1,7 @@
 import { hostname } from "node:os";
 
 import { type Kind, complete } from "./address";
-import { span } from "./arguments";
+import { span, text, wrong } from "./arguments";
 import { cancel } from "./cancel";
 import { Commit } from "./commit";
 import { Connection, servers } from "./connection";
@@ -15,13 +15,14 @@ import { Member } from "./member";
 import type { Event, Fields, Message, Payload, Receipt } from "./message";
 import { Publisher } from "./publisher";
 import { type Position, Reader } from "./reader";
-import { Requester } from "./requester";
+import { type Publish, Requester } from "./requester";
 import { Session } from "./session";
 import { Tls, type TlsOptions } from "./tls";
+import { type TokenOptions, Tokens } from "./token";
 import type { Tracing } from "./tracing";
 import { type Handler, type WorkOptions, Worker } from "./worker";
 
-export interface ClientOptions extends TlsOptions {
+export interface ClientOptions extends TlsOptions, TokenOptions {
   /** Namespace for addresses without one. The default is `MILLRACE_NAMESPACE`, or `default`. */
   namespace?: string;
   /** Time in milliseconds for which a publish or call is retried while no server accepts it. */
@@ -38,6 +39,11 @@ export interface ClientOptions extends TlsOptions {
    * message without a `traceparent` gets that of its publish.
    */
   tracing?: Tracing;
+  /**
+   * Called with `true` when a broker answers, and with `false` when calls fail and no broker
+   * answers. It is called only for changes.
+   */
+  onConnection?: (isConnected: boolean) => void;
 }
 
 export interface PublisherOptions {
@@ -47,9 +53,12 @@ export interface PublisherOptions {
 
 export interface ConsumeOptions extends Taking {
   /**
-   * Number of messages that the client buffers. By default, as many as are handled within 0.2 s.
+   * Number of messages that the client buffers. By default, as many as are handled within 0.2 s;
+   * they return to the queue if one has waited for 0.5 s.
    */
   prefetch?: number;
+  /** Takes only the messages that fulfil this condition. Needs feature level 5. */
+  selector?: string;
   /**
    * Name that `describe` shows for the consumer. By default, it has the host name and the process
    * id.
@@ -101,7 +110,7 @@ export class Client {
   readonly #timeout: number;
   readonly #tracing: Tracing | undefined;
   readonly #publishers = new Map<string, Publisher>();
-  /** Publishers with unanswered messages. */
+  /** Publishers with unanswered messages, or with refusals that `flush` has not reported. */
   readonly #busy = new Set<Publisher>();
   readonly #sessions = new Set<Session>();
   readonly #requester: Requester;
@@ -124,7 +133,14 @@ export class Client {
     this.#timeout = timeout;
     this.#tracing = options.tracing;
     const isDirect = options.direct ?? true;
-    this.#connection = new Connection({ servers: urls, tls, isDirect, log: logger });
+    this.#connection = new Connection({
+      servers: urls,
+      tls,
+      isDirect,
+      log: logger,
+      tokens: new Tokens(options),
+      onConnection: options.onConnection,
+    });
     this.#requester = new Requester(this.#connection);
   }
 
@@ -133,10 +149,7 @@ export class Client {
    * of the key was deleted. Messages that are published at the same time share a batch.
    */
   async publish(address: string, payload: Payload | null, fields: Fields = {}): Promise<Receipt> {
-    const whole = this.#address(address, "queue", "topic");
-    const publisher = this.#publishers.get(whole) ?? this.publisher(whole);
-    this.#publishers.set(whole, publisher);
-    return await called(publisher.publish(payload, fields));
+    return await called(this.#shared(address).publish(payload, fields));
   }
 
   /**
@@ -189,7 +202,11 @@ export class Client {
     span("timeout", options.timeout);
     span("grace", options.grace);
     checkHandler(handler);
-    const session = this.#session(this.#address(address, "queue"), options);
+    const { prefetch = 0, concurrency = 1 } = options;
+    if (!Number.isInteger(prefetch) || prefetch < 0) {
+      throw wrong("prefetch", prefetch, "a whole number, at least 0");
+    }
+    const session = this.#session(this.#address(address, "queue"), options, concurrency);
     const tracing = this.#tracing;
     const traced: Handler =
       tracing === undefined
@@ -234,14 +251,15 @@ export class Client {
 
   /**
    * Publishes a request, and resolves to its answer. Fails with the reason `NO_ANSWER` if none comes
-   * in time, or none can come any more.
+   * in time, or none can come any more. A request that was not sent by then is dropped, and workers
+   * skip one whose deadline has passed.
    */
   async request(address: string, payload: Payload, options: RequestOptions = {}): Promise<Message> {
     this.#checkOpen();
     positive({ timeout: options.timeout });
     const { timeout = 10_000, signal, ...fields } = options;
-    const publish = (body: Payload, all: Fields): Promise<Receipt> =>
-      this.publish(address, body, all);
+    const publish: Publish = (body, all, isWanted) =>
+      this.#shared(address).publish(body, all, isWanted);
     return await called(this.#requester.ask(publish, payload, fields, { timeout, signal }));
   }
 
@@ -286,6 +304,14 @@ export class Client {
     await this.close();
   }
 
+  /** The publisher that single messages to an address share. */
+  #shared(address: string): Publisher {
+    const whole = this.#address(address, "queue", "topic");
+    const publisher = this.#publishers.get(whole) ?? this.publisher(whole);
+    this.#publishers.set(whole, publisher);
+    return publisher;
+  }
+
   #reader(address: string, options: ReadOptions): Reader {
     this.#checkOpen();
     return new Reader(this.#connection, address, {
@@ -298,11 +324,14 @@ export class Client {
 
   #session(
     address: string,
-    options: { limit?: number; prefetch?: number; name?: string },
+    options: Pick<ConsumeOptions, "limit" | "prefetch" | "name" | "selector">,
+    handlers?: number,
   ): Session {
     this.#checkOpen();
     const { limit, prefetch, name = `${hostname()}/${process.pid}` } = options;
-    const session = new Session(this.#connection, address, { name, limit, prefetch });
+    const selector = text("selector", options.selector ?? "");
+    const settings = { name, limit, prefetch, selector, handlers };
+    const session = new Session(this.#connection, address, settings);
     this.#sessions.add(session);
     void session.ended.then(() => {
       this.#sessions.delete(session);

@@ -1,14 +1,16 @@
 /** The calls of a client, and its connections. */
 
-import type * as grpc from "@grpc/grpc-js";
-
 import { Backoff } from "./backoff";
-import { type MillraceError, closed, isTransient, unsent } from "./errors";
+import { CONNECTION_LOST, MillraceError, closed, isTransient, unsent } from "./errors";
 import type { Logger } from "./log";
-import { type Method, ask } from "./route";
+import { type Cancellable, type Method, type Route, ask } from "./route";
 import { Routing, type RoutingOptions, type Subject } from "./routing";
+import { SILENT, type Watchdog } from "./silence";
 import { type Listener, Stream } from "./stream";
 import type { Draft } from "./wire";
+
+/** A call that takes longer than this ends when another node leads. Most never have to be watched. */
+const FOLLOW_MS = 250;
 
 /** Parses URLs that are separated by commas. */
 export function servers(urls: string): URL[] {
@@ -23,18 +25,34 @@ export function servers(urls: string): URL[] {
 }
 
 export class Connection {
-  /** Whether the cluster is known to support all fields of a message. */
-  knowsNewFields = false;
   readonly log: Logger;
   readonly #routing: Routing;
   readonly #streams = new Set<{ fail(error: MillraceError): void }>();
-  readonly #asking = new Set<grpc.ClientUnaryCall>();
+  readonly #asking = new Set<Set<Cancellable>>();
   #heardAt: number | undefined;
   #isClosed = false;
 
   constructor(options: RoutingOptions) {
     this.#routing = new Routing(options);
     this.log = options.log;
+  }
+
+  /** The highest feature level that the cluster is known to have. */
+  get level(): number {
+    return this.#routing.level;
+  }
+
+  noteLevel(level: number): void {
+    this.#routing.level = Math.max(this.#routing.level, level);
+  }
+
+  /** Returns a watchdog for the server of a stream that has started. */
+  watchdog(
+    { route }: Pick<Stream<never, never>, "route">,
+    isWaiting: () => boolean,
+    silent: () => void,
+  ): Watchdog | undefined {
+    return route && this.#routing.watchdog(route, isWaiting, silent);
   }
 
   get isClosed(): boolean {
@@ -102,6 +120,13 @@ export class Connection {
             pool.release(client);
           };
           stream.start(route, client);
+          stream.watchdog = this.watchdog(
+            stream,
+            () => !stream.hasAnswered,
+            () => {
+              stream.lose(SILENT);
+            },
+          );
           this.#routing.follow(stream, route);
         }
       })
@@ -128,7 +153,7 @@ export class Connection {
       const route = await this.#routing.to(subject);
       try {
         const left = end - performance.now();
-        const reply = await ask(route, method, request, left, this.#asking);
+        const reply = await this.#attempt(route, method, request, left);
         this.#routing.succeeded(route);
         this.#heardAt = performance.now();
         return reply;
@@ -142,6 +167,53 @@ export class Connection {
         }
         repeating?.(error);
         await this.#routing.pause(route, delay);
+      }
+    }
+  }
+
+  /** Calls a method once. Gives up if the server is silent, or another node has become the leader. */
+  async #attempt<Request, Reply>(
+    route: Route,
+    method: Method<Request, Reply>,
+    request: Draft<Request>,
+    timeout: number,
+  ): Promise<Reply> {
+    const running = new Set<Cancellable>();
+    let lost: MillraceError | undefined;
+    const lose = (cause: string): void => {
+      lost = new MillraceError(CONNECTION_LOST, cause, { applied: "unknown" });
+      cancelAll(running);
+    };
+    const now = performance.now();
+    const followed = {
+      openedAt: now,
+      heardAt: now,
+      isOutdated: true,
+      outdate: () => undefined,
+      lose,
+    };
+    const follow = (): void => {
+      this.#routing.follow(followed, route);
+    };
+    const following = route.shard === undefined ? undefined : setTimeout(follow, FOLLOW_MS);
+    const watchdog = this.#routing.watchdog(
+      route,
+      () => true,
+      () => {
+        lose(SILENT);
+      },
+    );
+    this.#asking.add(running);
+    try {
+      return await ask(route, method, request, timeout, running);
+    } catch (error) {
+      throw lost ?? error;
+    } finally {
+      this.#asking.delete(running);
+      watchdog?.stop();
+      if (following !== undefined) {
+        clearTimeout(following);
+        this.#routing.release(followed);
       }
     }
   }
@@ -169,9 +241,13 @@ export class Connection {
     for (const stream of this.#streams) {
       stream.fail(closed());
     }
-    for (const call of this.#asking) {
-      call.cancel();
-    }
+    this.#asking.forEach(cancelAll);
     this.#routing.close();
+  }
+}
+
+function cancelAll(calls: Set<Cancellable>): void {
+  for (const call of calls) {
+    call.cancel();
   }
 }

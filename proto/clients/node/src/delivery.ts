@@ -20,8 +20,12 @@ import type { Draft } from "./wire";
 const { ACCEPT, RELEASE, RETRY, REJECT } = protocol.SettlementOutcome;
 const NOTE_BYTES_MAX = 1_024;
 
-/** Publishes an answer to an address. */
-type Reply = (address: string, answer: Draft<protocol.Message>) => Promise<boolean>;
+/** Publishes an answer to an address, where the caller waits for this many milliseconds. */
+export type Reply = (
+  address: string,
+  answer: Draft<protocol.Message>,
+  leftMs: number,
+) => Promise<boolean>;
 
 const ACCEPTED = { outcome: ACCEPT, delay: undefined, note: "" };
 
@@ -86,7 +90,8 @@ export class Delivery extends Message {
     if (replyTo === "") {
       throw new TypeError("the message asks for no answer: it has no `replyTo`");
     }
-    return this.#reply(replyTo, toWire(payload, { ...fields, correlationId }));
+    const leftMs = this.#lease.deadline - performance.now();
+    return this.#reply(replyTo, toWire(payload, { ...fields, correlationId }), leftMs);
   }
 
   /** Deletes the message from the queue, because it was handled. */

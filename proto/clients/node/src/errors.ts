@@ -4,6 +4,7 @@ import { type Metadata, type StatusObject, status } from "@grpc/grpc-js";
 
 import { span } from "./arguments";
 import * as protocol from "./generated/protocol";
+import type { Fields } from "./message";
 import { Reader, decode } from "./wire";
 
 /** Whether an operation that returned an error has taken effect. */
@@ -69,17 +70,35 @@ export class MillraceError extends Error {
   }
 }
 
-/** Some messages of a publisher were not stored. `failures` has an error for each. */
+/** A message that was not stored, or that may not be if its error has `applied: "unknown"`. */
+export interface Refusal {
+  /** Number of earlier calls of `send` on this publisher. */
+  readonly index: number;
+  readonly error: MillraceError;
+  /** The arguments to send it again. Missing once the refused messages of a flush have 16 MiB. */
+  readonly message: { readonly payload: Buffer | null; readonly fields: Fields } | undefined;
+}
+
+/** Some messages of a publisher were not stored. */
 export class PublishError extends MillraceError {
+  /** Number of such messages since the last `flush`. */
+  readonly count: number;
+  /** The first million of them, in the order of sending. */
+  readonly refused: readonly Refusal[];
+  /** The errors of `refused`. */
   readonly failures: readonly MillraceError[];
 
   /** @internal */
-  constructor(failures: readonly MillraceError[]) {
-    const [first] = failures;
-    const others = failures.length > 1 ? ` (and ${failures.length - 1} more)` : "";
+  constructor(refused: readonly Refusal[], count: number) {
+    const [{ error: first }] = refused;
+    const others = count > 1 ? ` (and ${count - 1} more)` : "";
     super(first.reason, first.message + others, first);
     this.name = "PublishError";
-    this.failures = failures;
+    this.count = count;
+    this.refused = refused;
+    // A log of the error would otherwise show the payloads.
+    Object.defineProperty(this, "refused", { enumerable: false });
+    this.failures = refused.map(({ error }) => error);
   }
 }
 

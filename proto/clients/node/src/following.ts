@@ -6,7 +6,7 @@
 import type { Route } from "./route";
 import type { Stream } from "./stream";
 import { TIMER_MS_MAX } from "./time";
-import { type TokenFile, msToRenewal } from "./token";
+import { type Tokens, msToRenewal } from "./token";
 import type { Node, View } from "./view";
 
 /**
@@ -43,12 +43,12 @@ interface Connections {
 
 export class Following {
   readonly #view: View;
-  readonly #tokens: TokenFile;
+  readonly #tokens: Tokens;
   readonly #connections: Connections;
   readonly #followed = new Map<FollowedStream, Followed>();
   #timer: NodeJS.Timeout | undefined;
 
-  constructor(view: View, tokens: TokenFile, connections: Connections) {
+  constructor(view: View, tokens: Tokens, connections: Connections) {
     this.#view = view;
     this.#tokens = tokens;
     this.#connections = connections;

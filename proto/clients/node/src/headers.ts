@@ -23,9 +23,12 @@ export type HeaderValue =
 export type Headers =
   Readonly<Record<string, HeaderValue>> | Iterable<readonly [string, HeaderValue]>;
 
+export function pairsOf(headers: Headers): (readonly [string, HeaderValue])[] {
+  return Symbol.iterator in headers ? [...headers] : Object.entries(headers);
+}
+
 export function headersToWire(headers: Headers): Draft<protocol.Header>[] {
-  const pairs = Symbol.iterator in headers ? [...headers] : Object.entries(headers);
-  return pairs.map(([name, value]) => ({ name, ...toWire(value, name) }));
+  return pairsOf(headers).map(([name, value]) => ({ name, ...toWire(value, name) }));
 }
 
 export function headerFromWire(header: protocol.Header): readonly [string, HeaderValue] {

@@ -13,7 +13,7 @@ export { Commit } from "./commit";
 export type { Committed } from "./commit";
 export { Delivery } from "./delivery";
 export { MillraceError, PublishError, Reject, Retry } from "./errors";
-export type { Applied } from "./errors";
+export type { Applied, Refusal } from "./errors";
 export type { GroupHandler, GroupOptions } from "./group";
 export type { Logger } from "./log";
 export type { Taking } from "./mailbox";

@@ -26,6 +26,10 @@ export class Lease implements PromiseLike<void> {
   readonly since = performance.now();
   /** When the message expires, by `performance.now()`; undefined if it never does. */
   expiresAt: number | undefined;
+  /** Its time to live at its arrival, if the deadline of a request ends it earlier. */
+  timeLeftMs: number | undefined;
+  /** When the caller of a request has given up, by `performance.now()`. */
+  deadline = Infinity;
   /** Number of log entries about the duration of the work. */
   reports = 0;
   verdict: Verdict | undefined;
@@ -51,6 +55,13 @@ export class Lease implements PromiseLike<void> {
     this.tag = tag;
     this.size = size;
     this.#settle = settle;
+  }
+
+  /** Sets the expiry to the end of the time to live, or to the deadline of a request. */
+  expireIn(timeLeftMs: number, deadlineMs: number): void {
+    this.deadline = this.since + deadlineMs;
+    this.expiresAt = this.since + Math.min(timeLeftMs, deadlineMs);
+    this.timeLeftMs = deadlineMs < timeLeftMs ? timeLeftMs : undefined;
   }
 
   settle(verdict: Verdict): this {

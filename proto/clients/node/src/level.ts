@@ -2,15 +2,19 @@
 
 import { Backoff } from "./backoff";
 import type { Connection } from "./connection";
-import { MillraceError } from "./errors";
+import { MillraceError, isTransient } from "./errors";
 import * as protocol from "./generated/protocol";
 import type { Method } from "./route";
 import type { Draft } from "./wire";
 
 /** The lowest feature level at which brokers support all fields of a message. */
-const LEVEL = 3;
+export const MESSAGES_LEVEL = 3;
 /** The lowest feature level with consumer groups. */
 export const GROUPS_LEVEL = 4;
+/** The lowest feature level at which consumers can have a selector, and can void their credit. */
+export const SESSIONS_LEVEL = 5;
+/** Time limit for each question that no caller waits for. */
+export const LEVEL_MS = 5_000;
 
 const METADATA: Method<protocol.RoutingRequest, protocol.RoutingState> = {
   path: "/millrace.v1.Routing/Metadata",
@@ -42,7 +46,7 @@ export function newerField(message: Draft<protocol.Message>): string | undefined
 
 /** Returns whether the cluster supports all fields of a message. */
 export function knowsNewFields(connection: Connection, timeout: number): Promise<boolean> {
-  return hasLevel(connection, LEVEL, timeout);
+  return hasLevel(connection, MESSAGES_LEVEL, timeout);
 }
 
 export async function hasLevel(
@@ -61,6 +65,7 @@ export async function hasLevel(
         throw error;
       }
     }
+    connection.noteLevel(level ?? 0);
     if (level !== 0) {
       return level !== undefined && level >= least;
     }
@@ -73,7 +78,31 @@ export async function hasLevel(
   }
 }
 
-export function tooOld(field: string, level = LEVEL): MillraceError {
+/** Waits for a broker as long as `isWanted` says. Throws if the cluster is below a level. */
+export async function awaitLevel(
+  connection: Connection,
+  least: number,
+  field: string,
+  isWanted: () => boolean,
+): Promise<void> {
+  const backoff = new Backoff();
+  while (isWanted()) {
+    try {
+      if (!(await hasLevel(connection, least, LEVEL_MS))) {
+        throw tooOld(field, least);
+      }
+      return;
+    } catch (failure) {
+      const error = failure as MillraceError;
+      if (!isTransient(error) && !error.retryable && error.reason !== "DEADLINE_EXCEEDED") {
+        throw error;
+      }
+      await connection.pause(undefined, backoff.delay(error.retryAfter));
+    }
+  }
+}
+
+export function tooOld(field: string, level = MESSAGES_LEVEL): MillraceError {
   const text = `${field} needs feature level ${level}, and the cluster is older`;
   return new MillraceError("INVALID_ARGUMENT", text, {
     metadata: { field, feature_level: String(level) },

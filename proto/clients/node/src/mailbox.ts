@@ -6,16 +6,12 @@ import { located } from "./errors";
 export class Mailbox<T> {
   /** More messages are requested if this many are left, or fewer. */
   low = 0;
-  /** Number of messages taken so far. */
-  taken = 0;
   readonly #wantsMore: () => void;
   /** Called with each message that leaves the buffer. False keeps it from the program. */
   readonly #mayTake: ((item: T) => boolean) | undefined;
   readonly #items = new Deque<{ item: T; since: number }>();
   #takers: (() => void)[] = [];
   #end: { error: Error | undefined } | undefined;
-  #idleMs = 0;
-  #idleSince: number | undefined;
 
   constructor(wantsMore: () => void, mayTake?: (item: T) => boolean) {
     this.#wantsMore = wantsMore;
@@ -31,9 +27,9 @@ export class Mailbox<T> {
     return this.#takers.length > 0;
   }
 
-  /** Total time in milliseconds that the program has waited for messages. */
-  get idleMs(): number {
-    return this.#idleMs + (this.#idleSince === undefined ? 0 : performance.now() - this.#idleSince);
+  /** When the oldest message arrived, by `performance.now()`; infinite if there is none. */
+  get oldestAt(): number {
+    return this.#items.first()?.since ?? Infinity;
   }
 
   put(items: readonly T[]): void {
@@ -54,8 +50,6 @@ export class Mailbox<T> {
 
   /** Wakes all callers that wait for a change. */
   wake(): void {
-    this.#idleMs = this.idleMs;
-    this.#idleSince = undefined;
     const takers = this.#takers;
     this.#takers = [];
     for (const taker of takers) {
@@ -69,7 +63,6 @@ export class Mailbox<T> {
       if (this.#mayTake?.(next.item) === false) {
         continue;
       }
-      this.taken += 1;
       if (this.length === this.low) {
         this.#wantsMore();
       }
@@ -87,11 +80,9 @@ export class Mailbox<T> {
 
   /** Resolves when `take` may return a message or throw an error. */
   change(): Promise<void> {
-    if (this.#takers.length === 0) {
-      this.#idleSince = performance.now();
-      this.#wantsMore();
-    }
-    return new Promise((resolve) => this.#takers.push(resolve));
+    const changed = new Promise<void>((resolve) => this.#takers.push(resolve));
+    this.#wantsMore();
+    return changed;
   }
 
   /** Removes messages that the program has not taken. */

@@ -10,7 +10,7 @@ import type * as protocol from "./generated/protocol";
 import type { GroupHandler, GroupSettings } from "./group";
 import { checkResult, describe, uncommitted } from "./handler";
 import { HeldPartitions, type Partition } from "./held";
-import { GROUPS_LEVEL, hasLevel, tooOld } from "./level";
+import { GROUPS_LEVEL, awaitLevel } from "./level";
 import { Event, type Turn } from "./message";
 import { SUBSCRIBE, logGap } from "./reader";
 import type { Listener, Stream } from "./stream";
@@ -24,8 +24,6 @@ const PAUSE_MS = { min: 100, max: 10_000 };
 const LAST_MS = 1_000;
 /** Time limit for the last commit and for leaving the group. */
 const LEAVE_MS = 5_000;
-/** Time limit for each question for the feature level. */
-const LEVEL_MS = 5_000;
 
 /** Whether another stream cannot help. A member that was removed joins again with the next one. */
 function isFinal(error: MillraceError): boolean {
@@ -118,21 +116,14 @@ export class Member {
 
   /** Waits for a broker, and opens the first stream if the cluster has groups. */
   async #join(): Promise<void> {
-    while (this.#phase === "reading") {
-      try {
-        if (!(await hasLevel(this.#connection, GROUPS_LEVEL, LEVEL_MS))) {
-          throw tooOld("a consumer group", GROUPS_LEVEL);
-        }
+    const isReading = (): boolean => this.#phase === "reading";
+    try {
+      await awaitLevel(this.#connection, GROUPS_LEVEL, "a consumer group", isReading);
+      if (isReading()) {
         this.#open();
-        return;
-      } catch (failure) {
-        const error = failure as MillraceError;
-        if (isFinal(error) && error.reason !== "DEADLINE_EXCEEDED") {
-          this.#end(error);
-          return;
-        }
-        await this.#connection.pause(undefined, this.#backoff.delay(error.retryAfter));
       }
+    } catch (error) {
+      this.#end(error as MillraceError);
     }
   }
 

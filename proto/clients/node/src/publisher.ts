@@ -9,15 +9,16 @@ import type { Connection } from "./connection";
 import {
   CLOSED,
   MillraceError,
-  PublishError,
+  NO_ANSWER,
   draining,
   fromWire,
   isTransient,
   withApplied,
 } from "./errors";
 import * as protocol from "./generated/protocol";
-import { knowsNewFields, newerField, tooOld } from "./level";
+import { MESSAGES_LEVEL, knowsNewFields, newerField, tooOld } from "./level";
 import { type Fields, type Payload, type Receipt, toWire } from "./message";
+import { Refusals } from "./refusals";
 import type { Method } from "./route";
 import type { Listener, Stream } from "./stream";
 import type { SendSpan, Tracing } from "./tracing";
@@ -38,7 +39,6 @@ const EAGER_BYTES = 256 << 10;
 const ALONE_BYTES = 64 << 10;
 /** Time for which a stream without messages stays open. */
 const IDLE_MS = 10_000;
-const FAILURES_KEPT_MAX = 1_000;
 const RECORDS_CHUNK_BYTES = 64 << 10;
 
 const PUBLISH: Method<protocol.PublishFrame, protocol.PublishReply> = {
@@ -65,14 +65,17 @@ export class Publisher {
   readonly #address: string;
   readonly #timeout: number;
   /**
-   * The client's set of publishers with unanswered messages. This publisher adds and removes
-   * itself.
+   * The client's set of publishers with unanswered messages or unreported refusals. This publisher
+   * adds and removes itself.
    */
   readonly #busy: Set<Publisher>;
   readonly #partition: number | undefined;
   readonly #tracing: Tracing | undefined;
   readonly #records = new Writer(RECORDS_CHUNK_BYTES);
-  readonly #backlog = new Backlog();
+  readonly #backlog = new Backlog((items) => {
+    const text = "the caller has given up";
+    this.#failItems(items, new MillraceError(NO_ANSWER, text, { applied: "unknown" }));
+  });
   readonly #producer = randomBytes(16);
   readonly #sent = new Map<number, Batch[]>();
   readonly #backoff = new Backoff();
@@ -94,7 +97,9 @@ export class Publisher {
   #eagerBytes = 0;
   #room = ROOM_BYTES;
   #waiting: (() => void)[] = [];
-  #failures: MillraceError[] = [];
+  readonly #refusals = new Refusals();
+  /** Number of calls of `send`. */
+  #sends = 0;
   /**
    * Set while the client asks the cluster for its feature level. Messages wait for this, so that
    * they stay in order.
@@ -120,13 +125,10 @@ export class Publisher {
    * Adds a message to the buffer, and waits only while the buffer is full. `flush` reports errors.
    */
   send(payload: Payload | null, fields: Fields = {}): Promise<void> {
+    const index = this.#sends++;
     const message = toWire(payload, fields);
     const add = (): void => {
-      this.#add(message, (outcome) => {
-        if (outcome instanceof MillraceError && this.#failures.length < FAILURES_KEPT_MAX) {
-          this.#failures.push(outcome);
-        }
-      });
+      this.#add(message, ignore, index);
     };
     const obstacle = this.#obstacle(message);
     if (obstacle !== undefined) {
@@ -136,16 +138,13 @@ export class Publisher {
     return Promise.resolve();
   }
 
-  /** Waits until all messages are answered. Throws `PublishError` if some were refused. */
+  /** Waits until all messages are answered. Throws `PublishError`, which names the refused ones. */
   async flush(): Promise<void> {
     while (this.#hasWork) {
       await this.#change();
     }
-    const failures = this.#failures;
-    this.#failures = [];
-    if (failures.length > 0) {
-      throw new PublishError(failures);
-    }
+    this.#busy.delete(this);
+    this.#refusals.report();
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -153,23 +152,28 @@ export class Publisher {
   }
 
   /** @internal Resolves when the message is stored. */
-  async publish(payload: Payload | null, fields: Fields): Promise<Receipt> {
+  async publish(
+    payload: Payload | null,
+    fields: Fields,
+    isWanted?: () => boolean,
+  ): Promise<Receipt> {
     const message = toWire(payload, fields);
     await this.#obstacle(message);
     return new Promise((resolve, reject) => {
-      this.#add(message, (outcome) => {
+      const decided: Item["decided"] = (outcome) => {
         if (outcome instanceof MillraceError) {
           reject(outcome);
         } else {
           resolve(outcome);
         }
-      });
+      };
+      this.#add(message, decided, undefined, isWanted);
     });
   }
 
   /** Returns a promise to wait for before the message is added, if there is one. */
   #obstacle(message: ReturnType<typeof toWire>): Promise<void> | undefined {
-    const field = this.#connection.knowsNewFields ? undefined : this.#newerField(message);
+    const field = this.#connection.level >= MESSAGES_LEVEL ? undefined : this.#newerField(message);
     if (field === undefined && this.#asking === undefined) {
       return this.#room > 0 ? undefined : this.#roomFor();
     }
@@ -188,8 +192,7 @@ export class Publisher {
 
   async #ask(): Promise<boolean | MillraceError> {
     try {
-      this.#connection.knowsNewFields = await knowsNewFields(this.#connection, this.#timeout);
-      return this.#connection.knowsNewFields;
+      return await knowsNewFields(this.#connection, this.#timeout);
     } catch (error) {
       return error as MillraceError;
     } finally {
@@ -212,7 +215,12 @@ export class Publisher {
     return !this.#backlog.isEmpty || this.#sent.size > 0;
   }
 
-  #add(message: ReturnType<typeof toWire>, decided: Item["decided"]): void {
+  #add(
+    message: ReturnType<typeof toWire>,
+    decided: Item["decided"],
+    index?: number,
+    isWanted?: () => boolean,
+  ): void {
     const span = this.#tracing?.send(this.#address);
     if (span !== undefined) {
       message.traceparent ||= span.traceparent;
@@ -228,6 +236,8 @@ export class Publisher {
       isNamed,
       isAlone: isNamed || size >= ALONE_BYTES,
       since: performance.now(),
+      index,
+      isWanted,
       decided: span === undefined ? decided : ending(span, decided),
     });
     this.#busy.add(this);
@@ -395,6 +405,9 @@ export class Publisher {
 
   #failItems(items: readonly Item[], error: MillraceError): void {
     for (const item of items) {
+      if (item.index !== undefined) {
+        this.#refusals.add(item.index, item.record, error);
+      }
       item.decided(error);
     }
     this.#free(items);
@@ -404,7 +417,7 @@ export class Publisher {
     for (const item of items) {
       this.#room += item.record.length + ITEM_COST_BYTES;
     }
-    if (!this.#hasWork) {
+    if (!this.#hasWork && this.#refusals.count === 0) {
       this.#busy.delete(this);
     }
     if (this.#room > 0 || !this.#hasWork) {
@@ -465,6 +478,7 @@ export class Publisher {
       batch.isAttempted ||= error?.applied !== "no";
     }
     this.#backlog.putBack(sent);
+    this.#backlog.dropGivenUp();
     if (error !== undefined) {
       this.#giveUp(withApplied(error, "no"));
     }
@@ -490,6 +504,10 @@ export class Publisher {
  */
 function keyName({ key = "", binaryKey }: ReturnType<typeof toWire>): string {
   return binaryKey === undefined ? key : `\ud800${Buffer.from(binaryKey).toString("latin1")}`;
+}
+
+function ignore(): void {
+  // `flush` reports the outcome.
 }
 
 /** Ends a span before the outcome of its message is reported. */

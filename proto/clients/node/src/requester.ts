@@ -7,6 +7,7 @@ import { randomUUID } from "node:crypto";
 
 import { Backoff } from "./backoff";
 import type { Connection } from "./connection";
+import { withDeadline } from "./deadline";
 import {
   CONNECTION_LOST,
   MillraceError,
@@ -16,16 +17,25 @@ import {
   isTransient,
 } from "./errors";
 import * as protocol from "./generated/protocol";
+import { MESSAGES_LEVEL } from "./level";
 import { type Fields, Message, NO_MESSAGE, type Payload, type Receipt } from "./message";
 import type { Method } from "./route";
+import type { Watchdog } from "./silence";
 import type { Stream } from "./stream";
 import { milliseconds } from "./time";
 import type { Draft } from "./wire";
 
 /** Time for which an answer is published again while brokers restart. */
-const REPLY_MS = 5_000;
+const REPLY_MS = { min: 1_000, max: 5_000 };
 /** Time in which a server ends a stream that another one has replaced. */
 const REPLACED_MS = 10_000;
+
+/** Publishes a request, unless it is not wanted any more when it could be sent. */
+export type Publish = (
+  payload: Payload,
+  fields: Fields,
+  isWanted: () => boolean,
+) => Promise<Receipt>;
 
 const OPEN: Method<protocol.OpenAnswersRequest, protocol.AnswersReply> = {
   path: "/millrace.v1.Answers/Open",
@@ -54,6 +64,8 @@ class Address {
   lostAt: number | undefined;
   /** Called when no request waits any more. */
   idle: (() => void) | undefined;
+  /** The watchdog of the stream that receives the answers. */
+  watchdog: Watchdog | undefined;
 
   constructor(opened: protocol.AnswersOpened) {
     this.name = opened.address;
@@ -110,7 +122,7 @@ export class Requester {
   }
 
   async ask(
-    publish: (payload: Payload, fields: Fields) => Promise<Receipt>,
+    publish: Publish,
     payload: Payload,
     fields: Fields,
     { timeout, signal }: { timeout: number; signal: AbortSignal | undefined },
@@ -128,15 +140,20 @@ export class Requester {
         reject(new MillraceError(NO_ANSWER, text, { applied: "unknown" }));
       }, timeout);
     });
-    const id = randomUUID();
+    const [id, deadline] = [randomUUID(), performance.now() + timeout];
     let address: Address | undefined;
     try {
       address = await Promise.race([this.#open(), over]);
       const answer = this.#answer(address, id);
-      // A queue does not deliver a request that nobody waits for any more.
-      const all = { ttl: timeout, ...fields, correlationId: id, replyTo: address.name };
+      const all = {
+        ...withDeadline(fields, deadline - performance.now()),
+        correlationId: id,
+        replyTo: address.name,
+      };
       const { waiting } = address;
-      publish(payload, all).catch((error: unknown) => waiting.get(id)?.reject(error));
+      publish(payload, all, () => waiting.has(id)).catch((error: unknown) =>
+        waiting.get(id)?.reject(error),
+      );
       return await Promise.race([answer, over]);
     } finally {
       clearTimeout(timer);
@@ -149,12 +166,14 @@ export class Requester {
     this.#isStopped = true;
     clearTimeout(this.#timer);
     this.#stream?.cancel();
+    this.#address?.watchdog?.stop();
     this.#address?.lose();
   }
 
   #answer(address: Address, id: string): Promise<Message> {
     return new Promise((resolve, reject) => {
       address.waiting.set(id, { resolve, reject });
+      address.watchdog?.expect();
     });
   }
 
@@ -179,21 +198,34 @@ export class Requester {
     let isLeft = false;
     let isReplaced = false;
     let address: Address | undefined;
+    let watchdog: Watchdog | undefined;
+    const leave = (): void => {
+      if (address !== undefined && !isLeft) {
+        isLeft = true;
+        watchdog?.stop();
+        this.#leave(address, stream);
+      }
+    };
     const stream = this.#connection.open(OPEN, {
       heard: ({ opened, answer, drain }) => {
+        watchdog?.heard();
         if (opened !== undefined) {
           address = this.#opened(opened);
+          const { waiting } = address;
+          // A silent broker is left like one that stops.
+          watchdog = this.#connection.watchdog(stream, () => waiting.size > 0, leave);
+          address.watchdog = watchdog;
         } else if (answer !== undefined) {
           address?.heard(answer.message ?? NO_MESSAGE);
-        } else if (drain !== undefined && address !== undefined && !isLeft) {
-          isLeft = true;
-          this.#leave(address, stream);
+        } else if (drain !== undefined) {
+          leave();
         }
       },
       outdated: () => {
         if (!isLeft && address !== undefined) {
           // What the server has sent before the next stream takes over still arrives.
           isReplaced = true;
+          watchdog?.stop();
           setTimeout(() => {
             stream.cancel();
           }, REPLACED_MS).unref();
@@ -201,6 +233,7 @@ export class Requester {
         }
       },
       ended: (error) => {
+        watchdog?.stop();
         if (isLeft) {
           address?.lose();
         } else if (!isReplaced) {
@@ -216,7 +249,7 @@ export class Requester {
 
   #opened(opened: protocol.AnswersOpened): Address {
     // Brokers open addresses from the feature level on at which they know all fields.
-    this.#connection.knowsNewFields = true;
+    this.#connection.noteLevel(MESSAGES_LEVEL);
     this.#backoff.reset();
     this.#address ??= new Address(opened);
     this.#address.lostAt = undefined;
@@ -226,7 +259,7 @@ export class Requester {
     return this.#address;
   }
 
-  /** Looks for another address, because the broker of this one stops. */
+  /** Looks for another address, because the broker of this one stops or is silent. */
   #leave(
     address: Address,
     stream: Stream<protocol.OpenAnswersRequest, protocol.AnswersReply>,
@@ -251,6 +284,10 @@ export class Requester {
       this.#connect();
       return;
     }
+    if (this.#address?.waiting.size === 0 && isTransient(error)) {
+      // A new address can be at any broker, but resuming needs that of the old one.
+      this.#address = undefined;
+    }
     if (this.#address === undefined && !isTransient(error)) {
       // The next request tries again.
       for (const { reject } of this.#opening.splice(0)) {
@@ -264,22 +301,29 @@ export class Requester {
   }
 }
 
-/** Publishes an answer. Resolves to `false` if nobody waits for it any more. */
+/** Publishes an answer, for which the caller waits `leftMs`. False if it does not any more. */
 export async function reply(
   connection: Connection,
   address: string,
   answer: Draft<protocol.Message>,
+  leftMs: number,
 ): Promise<boolean> {
+  // A reply to a frozen broker would hold up the handler for longer than the caller waits.
+  const timeout = Math.min(Math.max(leftMs, REPLY_MS.min), REPLY_MS.max);
   try {
     const request = { address, messages: [answer] };
-    const { results } = await connection.call(PUBLISH, request, REPLY_MS);
+    const { results } = await connection.call(PUBLISH, request, timeout);
     const refused = results[0]?.refused;
     if (refused !== undefined) {
       throw fromWire(refused);
     }
     return true;
   } catch (error) {
-    if (error instanceof MillraceError && /^NO_SUCH_(QUEUE|TOPIC)$/.test(error.reason)) {
+    if (!(error instanceof MillraceError)) {
+      throw error;
+    }
+    const isOutOfTime = isTransient(error) || error.reason === "DEADLINE_EXCEEDED";
+    if ((isOutOfTime && leftMs <= REPLY_MS.max) || /^NO_SUCH_(QUEUE|TOPIC)$/.test(error.reason)) {
       return false;
     }
     throw error;

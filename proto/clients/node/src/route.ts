@@ -32,6 +32,8 @@ export interface Route {
   readonly shard?: number | undefined;
   /** The node that led the shard when the route was chosen. */
   readonly leader?: string | undefined;
+  /** Whether the server is known to be that node. */
+  readonly isLeader?: boolean;
 }
 
 const KEEPALIVE_MS = 5_000;

@@ -14,9 +14,10 @@ import type { Logger } from "./log";
 import { Pool } from "./pool";
 import { ForwardProxy } from "./proxy";
 import { type Cancellable, type Method, type Route, ask, connect, probe, recipient } from "./route";
+import { type Candidate, ConnectionState, Probes, Watchdog } from "./silence";
 import { Stream } from "./stream";
 import type { Tls } from "./tls";
-import { TokenFile } from "./token";
+import type { Tokens } from "./token";
 import { type Node, View } from "./view";
 
 /** Time for which the first call waits to learn the leaders. After that, it is forwarded. */
@@ -25,6 +26,9 @@ const LEARN_MS = 1_000;
 const CONNECT_MS = 1_000;
 /** Time limit for this connection, which is opened in the background. */
 const GREET_MS = 5_000;
+const PROBE_MS = 1_000;
+/** Time for which a refusal is no reason to leave a broker that replaces a silent one. */
+const REPLACED_MS = 30_000;
 /** Pauses between attempts to watch a second node. */
 const OTHER_MS = { min: 2_000, max: 60_000 };
 /** Pause after which a server without routing is asked again, because it may have been upgraded. */
@@ -65,6 +69,8 @@ export interface RoutingOptions {
   /** Whether the client connects to the leaders. If not, the configured server forwards all. */
   readonly isDirect: boolean;
   readonly log: Logger;
+  readonly tokens: Tokens;
+  readonly onConnection: ((isConnected: boolean) => void) | undefined;
 }
 
 /** The streams on which nodes report the leaders. */
@@ -72,18 +78,35 @@ type Watch = Set<Stream<protocol.RoutingRequest, protocol.RoutingState>>;
 
 /** The connections of a client, and what it knows about its cluster. */
 export class Routing {
+  /** The highest feature level that the cluster is known to have. */
+  level = 0;
   readonly #options: RoutingOptions;
   readonly #proxy = new ForwardProxy();
-  readonly #tokens = new TokenFile();
   readonly #clients = new Map<string, grpc.Client>();
   readonly #pools = new WeakMap<grpc.Client, Pool>();
   readonly #greetings = new Map<Node, Promise<void>>();
   readonly #view = new View();
-  readonly #following = new Following(this.#view, this.#tokens, {
-    isBehindConfigured: (name) => this.#isBehindConfigured(name),
-    greet: (name, node) => void this.#greet(name, node),
+  readonly #following: Following;
+  readonly #probes = new Probes({
+    besides: (host) => this.#besides(host),
+    probe: async (route) => {
+      // A failure may have closed the connection of the route.
+      const fresh = { ...route, client: this.#client(route.host) };
+      return await ask(fresh, METADATA, {}, PROBE_MS, this.#asking);
+    },
+    replace: (silent, other) => {
+      if (silent.server === this.#server || (silent.node ?? "") === this.#standIn) {
+        this.#server = other.server ?? this.#server;
+        this.#standIn = other.node;
+        this.#staysUntil = performance.now() + REPLACED_MS;
+      }
+    },
   });
+  readonly #state: ConnectionState | undefined;
   #server = 0;
+  /** The node that replaces the configured server while that is silent. */
+  #standIn: string | undefined;
+  #staysUntil = 0;
   /** The calls that report leaders, while the client watches the cluster. */
   #watch: Watch | undefined;
   /** Questions of the client itself, which end with the watch. */
@@ -100,6 +123,11 @@ export class Routing {
 
   constructor(options: RoutingOptions) {
     this.#options = options;
+    this.#following = new Following(this.#view, options.tokens, {
+      isBehindConfigured: (name) => this.#isBehindConfigured(name),
+      greet: (name, node) => void this.#greet(name, node),
+    });
+    this.#state = options.onConnection && new ConnectionState(this.#probes, options.onConnection);
   }
 
   /** Whether there is a connection now. If there is none, this call starts to open one. */
@@ -113,17 +141,41 @@ export class Routing {
     );
   }
 
-  /** The route to the configured server in use. */
-  configured(): Route {
-    const host = this.#host(this.#server);
-    const token = this.#tokens.read();
-    return { host, client: this.#client(host), token, server: this.#server };
+  /** The route to a configured server; by default, to that in use. */
+  #configured(server = this.#server): Route {
+    const host = this.#host(server);
+    return { host, client: this.#client(host), token: this.#options.tokens.read(), server };
+  }
+
+  /** The route for calls without a leader: to the configured server, or to its stand-in. */
+  #given(): Route {
+    const name = this.#standIn ?? "";
+    const node = this.#view.nodes.get(name);
+    return node?.isReady === true ? this.#direct(name, node) : this.#configured();
+  }
+
+  #besides(host: string | undefined): Candidate[] {
+    const servers = [...this.#options.servers.keys()].filter((one) => this.#host(one) !== host);
+    const names = this.#view.others(performance.now());
+    const nodes = names.filter((name) => this.#view.nodes.get(name)?.address !== host);
+    return [
+      ...servers.map((server) => () => this.#configured(server)),
+      ...nodes.map(
+        (name) => () => this.#reach(name).then((node) => node && this.#direct(name, node)),
+      ),
+    ];
+  }
+
+  /** Returns the watchdog of a call. A call to a leader needs none: it follows the leader. */
+  watchdog(route: Route, isWaiting: () => boolean, silent: () => void): Watchdog | undefined {
+    const isSilent = (): Promise<boolean> => this.#probes.isSilent(route);
+    return route.isLeader === true ? undefined : new Watchdog(isSilent, isWaiting, silent);
   }
 
   /** Chooses the route to the leader of a queue or partition. */
   async to(subject: Subject | undefined): Promise<Route> {
     if (subject === undefined || !this.#options.isDirect) {
-      return this.configured();
+      return this.#given();
     }
     this.#choosing += 1;
     try {
@@ -137,15 +189,16 @@ export class Routing {
   async #choose(subject: Subject): Promise<Route> {
     await this.#learn();
     if (!this.#view.hasSeveralNodes) {
-      return this.configured();
+      return this.#given();
     }
     const { address, partition = 0 } = subject;
     const shard = this.#view.shard(address, partition) ?? (await this.#locate(address, partition));
     const leader = shard === undefined ? undefined : this.#view.leaders.get(shard);
     const node = leader === undefined ? undefined : await this.#reach(leader);
     const route =
-      leader === undefined || node === undefined ? this.configured() : this.#direct(leader, node);
-    return { ...route, shard, leader };
+      leader === undefined || node === undefined ? this.#given() : this.#direct(leader, node);
+    const isBehind = route.server !== undefined && this.#isBehindConfigured(leader ?? "");
+    return { ...route, shard, leader, isLeader: node !== undefined || isBehind };
   }
 
   /** The connections for the streams of a route. */
@@ -172,7 +225,10 @@ export class Routing {
   /** Notes that a server has answered. */
   succeeded({ node }: Route): void {
     this.#isLost = false;
-    if (node !== undefined) {
+    this.#state?.answered();
+    if (node === undefined) {
+      this.#standIn = undefined;
+    } else {
       this.#view.nodes.get(node)?.succeeded();
     }
   }
@@ -188,11 +244,18 @@ export class Routing {
     if (!isTransient(error) || NO_CHANGE.has(error.reason) || this.#isClosed) {
       return false;
     }
+    if (route.isLeader !== true && !isAway(error) && performance.now() < this.#staysUntil) {
+      // The next server in turn might be the silent one.
+      return false;
+    }
     const node = this.#view.nodes.get(route.node ?? "");
     if (route.server === undefined && (node === undefined || (hasAnswered && !isAway(error)))) {
       return false;
     }
     this.#disconnect(route);
+    if (error.reason === CONNECTION_LOST) {
+      this.#state?.lost();
+    }
     if (isAway(error) && error.reason !== "DRAINING" && !this.#isLost) {
       this.#isLost = true;
       const facts = { server: route.host, cause: error.message };
@@ -222,6 +285,7 @@ export class Routing {
   /** Closes all connections. */
   close(): void {
     this.#isClosed = true;
+    this.#state?.stop();
     this.#unwatch();
     for (const client of this.#clients.values()) {
       client.close();
@@ -268,7 +332,7 @@ export class Routing {
 
   /** The route to a node that the cluster has reported. */
   #direct(name: string, { address: host }: Node): Route {
-    const [client, token] = [this.#client(host), this.#tokens.read()];
+    const [client, token] = [this.#client(host), this.#options.tokens.read()];
     return { host, client, token, node: name, recipient: recipient(name, this.#view.cluster) };
   }
 
@@ -316,7 +380,7 @@ export class Routing {
   async #watchConfigured(watch: Watch): Promise<void> {
     const backoff = new Backoff();
     while (this.#watch === watch) {
-      const error = await this.#watchNode(watch, () => this.configured(), backoff);
+      const error = await this.#watchNode(watch, () => this.#configured(), backoff);
       // Calls that wait for the first report use the configured server.
       this.#hasLearned = true;
       this.#tellNews();
@@ -367,6 +431,7 @@ export class Routing {
         backoff.reset();
         this.succeeded(route);
         this.#view.update(state, route.server);
+        this.level = Math.max(this.level, state.featureLevel ?? 0);
         this.#hasLearned = true;
         this.#tellNews();
         this.#following.look();
@@ -399,7 +464,7 @@ export class Routing {
   async #locate(address: string, partition: number): Promise<number | undefined> {
     try {
       const request = { addresses: [address] };
-      const { located } = await ask(this.configured(), LOCATE, request, LEARN_MS, this.#asking);
+      const { located } = await ask(this.#given(), LOCATE, request, LEARN_MS, this.#asking);
       for (const { shards, refused } of located) {
         if (refused === undefined) {
           this.#view.remember(address, shards);

@@ -1,14 +1,16 @@
 /**
  * A consumer's session, which survives lost connections. It extends the leases of all its messages.
- * Messages that the program does not take from the buffer for half a lease return to the queue.
+ * Messages that the program leaves in the buffer return to the queue.
  */
 
 import { Backoff } from "./backoff";
 import type { Connection } from "./connection";
-import { Delivery } from "./delivery";
+import { Baselines } from "./deadline";
+import { Delivery, type Reply } from "./delivery";
 import { MillraceError, STALE, closed, draining, isTransient, withApplied } from "./errors";
 import * as protocol from "./generated/protocol";
 import { COMMITTED, Lease } from "./lease";
+import { LEVEL_MS, SESSIONS_LEVEL, awaitLevel, hasLevel } from "./level";
 import { Mailbox } from "./mailbox";
 import { Prefetch } from "./prefetch";
 import { reply } from "./requester";
@@ -29,30 +31,28 @@ const SLOW_MS = 300_000;
 const CLOSE_MS = 5_000;
 /** Assumed length of leases until the first message arrives. */
 const LEASE_MS = 30_000;
+/** The buffer returns to the queue if one of its messages has waited for this long. */
+const BUFFERED_MS_MAX = 500;
 
 export interface SessionOptions {
   readonly name: string;
   readonly limit: number | undefined;
   readonly prefetch: number | undefined;
+  readonly selector: string;
+  /** The concurrency of a worker; missing for a loop. */
+  readonly handlers: number | undefined;
 }
 
 export class Session {
   readonly address: string;
-  readonly mailbox = new Mailbox<Delivery>(
+  readonly mailbox: Mailbox<Delivery> = new Mailbox<Delivery>(
     () => {
+      if (this.mailbox.isWanted) {
+        this.#prefetch.waits();
+      }
       this.#changed();
     },
-    (delivery) => {
-      const lease = Delivery.lease(delivery);
-      if (lease.expiresAt !== undefined && performance.now() >= lease.expiresAt) {
-        lease.release();
-        this.#left += 1;
-        return false;
-      }
-      lease.isBegun = true;
-      this.#begun.push(lease);
-      return true;
-    },
+    (delivery) => this.#begin(delivery),
   );
   /** The longest delay in milliseconds with which leases were extended. */
   lateMs = 0;
@@ -60,12 +60,13 @@ export class Session {
   readonly ended: Promise<void>;
   readonly #connection: Connection;
   readonly #name: string;
+  readonly #selector: string;
   readonly #held = new Map<string, Lease>();
   /** Messages taken since the last frame. Only these count as failed if the program dies. */
   #begun: Lease[] = [];
   readonly #settlements = new Settlements();
-  readonly #reply = (address: string, answer: Draft<protocol.Message>): Promise<boolean> =>
-    reply(this.#connection, address, answer);
+  readonly #reply: Reply = (...answer) => reply(this.#connection, ...answer);
+  readonly #baselines = new Baselines();
   readonly #prefetch: Prefetch;
   readonly #backoff = new Backoff();
   #tellEnded: (() => void) | undefined;
@@ -81,6 +82,11 @@ export class Session {
   #isScheduled = false;
   /** Buffered messages were released. More are requested when the program waits for one. */
   #isPaused = false;
+  /** Whether the broker has yet to confirm that it sends no more messages. */
+  #isRecalling = false;
+  /** While the release of these is unconfirmed, the broker could send later messages first. */
+  #returned: Lease[] = [];
+  #hasAskedLevel = false;
   #isStopping = false;
   #hasEnded = false;
   #leaseMs = LEASE_MS;
@@ -92,11 +98,26 @@ export class Session {
     this.address = address;
     this.#name = options.name;
     this.#left = options.limit ?? Infinity;
-    this.#prefetch = new Prefetch(options.prefetch);
+    this.#prefetch = new Prefetch(options.prefetch, options.handlers);
+    this.#selector = options.selector;
     this.ended = new Promise((resolve) => {
       this.#tellEnded = resolve;
     });
-    this.#open();
+    if (this.#selector === "") {
+      this.#open();
+    } else {
+      // An older broker would ignore the selector.
+      awaitLevel(connection, SESSIONS_LEVEL, "a selector", () => !this.#hasEnded).then(
+        this.#reopen.bind(this),
+        this.#finish.bind(this),
+      );
+    }
+  }
+
+  /** Notes that a worker can begin one more message. */
+  vacate(): void {
+    this.#prefetch.vacated();
+    this.#changed();
   }
 
   /**
@@ -158,7 +179,37 @@ export class Session {
     }
   }
 
+  /** Returns false for a message that has expired in the buffer, and releases it. */
+  #begin(delivery: Delivery): boolean {
+    const lease = Delivery.lease(delivery);
+    if (lease.expiresAt !== undefined && performance.now() >= lease.expiresAt) {
+      if (lease.timeLeftMs !== undefined) {
+        const text = "millrace: a request is dropped, because its caller has given up";
+        this.#connection.log.warn(text, { queue: this.address, offset: delivery.offset });
+      }
+      // With the delay, the queue expires the message before it would deliver it again.
+      delivery.release(lease.timeLeftMs);
+      this.#left += 1;
+      return false;
+    }
+    lease.isBegun = true;
+    this.#begun.push(lease);
+    this.#prefetch.took();
+    return true;
+  }
+
+  #reopen(): void {
+    try {
+      if (!this.#hasEnded) {
+        this.#open();
+      }
+    } catch (failure) {
+      this.#finish(failure as MillraceError);
+    }
+  }
+
   #open(): void {
+    this.#isRecalling = false;
     this.#expected = 0;
     this.#owedBytes = 0;
     this.#isPongDue = false;
@@ -188,6 +239,7 @@ export class Session {
         address: this.address,
         consumer: this.#name,
         session: this.#id,
+        selector: this.#selector,
         held: [...this.#held.keys()],
         credit: { messages: this.#ask(), bytes: Math.max(WINDOW_BYTES - waiting, 1 << 20) },
       },
@@ -219,9 +271,12 @@ export class Session {
       // Without messages, the server does not have to wait for this client.
       stream.finish();
     }
-    this.#timer = setTimeout(() => {
-      this.#work();
-    }, this.#extendAt - performance.now());
+    this.#timer = setTimeout(
+      () => {
+        this.#work();
+      },
+      Math.min(this.#extendAt, this.#recallAt) - performance.now(),
+    );
   }
 
   /** Returns the next frame to send, if there is one. */
@@ -232,6 +287,9 @@ export class Session {
     if (this.#isPongDue) {
       this.#isPongDue = false;
       return { pong: {} };
+    }
+    if (performance.now() >= this.#recallAt && this.#beginRecall()) {
+      return { drain: {} };
     }
     const messages = this.#isStopping || this.#isDraining ? 0 : this.#ask();
     if (messages === 0 && this.#owedBytes <= WINDOW_BYTES / 2) {
@@ -251,21 +309,54 @@ export class Session {
 
   /** Returns the number of messages to request now, and counts them as expected. */
   #ask(): number {
-    this.#prefetch.adjust(this.mailbox);
-    const { size } = this.#prefetch;
-    this.mailbox.low = Math.floor(size / 2);
-    if (this.#isPaused && !this.mailbox.isWanted) {
+    this.#returned = this.#returned.filter((lease) => this.#held.get(lease.tag) === lease);
+    const isReturning = this.#isRecalling || this.#returned.length > 0;
+    if (isReturning || (this.#isPaused && !this.mailbox.isWanted)) {
       return 0;
     }
     this.#isPaused = false;
-    const ahead = this.mailbox.length + this.#expected;
-    if (ahead * 2 > size) {
-      return 0;
-    }
-    const messages = Math.min(size - ahead, this.#left);
+    const missing = this.#prefetch.missing(this.mailbox.length + this.#expected);
+    this.mailbox.low = Math.floor(this.#prefetch.ahead / 2);
+    const messages = Math.min(missing, this.#left);
     this.#left -= messages;
     this.#expected += messages;
     return messages;
+  }
+
+  /** When the buffer returns to the queue; infinite if it stays. */
+  get #recallAt(): number {
+    const isUnable = this.#hasAskedLevel && this.#connection.level < SESSIONS_LEVEL;
+    const stays = this.#prefetch.isFixed || this.#isRecalling || this.#isDraining || isUnable;
+    return stays ? Infinity : this.mailbox.oldestAt + BUFFERED_MS_MAX;
+  }
+
+  /**
+   * Returns whether the session can void its credit now. With credit left, released messages would
+   * come straight back.
+   */
+  #beginRecall(): boolean {
+    this.#isRecalling = this.#connection.level >= SESSIONS_LEVEL;
+    if (!this.#isRecalling) {
+      this.#hasAskedLevel = true;
+      const changed = (): void => {
+        this.#changed();
+      };
+      // Without the level, messages return after half of their lease.
+      hasLevel(this.#connection, SESSIONS_LEVEL, LEVEL_MS).then(changed, changed);
+    }
+    return this.#isRecalling;
+  }
+
+  /** Releases the buffer, now that the broker sends no more messages. */
+  #endRecall(): void {
+    const buffered = this.mailbox.remove(() => true);
+    this.#giveBack(buffered);
+    this.#returned = buffered.map((delivery) => Delivery.lease(delivery));
+    this.#left += this.#expected + buffered.length;
+    this.#expected = 0;
+    this.#isRecalling = false;
+    this.#isPaused = true;
+    this.#prefetch.forget();
   }
 
   /**
@@ -337,7 +428,7 @@ export class Session {
   }
 
   #heard(reply: protocol.ConsumeReply, bytes: number): void {
-    const { opened, deliveries, results, ping, lost, drain } = reply;
+    const { opened, deliveries, results, ping, lost, drain, caughtUp } = reply;
     if (deliveries !== undefined) {
       this.#delivered(deliveries.deliveries, bytes);
     } else if (results !== undefined) {
@@ -354,6 +445,8 @@ export class Session {
       this.#lose(lost.tags);
     } else if (drain !== undefined) {
       this.#isDraining = true;
+    } else if (caughtUp !== undefined) {
+      this.#endRecall();
     }
   }
 
@@ -369,11 +462,13 @@ export class Session {
       const lease = new Lease(this.address, wire.tag, bytes / deliveries.length, (settled) => {
         this.#settle(settled);
       });
+      const delivery = new Delivery(wire, lease, this.#reply);
       if (wire.timeLeft !== undefined) {
-        lease.expiresAt = lease.since + milliseconds(wire.timeLeft);
+        const leftMs = milliseconds(wire.timeLeft);
+        lease.expireIn(leftMs, this.#baselines.msLeft(delivery, leftMs));
       }
       this.#held.set(wire.tag, lease);
-      fresh.push(new Delivery(wire, lease, this.#reply));
+      fresh.push(delivery);
     }
     const [{ lease } = { lease: undefined }] = deliveries;
     const leaseMs = lease === undefined ? 0 : lease.seconds * 1_000 + lease.nanos / 1e6;
@@ -460,14 +555,7 @@ export class Session {
       return;
     }
     void this.#connection.pause(stream, this.#backoff.delay(error?.retryAfter)).then(() => {
-      if (this.#hasEnded) {
-        return;
-      }
-      try {
-        this.#open();
-      } catch (failure) {
-        this.#finish(failure as MillraceError);
-      }
+      this.#reopen();
     });
   }
 

@@ -4,6 +4,7 @@ import * as grpc from "@grpc/grpc-js";
 
 import { CONNECTION_LOST, MillraceError, PROTOCOL, fromStatus } from "./errors";
 import { type Method, type Route, metadata } from "./route";
+import type { Watchdog } from "./silence";
 import { type Draft, decode, encode } from "./wire";
 
 const OPEN_MS = 10_000;
@@ -39,6 +40,7 @@ export class Stream<Frame, Reply> {
   hasAnswered = false;
   /** The server of the stream, once it was chosen. */
   route: Route | undefined;
+  watchdog: Watchdog | undefined;
   openedAt = performance.now();
   heardAt = this.openedAt;
   readonly #method: Method<Frame, Reply>;
@@ -103,6 +105,7 @@ export class Stream<Frame, Reply> {
     if (this.#call === undefined) {
       this.#early.push(frame);
     } else {
+      this.watchdog?.expect();
       this.isFull = !this.#call.write(frame);
     }
   }
@@ -141,6 +144,7 @@ export class Stream<Frame, Reply> {
 
   #release(): void {
     clearTimeout(this.#opening);
+    this.watchdog?.stop();
     this.#isWritable = false;
     if (this.#listener !== undefined) {
       this.#listener = undefined;
@@ -150,6 +154,7 @@ export class Stream<Frame, Reply> {
 
   #heard({ reply, bytes }: Heard<Reply>): void {
     clearTimeout(this.#opening);
+    this.watchdog?.heard();
     this.hasAnswered = true;
     this.heardAt = performance.now();
     try {

@@ -2,6 +2,7 @@
 
 import { existsSync, readFileSync } from "node:fs";
 
+import { wrong } from "./arguments";
 import { MillraceError } from "./errors";
 
 /** Token file in pods that mount a token for Millrace. */
@@ -12,16 +13,51 @@ const PATH = "/var/run/secrets/millrace.dev/token";
  */
 export const RENEWAL = { from: 0.8, to: 0.95, msMin: 10_000 };
 
-/** The file that MILLRACE_TOKEN_FILE names, or that of the pod. */
-export class TokenFile {
+const TOKEN = /^[\x21-\x7e]+$/;
+
+export interface TokenOptions {
+  /** The client's token, or a function that returns the current one for each call. */
+  token?: string | (() => string);
+  /**
+   * File with the client's token, which is read for each call. The default is
+   * `MILLRACE_TOKEN_FILE`, or the file that the pod mounts.
+   */
+  tokenFile?: string;
+}
+
+/** The source of a client's tokens. */
+export class Tokens {
+  readonly #options: TokenOptions;
   #last: string | undefined;
 
-  /**
-   * Returns the current token, if there is a file. If the file cannot be read any more, returns the
-   * last token.
-   */
+  constructor({ token, tokenFile }: TokenOptions = {}) {
+    if (token !== undefined && tokenFile !== undefined) {
+      throw wrong("tokenFile", tokenFile, "a client has `token` or `tokenFile`, not both");
+    }
+    this.#options = token === undefined ? { ...(tokenFile && { tokenFile }) } : { token };
+  }
+
+  /** Returns the current token, if the client has one. */
   read(): string | undefined {
-    const named = process.env.MILLRACE_TOKEN_FILE ?? "";
+    const { token } = this.#options;
+    if (token === undefined) {
+      return this.#readFile();
+    }
+    let cause: unknown;
+    try {
+      const current: unknown = typeof token === "function" ? token() : token;
+      if (typeof current === "string" && TOKEN.test(current.trim())) {
+        return current.trim();
+      }
+    } catch (error) {
+      cause = error;
+    }
+    throw new MillraceError("UNAUTHENTICATED", "the option `token` gives no token", { cause });
+  }
+
+  /** If the file cannot be read any more, returns the last token. */
+  #readFile(): string | undefined {
+    const named = this.#options.tokenFile ?? process.env.MILLRACE_TOKEN_FILE ?? "";
     if (named === "" && !existsSync(PATH)) {
       return this.#last;
     }
@@ -29,7 +65,7 @@ export class TokenFile {
     let cause: unknown;
     try {
       const token = readFileSync(path, "utf8").trim();
-      if (/^[\x21-\x7e]+$/.test(token)) {
+      if (TOKEN.test(token)) {
         this.#last = token;
       }
     } catch (error) {

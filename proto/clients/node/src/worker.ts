@@ -17,6 +17,13 @@ export type Handler = (delivery: Delivery, context: { readonly signal: AbortSign
 export interface WorkOptions {
   /** Number of messages that are handled at the same time. The default is 1. */
   concurrency?: number;
+  /**
+   * Number of messages to buffer besides those that can begin at once; 0 for none. By default, the
+   * worker buffers what it handles in 0.2 s, and returns that if a message has waited for 0.5 s.
+   */
+  prefetch?: number;
+  /** Takes only the messages that fulfil this condition. Needs feature level 5. */
+  selector?: string;
   /** Handles messages with the same key one after the other. */
   orderBy?: "key";
   /**
@@ -105,6 +112,7 @@ export class Worker {
     if (behind !== undefined) {
       behind.push(delivery);
       this.#waiting += 1;
+      this.#session.vacate();
       return;
     }
     if (key !== undefined) {
@@ -134,6 +142,7 @@ export class Worker {
       next = this.#behind.get(key)?.shift();
       if (next === undefined) {
         this.#behind.delete(key);
+        this.#session.vacate();
       } else {
         this.#waiting -= 1;
         this.#working.add(next);

@@ -26,6 +26,10 @@ metadata: {name: patient}
 spec: {delivery: {ackDeadline: 10m}}
 ---
 apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: invoices}
+---
+apiVersion: millrace.dev/v1alpha1
 kind: Topic
 metadata: {name: orders}
 spec: {partitions: 3}

@@ -74,3 +74,23 @@ test("the service in the README works with mutual TLS", WITH_BROKER, async (cont
   assert.deepEqual([...missing], []);
   assert.deepEqual(await exit, [0, null]);
 });
+
+test("the worker in the README commits", WITH_BROKER, async (context) => {
+  const { broker, client } = await Broker.connect(context);
+  const [program] = readFileSync(join(HERE, "README.md"), "utf8").split("```js\n")[3].split("```");
+  const worker = spawn("node", ["--input-type=module", "--eval", program], {
+    cwd: HERE,
+    env: { ...process.env, MILLRACE_SERVER: broker.url },
+    stdio: ["ignore", "inherit", "inherit"],
+  });
+  context.after(() => worker.kill("SIGKILL"));
+  await client.publish("queue/billing", "5 EUR");
+  for await (const invoice of client.consume("queue/invoices", { limit: 1 })) {
+    assert.equal(invoice.payload.toString(), "invoice for 5 EUR");
+  }
+  worker.kill("SIGTERM");
+  assert.deepEqual(await once(worker, "exit"), [0, null]);
+  for await (const order of client.consume("queue/billing", { wait: 300 })) {
+    assert.fail(`offset ${order.offset} is left`);
+  }
+});

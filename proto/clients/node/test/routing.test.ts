@@ -7,7 +7,7 @@ import { type TestContext, test } from "node:test";
 import { Client, type ClientOptions } from "../src/index";
 import type * as protocol from "../src/generated/protocol";
 import { recipient } from "../src/route";
-import { RENEWAL, TokenFile, msToRenewal } from "../src/token";
+import { RENEWAL, Tokens, msToRenewal } from "../src/token";
 import { View } from "../src/view";
 import { WITH_BROKER, cluster, until } from "./broker";
 import { FakeBroker } from "./fake";
@@ -100,7 +100,7 @@ test("a missing token is an error, and a lost one is still used", async (context
   await assert.rejects(client.read("topic/orders").next(), refused);
   await assert.rejects(client.request("queue/billing", ""), refused);
 
-  const tokens = new TokenFile();
+  const tokens = new Tokens();
   writeFileSync(path, "first\n");
   assert.equal(tokens.read(), "first");
   rmSync(path);
