@@ -11,6 +11,7 @@ import java.util.Map;
 import java.util.TreeSet;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Consumer;
 import java.util.zip.CRC32C;
 
 /** Messages without an answer, in order, and the batches in which they are sent. */
@@ -41,6 +42,9 @@ final class Backlog {
     /** Completed with the answer; null if the program does not wait for it. */
     final CompletableFuture<Receipt> receipt;
 
+    /** Without a receipt: number of messages that its publisher was given before. */
+    final long index;
+
     /** Null without tracing. */
     private final Tracing.SendSpan span;
 
@@ -49,7 +53,7 @@ final class Backlog {
     /** Whether the message gets a batch of its own. */
     boolean isAlone;
 
-    Item(Message message, CompletableFuture<Receipt> receipt, Tracing.SendSpan span) {
+    Item(Message message, CompletableFuture<Receipt> receipt, long index, Tracing.SendSpan span) {
       Protocol.Message wire = message.withoutDeath().wire;
       WireWriter to = new WireWriter(wire.payload.length + 128);
       wire.write(to);
@@ -59,7 +63,13 @@ final class Backlog {
       isNamed = !wire.dedupId.isEmpty();
       isAlone = isNamed || record.length >= ALONE_BYTES;
       this.receipt = receipt;
+      this.index = index;
       this.span = span;
+    }
+
+    /** Whether the program has completed the receipt itself, as a cancel or a timeout does. */
+    boolean isGivenUp() {
+      return receipt != null && receipt.isDone();
     }
 
     /** Ends the span of the publish, if there is one. The error is null for a stored message. */
@@ -85,6 +95,11 @@ final class Backlog {
 
     private Batch(long number) {
       this.number = number;
+    }
+
+    /** A batch that was sent cannot change, so it stays if somebody waits for a part of it. */
+    private boolean isGivenUp() {
+      return items.stream().allMatch(Item::isGivenUp);
     }
 
     private void add(Item item) {
@@ -138,6 +153,17 @@ final class Backlog {
     again.addAll(all);
   }
 
+  /** Removes the messages that would be sent next, as long as their callers have given up. */
+  void dropGivenUp(Consumer<List<Item>> dropped) {
+    while (!again.isEmpty() && again.peek().isGivenUp()) {
+      decided(again.peek());
+      dropped.accept(again.poll().items);
+    }
+    while (!waiting.isEmpty() && waiting.peek().isGivenUp()) {
+      dropped.accept(List.of(waiting.poll()));
+    }
+  }
+
   /**
    * Returns the batches for the next frame. Empty if there are no messages, or no credit is left.
    */
@@ -151,7 +177,8 @@ final class Backlog {
     while (!again.isEmpty() && batches.size() < FRAME_BATCHES_MAX) {
       Batch next = again.peek();
       boolean isFull = !batches.isEmpty() && bytes + next.bytes > FRAME_BYTES_MAX;
-      if (isFull || !credit.pay(next.items.size(), next.bytes)) {
+      boolean isDropped = !batches.isEmpty() && next.isGivenUp();
+      if (isFull || isDropped || !credit.pay(next.items.size(), next.bytes)) {
         break;
       }
       bytes += next.bytes;
@@ -171,7 +198,7 @@ final class Backlog {
       boolean isFull =
           (count > 0 && bytes + next.record.length > FRAME_BYTES_MAX)
               || (batch == null && batches.size() == FRAME_BATCHES_MAX);
-      if (isFull || !credit.pay(1, next.record.length)) {
+      if (isFull || (count > 0 && next.isGivenUp()) || !credit.pay(1, next.record.length)) {
         break;
       }
       bytes += next.record.length;

@@ -6,6 +6,8 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
+import java.util.OptionalInt;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
@@ -83,13 +85,20 @@ public final class Client implements AutoCloseable {
    * the same time share a batch.
    */
   public Receipt publish(String address, Message message) {
-    return Waits.get(publishAsync(address, message));
+    CompletableFuture<Receipt> receipt = publishAsync(address, message);
+    try {
+      return Waits.get(receipt);
+    } finally {
+      // After an interrupt, the message is not sent any more.
+      receipt.cancel(false);
+    }
   }
 
   /**
    * Publishes a message, and waits only while the buffer is full. The future completes when the
    * message is stored. Callbacks of the future must not block, because they run on the thread that
-   * extends leases. The future's {@code Async} methods run them elsewhere.
+   * extends leases. The future's {@code Async} methods run them elsewhere. If the future is
+   * cancelled or times out, the message is not sent any more, but may be on its way already.
    */
   public CompletableFuture<Receipt> publishAsync(String address, Message message) {
     checkOpen();
@@ -97,7 +106,7 @@ public final class Client implements AutoCloseable {
     Outbox outbox = outboxes.computeIfAbsent(whole, made -> outbox(made, null));
     CompletableFuture<Receipt> receipt = new CompletableFuture<>();
     try {
-      outbox.add(message, receipt);
+      outbox.add(message, receipt, 0);
     } catch (InterruptedException interrupt) {
       throw Waits.interrupted(Applied.NO);
     } catch (MillraceException refusal) {
@@ -161,15 +170,25 @@ public final class Client implements AutoCloseable {
 
   /** Takes messages of a queue without a handler. */
   public Deliveries consume(String address) {
-    return consume(address, Session.NO_LIMIT);
+    return consume(address, Consuming.NO_LIMIT);
+  }
+
+  /** Takes the messages of a queue that fulfil a condition. Needs feature level 5. */
+  public Deliveries consume(String address, String selector) {
+    return consume(address, Consuming.NO_LIMIT, Objects.requireNonNull(selector));
   }
 
   /** Takes this number of messages of a queue without a handler. */
   public Deliveries consume(String address, int limit) {
+    return consume(address, limit, "");
+  }
+
+  private Deliveries consume(String address, int limit, String selector) {
     if (limit < 1) {
       throw new IllegalArgumentException("limit " + limit + ": at least 1");
     }
-    return new Deliveries(session(address, limit), limit);
+    return new Deliveries(
+        session(address, new Consuming(limit, 1, OptionalInt.empty(), selector)), limit);
   }
 
   /** Calls a handler for each message of a queue, one at a time. */
@@ -182,7 +201,10 @@ public final class Client implements AutoCloseable {
    * closed. {@link Handler#handle} describes how messages are settled.
    */
   public Worker work(String address, Handler handler, Work how) {
-    Session session = session(address, Session.NO_LIMIT);
+    Session session =
+        session(
+            address,
+            new Consuming(Consuming.NO_LIMIT, how.concurrency, how.prefetch, how.selector));
     Tracing tracing = options.tracing;
     Handler traced =
         tracing == null ? handler : delivery -> tracing.process(session.address, delivery, handler);
@@ -225,7 +247,8 @@ public final class Client implements AutoCloseable {
 
   /**
    * Publishes a request, and returns its answer. Fails with {@link MillraceException#NO_ANSWER} if
-   * none comes in time, or none can come any more.
+   * none comes in time, or none can come any more. A request that was not sent by then is dropped,
+   * and workers skip one whose deadline has passed.
    */
   public Message request(String address, Message message, Duration timeout) {
     checkOpen();
@@ -251,26 +274,24 @@ public final class Client implements AutoCloseable {
     List<CompletableFuture<Void>> closing = new ArrayList<>();
     sessions.forEach(session -> closing.add(session.close()));
     long deadline = System.nanoTime() + Mailbox.nanos(options.timeout);
-    List<MillraceException> failures = new ArrayList<>();
+    Refusals refusals = new Refusals();
     try {
       for (Outbox outbox : busy) {
-        failures.addAll(outbox.flush(deadline - System.nanoTime()));
+        outbox.flush(deadline - System.nanoTime(), refusals);
       }
       closing.forEach(Waits::get);
       // Closing fails the messages that are still unanswered, at the latest after one backoff.
       loop.execute(connection::close);
       long end = System.nanoTime() + FAILING_NANOS;
       for (Outbox outbox : busy) {
-        failures.addAll(outbox.flush(end - System.nanoTime()));
+        outbox.flush(end - System.nanoTime(), refusals);
       }
     } catch (InterruptedException interrupt) {
       throw Waits.interrupted(Applied.UNKNOWN);
     } finally {
       disconnect();
     }
-    if (!failures.isEmpty()) {
-      throw new PublishException(failures);
-    }
+    refusals.report();
   }
 
   /** Closes the connections, and waits for that: a closed client logs nothing any more. */
@@ -302,9 +323,16 @@ public final class Client implements AutoCloseable {
     return new Outbox(connection, level, address, partition, options, busy);
   }
 
-  private Session session(String address, int limit) {
+  private Session session(String address, Consuming how) {
     checkOpen();
-    return new Session(connection, complete(address, "queue"), name(), limit, sessions);
+    Session session = new Session(connection, complete(address, "queue"), name(), how, sessions);
+    if (how.selector().isEmpty()) {
+      session.start(null);
+    } else {
+      // An older broker would ignore the selector.
+      level.requireLater(FeatureLevel.SESSIONS, "a selector", session.ended, session::start);
+    }
+    return session;
   }
 
   /**

@@ -2,6 +2,8 @@ package dev.millrace.client;
 
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.function.Consumer;
+import java.util.function.Supplier;
 
 /** Settings of a {@link Client} that few programs need. Each method returns a new object. */
 public final class ClientOptions {
@@ -11,27 +13,31 @@ public final class ClientOptions {
   final Duration timeout;
   final TlsFiles tls;
 
-  /** Null for the token of the pod. */
-  final Path tokenFile;
+  final Token token;
 
   final boolean isDirect;
 
   /** Null without tracing. */
   final Tracing tracing;
 
+  /** Null if the program has none. */
+  final Consumer<Boolean> listener;
+
   private ClientOptions(
       String namespace,
       Duration timeout,
       TlsFiles tls,
-      Path tokenFile,
+      Token token,
       boolean isDirect,
-      Tracing tracing) {
+      Tracing tracing,
+      Consumer<Boolean> listener) {
     this.namespace = namespace;
     this.timeout = timeout;
     this.tls = tls;
-    this.tokenFile = tokenFile;
+    this.token = token;
     this.isDirect = isDirect;
     this.tracing = tracing;
+    this.listener = listener;
   }
 
   /** The default settings. */
@@ -39,7 +45,7 @@ public final class ClientOptions {
     String namespace = Client.environment("MILLRACE_NAMESPACE", "default");
     String token = Client.environment("MILLRACE_TOKEN_FILE", "");
     Path file = token.isEmpty() ? null : Path.of(token);
-    return new ClientOptions(namespace, TIMEOUT, TlsFiles.NONE, file, true, null);
+    return new ClientOptions(namespace, TIMEOUT, TlsFiles.NONE, new Token(file), true, null, null);
   }
 
   /**
@@ -47,7 +53,7 @@ public final class ClientOptions {
    * queue/NAMESPACE/billing}. The default is {@code MILLRACE_NAMESPACE}, or {@code default}.
    */
   public ClientOptions withNamespace(String name) {
-    return new ClientOptions(name, timeout, tls, tokenFile, isDirect, tracing);
+    return new ClientOptions(name, timeout, tls, token, isDirect, tracing, listener);
   }
 
   /**
@@ -55,7 +61,7 @@ public final class ClientOptions {
    * seconds.
    */
   public ClientOptions withTimeout(Duration time) {
-    return new ClientOptions(namespace, time, tls, tokenFile, isDirect, tracing);
+    return new ClientOptions(namespace, time, tls, token, isDirect, tracing, listener);
   }
 
   /**
@@ -64,7 +70,7 @@ public final class ClientOptions {
    */
   public ClientOptions withTlsAuthorities(Path file) {
     TlsFiles files = new TlsFiles(file, tls.certificate(), tls.key());
-    return new ClientOptions(namespace, timeout, files, tokenFile, isDirect, tracing);
+    return new ClientOptions(namespace, timeout, files, token, isDirect, tracing, listener);
   }
 
   /**
@@ -74,7 +80,7 @@ public final class ClientOptions {
    */
   public ClientOptions withTlsIdentity(Path certificate, Path key) {
     TlsFiles files = new TlsFiles(tls.authorities(), certificate, key);
-    return new ClientOptions(namespace, timeout, files, tokenFile, isDirect, tracing);
+    return new ClientOptions(namespace, timeout, files, token, isDirect, tracing, listener);
   }
 
   /**
@@ -82,7 +88,16 @@ public final class ClientOptions {
    * default is {@code MILLRACE_TOKEN_FILE}, or the file that the pod mounts.
    */
   public ClientOptions withTokenFile(Path file) {
-    return new ClientOptions(namespace, timeout, tls, file, isDirect, tracing);
+    return new ClientOptions(namespace, timeout, tls, new Token(file), isDirect, tracing, listener);
+  }
+
+  /**
+   * Takes the token from a supplier instead of a file. It is asked for each call to a broker, on
+   * the thread that extends leases, and must not block.
+   */
+  public ClientOptions withToken(Supplier<String> current) {
+    return new ClientOptions(
+        namespace, timeout, tls, new Token(current), isDirect, tracing, listener);
   }
 
   /**
@@ -90,7 +105,7 @@ public final class ClientOptions {
    * leader of each queue and topic, and uses the given server only if it cannot reach the leader.
    */
   public ClientOptions withoutDirect() {
-    return new ClientOptions(namespace, timeout, tls, tokenFile, false, tracing);
+    return new ClientOptions(namespace, timeout, tls, token, false, tracing, listener);
   }
 
   /**
@@ -99,6 +114,14 @@ public final class ClientOptions {
    * publish.
    */
   public ClientOptions withTracing(Tracing spans) {
-    return new ClientOptions(namespace, timeout, tls, tokenFile, isDirect, spans);
+    return new ClientOptions(namespace, timeout, tls, token, isDirect, spans, listener);
+  }
+
+  /**
+   * Calls a listener with true when a broker answers, and with false when calls fail and no broker
+   * answers. It is called only for changes, on the thread that extends leases, and must not block.
+   */
+  public ClientOptions withConnectionListener(Consumer<Boolean> changed) {
+    return new ClientOptions(namespace, timeout, tls, token, isDirect, tracing, changed);
   }
 }

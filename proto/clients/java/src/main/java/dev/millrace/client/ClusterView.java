@@ -190,9 +190,12 @@ final class ClusterView {
   /** The leader of a shard; null if it is not known, or is behind the given server in use. */
   Node leaderElsewhere(int shard, int server) {
     String leader = leaders.get(shard);
-    return leader == null || (leader.equals(givenNode) && server == givenServer)
-        ? null
-        : nodes.get(leader);
+    return leader == null || isLedByGiven(shard, server) ? null : nodes.get(leader);
+  }
+
+  /** Whether the leader of a shard is behind the given server in use. */
+  boolean isLedByGiven(int shard, int server) {
+    return givenNode.equals(leaders.get(shard)) && server == givenServer;
   }
 
   Target target(int shard) {

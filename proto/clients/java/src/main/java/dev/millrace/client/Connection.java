@@ -19,6 +19,8 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Function;
 
 /**
  * The connections to one of the given servers, and to nodes that lead queues and topics. All
@@ -54,7 +56,13 @@ final class Connection {
   private static final Set<String> SAME_EVERYWHERE =
       Set.of("OVERLOADED", "CREDENTIAL_EXPIRED", "QUOTA_EXCEEDED");
 
+  /** Time for which a refusal is no reason to leave a broker that replaces a silent one. */
+  private static final long REPLACED_NANOS = TimeUnit.SECONDS.toNanos(30);
+
+  final Probes probes;
+
   private final Loop loop;
+  private final AtomicInteger level = new AtomicInteger();
   private final List<URI> servers;
   private final TlsFiles tls;
   private final ProxyDetector proxy = ForwardProxy.ofEnvironment();
@@ -63,6 +71,11 @@ final class Connection {
   private final Set<Stream<?, ?>> streams = new HashSet<>();
   private ManagedChannel channel;
   private int server;
+
+  /** The node that replaces the given server while that is silent; otherwise null. */
+  private ClusterView.Node standIn;
+
+  private long staysUntil = System.nanoTime();
   private long heardAt;
   private boolean wasHeard;
   private boolean isLost;
@@ -72,7 +85,8 @@ final class Connection {
     this.loop = loop;
     this.servers = servers;
     tls = options.tls;
-    token = new Token(options.tokenFile);
+    token = options.token;
+    probes = new Probes(this, options.listener);
     routing = new Routing(this, options.isDirect);
   }
 
@@ -104,6 +118,16 @@ final class Connection {
     return routing;
   }
 
+  /** The highest feature level that the cluster is known to have. For any thread. */
+  int level() {
+    return level.get();
+  }
+
+  /** Notes what a broker has said; null if it knows no levels. For any thread. */
+  void noteLevel(Integer told) {
+    level.accumulateAndGet(told == null ? 0 : told, Math::max);
+  }
+
   /** Index of the given server in use. */
   int server() {
     return server;
@@ -129,14 +153,42 @@ final class Connection {
       Route route,
       MethodDescriptor<Wire.Sized<F>, Wire.Sized<R>> method,
       Stream.Listener<R> listener) {
-    ManagedChannel used = route.isDirect() ? channel(route.node()) : channel();
+    return openExactly(withStandIn(route), method, listener);
+  }
+
+  /** Opens a call, and not at a stand-in of the given server. */
+  <F extends WireWriter.Part, R extends WireWriter.Part> Stream<F, R> openExactly(
+      Route route,
+      MethodDescriptor<Wire.Sized<F>, Wire.Sized<R>> method,
+      Stream.Listener<R> listener) {
+    Stream<F, R> stream = start(route, serverOf(route), method, listener);
+    stream.watch();
+    return stream;
+  }
+
+  private Route withStandIn(Route route) {
+    return route.isDirect() || standIn == null ? route : new Route(standIn, route.target(), false);
+  }
+
+  private Server serverOf(Route route) {
+    return route.isDirect()
+        ? new Server(route.node(), 0, channel(route.node()))
+        : new Server(null, server, channel());
+  }
+
+  private <F extends WireWriter.Part, R extends WireWriter.Part> Stream<F, R> start(
+      Route route,
+      Server to,
+      MethodDescriptor<Wire.Sized<F>, Wire.Sized<R>> method,
+      Stream.Listener<R> listener) {
+    ManagedChannel used = to.channel();
     Metadata shown = token.metadata();
     if (route.isDirect()) {
       // Another node may have taken over the address, and refuses the call then.
       shown.put(RECIPIENT, route.node().id + "@" + escape(routing.view.cluster));
     }
     CallOptions options = CallOptions.DEFAULT.withOnReadyThreshold(SEND_AHEAD_BYTES);
-    Stream<F, R> stream = new Stream<>(this, route, used, used.newCall(method, options), listener);
+    Stream<F, R> stream = new Stream<>(this, route, to, used.newCall(method, options), listener);
     streams.add(stream);
     stream.start(shown, token.renewalNanos());
     if (isFull(used)) {
@@ -178,16 +230,67 @@ final class Connection {
     return escaped.toString();
   }
 
-  /** Calls a method once. */
+  /** Calls a method once. A failure has no effect on the routes of later calls. */
   <F extends WireWriter.Part, R extends WireWriter.Part> CompletableFuture<R> ask(
       Route route, MethodDescriptor<Wire.Sized<F>, Wire.Sized<R>> method, F question) {
+    return once(
+        question,
+        false,
+        listener -> {
+          Route chosen = withStandIn(route);
+          return start(chosen, serverOf(chosen), method, listener);
+        });
+  }
+
+  /** Calls a method once. Gives up on a silent server, and avoids one that fails. */
+  <F extends WireWriter.Part, R extends WireWriter.Part> CompletableFuture<R> call(
+      Route route, MethodDescriptor<Wire.Sized<F>, Wire.Sized<R>> method, F question) {
+    return once(question, true, listener -> open(route, method, listener));
+  }
+
+  /** Asks a server for anything, over its connection if that is still open. */
+  CompletableFuture<Protocol.RoutingState> probe(Server to) {
+    return once(
+        new Protocol.RoutingRequest(),
+        false,
+        listener -> {
+          checkOpen();
+          Route route = Route.to(to.node());
+          if (to.channel() != null && !to.channel().isShutdown()) {
+            return start(route, to, FeatureLevel.METADATA, listener);
+          }
+          if (route.isDirect()) {
+            return start(route, serverOf(route), FeatureLevel.METADATA, listener);
+          }
+          Server fresh = new Server(null, to.index(), connect(servers.get(to.index())));
+          try {
+            return start(route, fresh, FeatureLevel.METADATA, listener);
+          } finally {
+            // The call continues until it ends.
+            fresh.channel().shutdown();
+          }
+        });
+  }
+
+  /** Makes a call with one reply. It is withdrawn if the result is cancelled or times out. */
+  private <F extends WireWriter.Part, R extends WireWriter.Part> CompletableFuture<R> once(
+      F question, boolean isNoted, Function<Stream.Listener<R>, Stream<F, R>> opening) {
     CompletableFuture<R> answer = new CompletableFuture<>();
     loop.execute(
         () -> {
           try {
-            Stream<F, R> call = open(route, method, new Answer<>(answer));
+            Stream<F, R> call = opening.apply(new Answer<>(answer));
             call.send(question);
             call.finish();
+            answer.exceptionally(
+                failure -> {
+                  if (!(failure instanceof MillraceException error)) {
+                    loop.execute(call::cancel);
+                  } else if (isNoted && error.isTransient()) {
+                    loop.execute(() -> failed(call, error));
+                  }
+                  return null;
+                });
           } catch (MillraceException failure) {
             answer.completeExceptionally(failure);
           }
@@ -195,20 +298,44 @@ final class Connection {
     return answer;
   }
 
+  /** The given servers and the known nodes, except one; null for all. */
+  List<Server> besides(Server one) {
+    List<Server> all = new ArrayList<>();
+    for (int index = 0; index < servers.size(); index++) {
+      if (one == null || one.node() != null || one.index() != index) {
+        all.add(new Server(null, index, null));
+      }
+    }
+    for (ClusterView.Node node : routing.view.others(System.nanoTime())) {
+      if (one == null || one.node() != node) {
+        all.add(new Server(node, 0, null));
+      }
+    }
+    return all;
+  }
+
+  /** Uses another server in place of a silent one, if that gets the calls without a leader. */
+  void replace(Server silent, Server other) {
+    if (silent.node() == null ? silent.index() == server : silent.node() == standIn) {
+      staysUntil = System.nanoTime() + REPLACED_NANOS;
+      standIn = other.node();
+      if (standIn == null) {
+        server = other.index();
+        disconnect();
+      }
+    }
+  }
+
   /**
    * Takes another route after a transient error: another one of the given servers, or a given
    * server instead of a node. If there is only one server, opens a new connection, because its name
    * may belong to another broker by now.
    *
-   * @param stream null for a call to the given server
+   * @param stream null for a call to the given server that could not begin
    * @param error null if the server stops
    */
   void failed(Stream<?, ?> stream, MillraceException error) {
-    failed(stream == null ? Route.GIVEN : stream.route(), stream, error);
-  }
-
-  /** The same for a call on this route, whose stream may be unknown. */
-  void failed(Route route, Stream<?, ?> stream, MillraceException error) {
+    Route route = stream == null ? Route.GIVEN : stream.route();
     if (error != null && error.reason().equals("CREDENTIAL_EXPIRED") && tls.certificate() != null) {
       // Only a new connection can show the renewed certificate.
       disconnect();
@@ -219,11 +346,20 @@ final class Connection {
     }
     boolean isUnreachable =
         error != null && error.reason().equals(MillraceException.CONNECTION_LOST);
+    boolean isAway = error == null || isUnreachable || error.reason().equals("DRAINING");
+    if (!route.isLeader() && !isAway && System.nanoTime() - staysUntil < 0) {
+      // The next server in turn might be the silent one.
+      return;
+    }
     if (isUnreachable && !isLost && !isClosed) {
       isLost = true;
       LOG.log(Logger.Level.INFO, "connecting again: {0}", error.getMessage());
     }
+    if (isUnreachable) {
+      probes.lost();
+    }
     if (route.isDirect()) {
+      standIn = standIn == route.node() && (isAway || !route.isLeader()) ? null : standIn;
       route.node().failed(isUnreachable, System.nanoTime());
     } else if (channel != null && (stream == null || stream.channel() == channel)) {
       server = (server + 1) % servers.size();
@@ -241,7 +377,9 @@ final class Connection {
   }
 
   /** Records that a broker has sent data. */
-  void heard() {
+  void heard(Stream<?, ?> stream) {
+    standIn = stream.channel() == channel ? null : standIn;
+    probes.answered();
     heardAt = System.nanoTime();
     wasHeard = true;
     isLost = false;
@@ -253,6 +391,7 @@ final class Connection {
 
   void close() {
     isClosed = true;
+    probes.close();
     routing.close();
     for (Stream<?, ?> stream : List.copyOf(streams)) {
       stream.fail(MillraceException.closed());
@@ -263,6 +402,7 @@ final class Connection {
 
   /** Closes the connection to a node. Running calls continue until they end. */
   void disconnect(ClusterView.Node node) {
+    standIn = standIn == node ? null : standIn;
     if (node.channel != null) {
       node.channel.shutdown();
       node.channel = null;
@@ -280,9 +420,7 @@ final class Connection {
   private ManagedChannel channel() {
     checkOpen();
     if (channel == null) {
-      URI url = servers.get(server);
-      int port = url.getPort() >= 0 ? url.getPort() : isSecure() ? 443 : 80;
-      channel = connect(OkHttpChannelBuilder.forAddress(url.getHost(), port, credentials()));
+      channel = connect(servers.get(server));
     }
     return channel;
   }
@@ -291,7 +429,9 @@ final class Connection {
     checkOpen();
     if (node.channel == null) {
       node.channel =
-          connect(OkHttpChannelBuilder.forTarget("dns:///" + node.address, credentials()));
+          connect(
+              OkHttpChannelBuilder.forTarget(
+                  "dns:///" + node.address, credentials(servers.get(server))));
     }
     return node.channel;
   }
@@ -302,13 +442,18 @@ final class Connection {
     }
   }
 
-  /** Whether connections have TLS: all do if the given server has it. */
-  private boolean isSecure() {
-    return "https".equals(servers.get(server).getScheme());
+  private static boolean isSecure(URI url) {
+    return "https".equals(url.getScheme());
   }
 
-  private ChannelCredentials credentials() {
-    return isSecure() ? tls.credentials() : InsecureChannelCredentials.create();
+  /** Connections to nodes have TLS if the given server has it. */
+  private ChannelCredentials credentials(URI given) {
+    return isSecure(given) ? tls.credentials() : InsecureChannelCredentials.create();
+  }
+
+  private ManagedChannel connect(URI url) {
+    int port = url.getPort() >= 0 ? url.getPort() : isSecure(url) ? 443 : 80;
+    return connect(OkHttpChannelBuilder.forAddress(url.getHost(), port, credentials(url)));
   }
 
   private ManagedChannel connect(OkHttpChannelBuilder builder) {

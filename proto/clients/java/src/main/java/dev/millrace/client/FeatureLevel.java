@@ -5,6 +5,8 @@ import io.grpc.MethodDescriptor.MethodType;
 import java.time.Duration;
 import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.Future;
+import java.util.function.Consumer;
 
 /** Checks whether all brokers of the cluster support a field. Older ones ignore unknown fields. */
 final class FeatureLevel {
@@ -18,14 +20,16 @@ final class FeatureLevel {
               Protocol.RoutingState::read);
 
   /** The lowest feature level at which brokers support all fields of a message. */
-  private static final int LEVEL = 3;
+  static final int MESSAGES = 3;
 
   /** The lowest feature level with consumer groups. */
   static final int GROUPS = 4;
 
+  /** The lowest feature level at which consumers can have a selector, and can void their credit. */
+  static final int SESSIONS = 5;
+
   private final Connection connection;
   private final Duration timeout;
-  private volatile boolean isReached;
 
   FeatureLevel(Connection connection, Duration timeout) {
     this.connection = connection;
@@ -40,13 +44,39 @@ final class FeatureLevel {
    * @throws MillraceException if the cluster would ignore the field
    */
   void check(String field) {
-    if (field != null && !isReached) {
-      require(LEVEL, field);
+    if (field != null && connection.level() < MESSAGES) {
+      require(MESSAGES, field);
     }
   }
 
+  /**
+   * Waits for a broker in a thread of its own, until {@code ended} is done.
+   *
+   * @param checked gets null if the cluster has the level, and the error otherwise
+   */
+  void requireLater(int least, String field, Future<?> ended, Consumer<MillraceException> checked) {
+    Runnable asking =
+        () -> {
+          Backoff backoff = new Backoff();
+          while (!ended.isDone()) {
+            try {
+              require(least, field);
+              checked.accept(null);
+              return;
+            } catch (MillraceException failure) {
+              if (!failure.isTransient() && !failure.isRetryable()) {
+                checked.accept(failure);
+                return;
+              }
+              Waits.sleep(backoff.next(failure.retryAfter()));
+            }
+          }
+        };
+    Threads.daemons("millrace-level").newThread(asking).start();
+  }
+
   /** Asks the cluster, and fails if it is below a level that is at least that of messages. */
-  void require(int least, String field) {
+  private void require(int least, String field) {
     long deadline = System.nanoTime() + Mailbox.nanos(timeout);
     Backoff backoff = new Backoff();
     Integer level = ask(deadline);
@@ -61,7 +91,7 @@ final class FeatureLevel {
       Map<String, String> facts = Map.of("field", field, "feature_level", String.valueOf(least));
       throw new MillraceException("INVALID_ARGUMENT", text, Applied.NO, null, facts, null);
     }
-    isReached = true;
+    connection.noteLevel(level);
   }
 
   private Integer ask(long deadline) {

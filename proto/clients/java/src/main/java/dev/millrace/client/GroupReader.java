@@ -6,7 +6,7 @@ public final class GroupReader implements AutoCloseable {
 
   GroupReader(Member member, FeatureLevel level) {
     this.member = member;
-    Threads.daemons("millrace-group-join").newThread(() -> enter(level)).start();
+    level.requireLater(FeatureLevel.GROUPS, "a consumer group", member.ended, this::enter);
   }
 
   /**
@@ -33,21 +33,11 @@ public final class GroupReader implements AutoCloseable {
     }
   }
 
-  /** Waits for a broker, and starts the member if the cluster has groups. */
-  private void enter(FeatureLevel level) {
-    Backoff backoff = new Backoff();
-    while (!member.ended.isDone()) {
-      try {
-        level.require(FeatureLevel.GROUPS, "a consumer group");
-        member.start();
-        return;
-      } catch (MillraceException failure) {
-        if (Member.isFinal(failure)) {
-          member.stop(failure);
-          return;
-        }
-        Waits.sleep(backoff.next(failure.retryAfter()));
-      }
+  private void enter(MillraceException failure) {
+    if (failure == null) {
+      member.start();
+    } else {
+      member.stop(failure);
     }
   }
 }

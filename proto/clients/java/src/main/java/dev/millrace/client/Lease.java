@@ -29,7 +29,10 @@ final class Lease {
   final Session session;
 
   /** Time from {@link #since} until the message expires; null if it never does. */
-  private final Duration timeLeft;
+  final Duration timeLeft;
+
+  /** Time from {@link #since} until the caller of a request has given up; null if unknown. */
+  private final Duration deadline;
 
   private final AtomicReference<Verdict> verdict = new AtomicReference<>();
   private volatile boolean isBegun;
@@ -41,10 +44,11 @@ final class Lease {
   /** The session has dropped the lease. This is no loss if a commit has ended it. */
   private volatile boolean isDropped;
 
-  Lease(String tag, int size, Duration timeLeft, Session session) {
-    this.tag = tag;
+  Lease(Protocol.Delivery wire, int size, Duration deadline, Session session) {
+    tag = wire.tag;
     this.size = size;
-    this.timeLeft = timeLeft;
+    timeLeft = wire.timeLeft;
+    this.deadline = deadline;
     this.session = session;
   }
 
@@ -77,6 +81,16 @@ final class Lease {
 
   boolean hasExpired() {
     return timeLeft != null && System.nanoTime() - since >= Mailbox.nanos(timeLeft);
+  }
+
+  /** Time until the caller of a request has given up; null if that is not known. */
+  Duration untilDeadline() {
+    return deadline == null ? null : deadline.minusNanos(System.nanoTime() - since);
+  }
+
+  /** Whether the deadline of a request has passed before the end of its time to live. */
+  boolean isPastDeadline() {
+    return deadline != null && untilDeadline().isNegative() && !hasExpired();
   }
 
   boolean isBegun() {

@@ -14,8 +14,16 @@ import java.util.function.Predicate;
 final class Mailbox<T> {
   static final long FOREVER = Long.MAX_VALUE;
 
-  /** Number of messages taken, and total time that the program has waited for messages. */
-  record Pace(long taken, long idleNanos) {}
+  /**
+   * The state of the program at one moment.
+   *
+   * @param ended number of messages that it has finished
+   * @param busyNanos mean time for which one of its slots has been in use
+   * @param slots number of messages that it handles at the same time
+   * @param free number of messages that it could begin now
+   * @param buffered number of messages that it has not taken
+   */
+  record Pace(long ended, long busyNanos, int slots, int free, int buffered) {}
 
   private record Waiting<T>(T item, long since) {}
 
@@ -27,8 +35,13 @@ final class Mailbox<T> {
   private int low;
   private int takers;
   private long taken;
-  private long idleNanos;
-  private long idleSince;
+  private int slots = 1;
+  private long busyNanos;
+  private long busyAt = System.nanoTime();
+
+  /** Whether the program has yet to get a message that it has asked for, though it may not wait. */
+  private boolean isMissed = true;
+
   private boolean hasEnded;
   private MillraceException failure;
 
@@ -59,8 +72,11 @@ final class Mailbox<T> {
         if (failure != null) {
           throw failure.here();
         }
+        isMissed = true;
+        wantsMore.run();
         return null;
       }
+      isMissed = false;
       taken++;
       if (items.size() == low) {
         wantsMore.run();
@@ -81,11 +97,10 @@ final class Mailbox<T> {
 
   /** Waits until there is a message or the mailbox has ended. Returns the time that is left. */
   private long await(long nanos) throws InterruptedException {
-    if (takers == 0) {
-      idleSince = System.nanoTime();
-      wantsMore.run();
-    }
+    tick();
     takers++;
+    slots = Math.max(slots, takers);
+    wantsMore.run();
     try {
       long left = nanos;
       while (items.isEmpty() && !hasEnded && left > 0) {
@@ -93,10 +108,41 @@ final class Mailbox<T> {
       }
       return left;
     } finally {
+      tick();
       takers--;
-      if (takers == 0) {
-        idleNanos += System.nanoTime() - idleSince;
-      }
+    }
+  }
+
+  private void tick() {
+    long now = System.nanoTime();
+    busyNanos += (now - busyAt) / slots * (slots - takers);
+    busyAt = now;
+  }
+
+  private int free() {
+    return Math.max(takers, isMissed ? 1 : 0);
+  }
+
+  /** Sets the number of threads that will take messages. */
+  void expectTakers(int threads) {
+    lock.lock();
+    try {
+      slots = threads;
+    } finally {
+      lock.unlock();
+    }
+  }
+
+  /**
+   * Time until the oldest message has waited for this long; {@link #FOREVER} if the program has
+   * asked for all that are there.
+   */
+  long nanosUntilAge(long nanos) {
+    lock.lock();
+    try {
+      return items.size() > free() ? items.peek().since + nanos - System.nanoTime() : FOREVER;
+    } finally {
+      lock.unlock();
     }
   }
 
@@ -149,6 +195,7 @@ final class Mailbox<T> {
       long now = System.nanoTime();
       while (takers == 0 && !items.isEmpty() && now - items.peek().since > nanos) {
         removed.add(items.poll().item);
+        isMissed = false;
       }
       return removed;
     } finally {
@@ -175,11 +222,11 @@ final class Mailbox<T> {
     }
   }
 
-  /** Whether the program waits for a message. */
+  /** Whether the program has asked for a message. */
   boolean isWanted() {
     lock.lock();
     try {
-      return takers > 0;
+      return free() > 0;
     } finally {
       lock.unlock();
     }
@@ -198,8 +245,8 @@ final class Mailbox<T> {
   Pace pace() {
     lock.lock();
     try {
-      long idle = takers > 0 ? System.nanoTime() - idleSince : 0;
-      return new Pace(taken, idleNanos + idle);
+      tick();
+      return new Pace(taken - (slots - takers), busyNanos, slots, free(), items.size());
     } finally {
       lock.unlock();
     }

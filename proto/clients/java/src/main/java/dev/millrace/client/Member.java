@@ -268,7 +268,7 @@ final class Member implements Stream.Listener<Protocol.SubscribeReply> {
   }
 
   /** Whether another stream cannot help. A member that was removed joins with the next one. */
-  static boolean isFinal(MillraceException error) {
+  private static boolean isFinal(MillraceException error) {
     boolean isRemoved = error.reason().equals("REVISION_CONFLICT");
     return !error.isTransient() && !error.isRetryable() && !isRemoved;
   }

@@ -42,7 +42,6 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
   private static final int ITEM_COST_BYTES = 256;
 
   private static final int FRAMES_IN_FLIGHT_MAX = 64;
-  private static final int FAILURES_KEPT_MAX = 1_000;
 
   /** Time for which a stream without messages stays open. */
   private static final long IDLE_NANOS = TimeUnit.SECONDS.toNanos(10);
@@ -68,7 +67,7 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
   private final ReentrantLock lock = new ReentrantLock();
   private final Condition freed = lock.newCondition();
   private final List<Backlog.Item> added = new ArrayList<>();
-  private final List<MillraceException> failures = new ArrayList<>();
+  private final Refusals refusals = new Refusals();
   private long room = ROOM_BYTES;
   private long undecided;
 
@@ -134,19 +133,20 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
   /**
    * Adds a message to the buffer. Waits while the buffer is full, except in callbacks on the loop.
    */
-  void add(Message given, CompletableFuture<Receipt> receipt) throws InterruptedException {
+  void add(Message given, CompletableFuture<Receipt> receipt, long index)
+      throws InterruptedException {
     Message message = given.scheduled();
     level.check(
         partition == null ? FeatureLevel.newerField(message.wire) : "the choice of a partition");
     if (tracing == null) {
-      add(new Backlog.Item(message, receipt, null));
+      add(new Backlog.Item(message, receipt, index, null));
       return;
     }
     Tracing.SendSpan span = tracing.send(address);
     Message traced =
         message.traceparent().isEmpty() ? message.withTraceparent(span.traceparent()) : message;
     try {
-      add(new Backlog.Item(traced, receipt, span));
+      add(new Backlog.Item(traced, receipt, index, span));
     } catch (InterruptedException interrupt) {
       span.end(interrupt);
       throw interrupt;
@@ -172,9 +172,9 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
   /**
    * Waits until all messages are answered, at most for this time.
    *
-   * @return an error for each message that was not stored and whose sender did not wait
+   * @param into gets each message that was not stored and whose sender did not wait
    */
-  List<MillraceException> flush(long nanos) throws InterruptedException {
+  void flush(long nanos, Refusals into) throws InterruptedException {
     Waits.checkThread();
     lock.lockInterruptibly();
     try {
@@ -182,12 +182,10 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
       while (undecided > 0 && left > 0) {
         left = freed.awaitNanos(left);
       }
-      List<MillraceException> told = List.copyOf(failures);
-      failures.clear();
+      refusals.moveTo(into);
       if (undecided == 0) {
         busy.remove(this);
       }
-      return told;
     } finally {
       lock.unlock();
     }
@@ -213,6 +211,7 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
       return;
     }
     while (!stream.isFull() && !isDraining && !isOutdated && sent.size() < FRAMES_IN_FLIGHT_MAX) {
+      backlog.dropGivenUp(this::drop);
       List<Backlog.Batch> batches = backlog.next(credit);
       if (batches.isEmpty()) {
         break;
@@ -368,6 +367,11 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
     return System.nanoTime() - item.since > Mailbox.nanos(timeout);
   }
 
+  private void drop(List<Backlog.Item> items) {
+    String text = "the caller has given up";
+    fail(items, new MillraceException(MillraceException.NO_ANSWER, text, Applied.UNKNOWN));
+  }
+
   private void fail(Backlog.Batch batch, MillraceException error) {
     backlog.decided(batch);
     fail(batch.items, batch.isAttempted ? error.with(Applied.UNKNOWN) : error);
@@ -389,12 +393,12 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
     try {
       for (Backlog.Item item : items) {
         room += item.record.length + ITEM_COST_BYTES;
-        if (error != null && item.receipt == null && failures.size() < FAILURES_KEPT_MAX) {
-          failures.add(error);
+        if (error != null && item.receipt == null) {
+          refusals.add(item, error);
         }
       }
       undecided -= items.size();
-      if (undecided == 0 && failures.isEmpty()) {
+      if (undecided == 0 && refusals.isEmpty()) {
         busy.remove(this);
       }
       if (room > 0 || undecided == 0) {
@@ -455,6 +459,7 @@ final class Outbox implements Stream.Listener<Protocol.PublishReply> {
       batch.isAttempted |= error == null || error.applied() != Applied.NO;
     }
     backlog.putBack(unanswered);
+    backlog.dropGivenUp(this::drop);
     if (error != null || isDraining) {
       connection.failed(last, cause(error));
     }

@@ -7,20 +7,37 @@ public final class PublishException extends MillraceException {
   private static final long serialVersionUID = 1;
 
   private final List<MillraceException> failures;
+  private final transient List<Refusal> refused;
+  private final long count;
 
-  PublishException(List<MillraceException> failures) {
-    super(
-        failures.get(0).reason(),
-        failures.get(0).text()
-            + (failures.size() > 1 ? ", and " + (failures.size() - 1) + " more" : ""),
-        failures.get(0).applied(),
-        failures.get(0).retryAfter().orElse(null),
-        failures.get(0).metadata(),
-        failures.get(0));
-    this.failures = List.copyOf(failures);
+  PublishException(List<Refusal> refused, long count) {
+    this(refused.get(0).error(), refused, count);
   }
 
-  /** The errors of the messages that were not stored; at most the first 1000. */
+  private PublishException(MillraceException first, List<Refusal> refused, long count) {
+    super(
+        first.reason(),
+        first.text() + (count > 1 ? ", and " + (count - 1) + " more" : ""),
+        first.applied(),
+        first.retryAfter().orElse(null),
+        first.metadata(),
+        first);
+    failures = refused.stream().map(Refusal::error).toList();
+    this.refused = List.copyOf(refused);
+    this.count = count;
+  }
+
+  /** Number of messages that were not stored since the last flush. */
+  public long count() {
+    return count;
+  }
+
+  /** The first million of these messages, in the order of sending. */
+  public List<Refusal> refused() {
+    return refused == null ? List.of() : refused;
+  }
+
+  /** The errors of {@link #refused}. */
   public List<MillraceException> failures() {
     return failures;
   }

@@ -1,6 +1,6 @@
 package dev.millrace.client;
 
-import java.util.List;
+import java.util.concurrent.atomic.AtomicLong;
 
 /**
  * Publishes many messages to one address, in order and in batches. Any thread may use it.
@@ -15,6 +15,7 @@ import java.util.List;
  */
 public final class Publisher implements AutoCloseable {
   private final Outbox outbox;
+  private final AtomicLong sends = new AtomicLong();
   private volatile boolean isClosed;
 
   Publisher(Outbox outbox) {
@@ -32,7 +33,7 @@ public final class Publisher implements AutoCloseable {
       throw new IllegalStateException("the publisher is closed");
     }
     try {
-      outbox.add(message, null);
+      outbox.add(message, null, sends.getAndIncrement());
     } catch (InterruptedException interrupt) {
       throw Waits.interrupted(Applied.NO);
     }
@@ -41,16 +42,14 @@ public final class Publisher implements AutoCloseable {
   /**
    * Waits until all messages are answered.
    *
-   * @throws PublishException if some messages were not stored; it has the errors since the last
-   *     call
+   * @throws PublishException if some messages were not stored; it names those since the last call
    * @throws MillraceException if the thread is interrupted
    */
   public void flush() {
     try {
-      List<MillraceException> failures = outbox.flush(Mailbox.FOREVER);
-      if (!failures.isEmpty()) {
-        throw new PublishException(failures);
-      }
+      Refusals refusals = new Refusals();
+      outbox.flush(Mailbox.FOREVER, refusals);
+      refusals.report();
     } catch (InterruptedException interrupt) {
       throw Waits.interrupted(Applied.UNKNOWN);
     }

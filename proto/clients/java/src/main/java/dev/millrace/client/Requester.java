@@ -40,12 +40,12 @@ final class Requester {
               Protocol.PublishResponse::read);
 
   /** Time for which an answer is published again while brokers restart. */
-  private static final long REPLY_NANOS = TimeUnit.SECONDS.toNanos(5);
+  private static final Duration REPLY_MAX = Duration.ofSeconds(5);
+
+  private static final Duration REPLY_MIN = Duration.ofSeconds(1);
 
   /** Time until a stream ends that another one has replaced. */
   private static final long REPLACED_NANOS = TimeUnit.SECONDS.toNanos(5);
-
-  private static final Duration TTL_MAX = Duration.ofDays(365);
 
   private final Connection connection;
   private final Loop.Alarm reopening;
@@ -75,21 +75,18 @@ final class Requester {
     Request request =
         new Request(
             UUID.randomUUID().toString(), new CompletableFuture<>(), new CompletableFuture<>());
-    if (question.ttl().isEmpty()) {
-      // A queue does not deliver a request that nobody waits for any more.
-      question = question.withTtl(timeout.compareTo(TTL_MAX) < 0 ? timeout : TTL_MAX);
-    }
     connection.loop().execute(() -> expect(request));
+    CompletableFuture<Receipt> published = new CompletableFuture<>();
     try {
       String replyTo = Waits.get(request.opened, timeout).name;
-      publish
-          .apply(question.withCorrelationId(request.id).withReplyTo(replyTo))
-          .whenComplete(
-              (stored, failure) -> {
-                if (failure != null) {
-                  request.answer.completeExceptionally(failure);
-                }
-              });
+      Message limited = Deadline.set(question, timeout.minusNanos(System.nanoTime() - begun));
+      published = publish.apply(limited.withCorrelationId(request.id).withReplyTo(replyTo));
+      published.whenComplete(
+          (stored, failure) -> {
+            if (failure != null) {
+              request.answer.completeExceptionally(failure);
+            }
+          });
       return Waits.get(request.answer, timeout.minusNanos(System.nanoTime() - begun));
     } catch (MillraceException failure) {
       if (failure.reason().equals(MillraceException.DEADLINE_EXCEEDED)) {
@@ -97,21 +94,26 @@ final class Requester {
       }
       throw failure;
     } finally {
+      published.cancel(false);
       connection.loop().execute(() -> forget(request));
     }
   }
 
   /** Publishes an answer. Returns false if nobody waits for it any more. */
-  static boolean reply(Connection connection, Message question, Message answer) {
+  static boolean reply(Connection connection, Delivery question, Message answer) {
     if (question.replyTo().isEmpty()) {
       throw new IllegalArgumentException("the message asks for no answer: it has no replyTo");
     }
     Protocol.PublishRequest request = new Protocol.PublishRequest();
     request.address = question.replyTo();
     request.messages.add(answer.withCorrelationId(question.correlationId()).scheduled().wire);
+    // A reply to a frozen broker would hold up the handler for longer than the caller waits.
+    Duration left = question.lease.untilDeadline();
+    boolean endsSoon = left != null && left.compareTo(REPLY_MAX) <= 0;
+    Duration limit = !endsSoon ? REPLY_MAX : left.compareTo(REPLY_MIN) < 0 ? REPLY_MIN : left;
     try {
-      long deadline = System.nanoTime() + REPLY_NANOS;
-      Protocol.PublishResponse response = Calls.call(connection, PUBLISH, request, deadline);
+      long deadline = System.nanoTime() + limit.toNanos();
+      Protocol.PublishResponse response = Calls.callUntil(connection, PUBLISH, request, deadline);
       for (Protocol.PublishResult result : response.results) {
         if (result.refused != null) {
           throw Wire.exception(result.refused);
@@ -119,7 +121,11 @@ final class Requester {
       }
       return true;
     } catch (MillraceException failure) {
-      if (failure.reason().equals("NO_SUCH_QUEUE") || failure.reason().equals("NO_SUCH_TOPIC")) {
+      String reason = failure.reason();
+      boolean isLate = failure.isTransient() || reason.equals(MillraceException.DEADLINE_EXCEEDED);
+      if ((endsSoon && isLate)
+          || reason.equals("NO_SUCH_QUEUE")
+          || reason.equals("NO_SUCH_TOPIC")) {
         return false;
       }
       throw failure;
@@ -193,6 +199,7 @@ final class Requester {
   private final class Line implements Stream.Listener<Protocol.AnswersReply> {
     private Stream<Protocol.OpenAnswersRequest, Protocol.AnswersReply> stream;
     private Address opened;
+    private Watchdog watchdog;
     private boolean isLeft;
     private boolean isReplaced;
 
@@ -201,6 +208,7 @@ final class Requester {
       if (opened != null && !isLeft && !isReplaced) {
         // What the server has sent before the next stream takes over still arrives.
         isReplaced = true;
+        watchdog.stop();
         connection.loop().alarm(stream::cancel).after(REPLACED_NANOS);
         open();
       }
@@ -210,15 +218,23 @@ final class Requester {
     public void heard(Protocol.AnswersReply reply, int bytes) {
       if (reply.opened != null) {
         opened = opened(reply.opened);
+        watchdog = new Watchdog(connection, stream, opened::isAwaited, this::leave);
+        opened.watchdog = watchdog;
       } else if (reply.answer != null && opened != null) {
+        watchdog.heard();
         opened.heard(reply.answer.message);
       } else if (reply.drain != null && opened != null && !isLeft) {
-        // The broker stops. The stream stays for the answers that are awaited.
-        isLeft = true;
-        opened.leave(stream);
-        address = null;
-        open();
+        leave();
       }
+    }
+
+    /** Leaves a broker that stops or is silent. The stream stays for the awaited answers. */
+    private void leave() {
+      isLeft = true;
+      watchdog.stop();
+      opened.leave(stream);
+      address = null;
+      open();
     }
 
     @Override
@@ -228,6 +244,9 @@ final class Requester {
 
     @Override
     public void ended(MillraceException error) {
+      if (watchdog != null) {
+        watchdog.stop();
+      }
       if (isLeft) {
         opened.lose();
       }
@@ -245,6 +264,8 @@ final class Requester {
   }
 
   private Address opened(Protocol.AnswersOpened reply) {
+    // Brokers open addresses from the feature level on at which they know all fields.
+    connection.noteLevel(FeatureLevel.MESSAGES);
     backoff.reset();
     if (address == null) {
       address = new Address(reply);
@@ -264,6 +285,10 @@ final class Requester {
       // The next request tries again.
       refuse(error);
     } else {
+      if (address != null && !address.isAwaited()) {
+        // A new address can be at any broker, but resuming needs that of the old one.
+        address = null;
+      }
       connection.failed(stream, error);
       reopening.after(backoff.next(error.retryAfter()));
     }
@@ -279,6 +304,9 @@ final class Requester {
     /** Time at which the connection was lost; empty while it is open. */
     Optional<Long> lostAt = Optional.empty();
 
+    /** The watchdog of the stream that receives the answers; null at first. */
+    Watchdog watchdog;
+
     /** The stream of a broker that stops; null while the broker runs. */
     private Stream<?, ?> leaving;
 
@@ -291,6 +319,13 @@ final class Requester {
     void expect(Request request) {
       requests.put(request.id, request);
       request.opened.complete(this);
+      if (watchdog != null) {
+        watchdog.expect();
+      }
+    }
+
+    boolean isAwaited() {
+      return !requests.isEmpty();
     }
 
     void forget(Request request) {

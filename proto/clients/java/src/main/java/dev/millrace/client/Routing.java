@@ -148,18 +148,19 @@ final class Routing {
 
   private void choose(int shard, Consumer<Route> chosen) {
     ClusterView.Target target = view.target(shard);
-    Route given = new Route(null, target);
+    Route given = new Route(null, target, view.isLedByGiven(shard, connection.server()));
     Node leader = view.leaderElsewhere(shard, connection.server());
     if (leader == null || leader.isAvoided(System.nanoTime())) {
       chosen.accept(given);
     } else if (leader.isReached) {
-      chosen.accept(new Route(leader, target));
+      chosen.accept(new Route(leader, target, true));
     } else if (leader.hasFailed() && !leader.wasReached) {
       // Nobody waits twice for an address that cannot be reached from here.
       probe(leader, isReached -> {});
       chosen.accept(given);
     } else {
-      probe(leader, isReached -> chosen.accept(isReached ? new Route(leader, target) : given));
+      probe(
+          leader, isReached -> chosen.accept(isReached ? new Route(leader, target, true) : given));
     }
   }
 
@@ -172,7 +173,7 @@ final class Routing {
     }
     probes.put(node, new ArrayList<>(List.of(found)));
     ask(
-        new Route(node, null),
+        Route.to(node),
         FeatureLevel.METADATA,
         new Protocol.RoutingRequest(),
         (state, failure) -> {
@@ -213,6 +214,7 @@ final class Routing {
 
   private void update(Source source, int server, Protocol.RoutingState state) {
     view.update(source, server, state).forEach(connection::disconnect);
+    connection.noteLevel(state.featureLevel);
     stopLearning();
     connection.leadersChanged();
     for (Map.Entry<Loop.Alarm, ClusterView.Target> entry : List.copyOf(attempts.entrySet())) {
@@ -271,18 +273,21 @@ final class Routing {
             isReached -> {
               if (isReached && stream == null) {
                 opening.cancel();
-                open(new Route(chosen, null));
+                open(Route.to(chosen));
               } else {
                 pause = Math.min(pause * 2, OTHER_NANOS_MAX);
               }
             });
+      } else if (view.hasOthers() && !isClosed) {
+        // All other nodes are avoided for now.
+        opening.after(pause);
       }
     }
 
     private void open(Route route) {
       server = connection.server();
       try {
-        stream = connection.open(route, WATCH, this);
+        stream = connection.openExactly(route, WATCH, this);
       } catch (MillraceException failure) {
         stopLearning();
         return;

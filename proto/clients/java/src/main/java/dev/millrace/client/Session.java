@@ -17,7 +17,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 
 /**
  * A consumer's session, which survives lost connections. It extends the leases of all its messages.
- * Messages that the program does not take from the buffer for half a lease return to the queue.
+ * Messages that the program leaves in the buffer return to the queue.
  *
  * <p>Its state belongs to the loop. Threads of the program use the mailbox, {@link #settle}, {@link
  * #stop} and {@link #close}.
@@ -31,8 +31,6 @@ final class Session implements Stream.Listener<Protocol.ConsumeReply> {
               "Consumer/Consume",
               Protocol.ConsumeFrame::read,
               Protocol.ConsumeReply::read);
-
-  static final int NO_LIMIT = Integer.MAX_VALUE;
 
   private static final Logger LOG = Connection.LOG;
   private static final long WINDOW_BYTES = 16 << 20;
@@ -51,6 +49,7 @@ final class Session implements Stream.Listener<Protocol.ConsumeReply> {
 
   private final Connection connection;
   private final String name;
+  private final String selector;
 
   /** The client's set of sessions, from which this one removes itself at its end. */
   private final Collection<Session> sessions;
@@ -71,7 +70,9 @@ final class Session implements Stream.Listener<Protocol.ConsumeReply> {
 
   private final Map<String, Lease> held = new HashMap<>();
   private final Settlements settlements = new Settlements();
-  private final Prefetch prefetch = new Prefetch();
+  private final Prefetch prefetch;
+  private final Recall recall;
+  private final Deadline deadlines = new Deadline();
   private final Backoff backoff = new Backoff();
   private Stream<Protocol.ConsumeFrame, Protocol.ConsumeReply> stream;
   private String id = "";
@@ -105,27 +106,45 @@ final class Session implements Stream.Listener<Protocol.ConsumeReply> {
   private boolean isStopping;
 
   Session(
-      Connection connection, String address, String name, int limit, Collection<Session> sessions) {
+      Connection connection,
+      String address,
+      String name,
+      Consuming how,
+      Collection<Session> sessions) {
     this.connection = connection;
     this.address = address;
     this.name = name;
     this.sessions = sessions;
-    left = limit == NO_LIMIT ? Long.MAX_VALUE / 2 : limit;
+    selector = how.selector();
+    prefetch = new Prefetch(how.prefetch());
+    left = how.limit() == Consuming.NO_LIMIT ? Long.MAX_VALUE / 2 : how.limit();
     Loop loop = connection.loop();
     changed = loop.gathered(this::work);
     alarm = loop.alarm(this::work);
     reopening = loop.alarm(this::open);
     closing = loop.alarm(() -> finish(MillraceException.closed()));
     mailbox = new Mailbox<>(changed, delivery -> begin(delivery.lease));
+    mailbox.expectTakers(how.slots());
+    recall = new Recall(connection, mailbox, changed);
     sessions.add(this);
-    loop.execute(this::open);
+  }
+
+  /** Opens the session, unless it has failed with this error before it could begin. */
+  void start(MillraceException error) {
+    connection.loop().execute(error == null ? this::open : () -> finish(error));
   }
 
   /** Returns false for a message that has expired in the buffer, and releases it. */
   private boolean begin(Lease lease) {
-    if (lease.hasExpired()) {
+    boolean isGivenUp = lease.isPastDeadline();
+    if (isGivenUp || lease.hasExpired()) {
+      if (isGivenUp) {
+        String text = "a request of {0} is dropped, because its caller has given up";
+        LOG.log(Logger.Level.WARNING, text, address);
+      }
       expired.incrementAndGet();
-      lease.release();
+      // With the delay, the queue expires the message before it would deliver it again.
+      lease.settleIfOpen(Verdict.release(isGivenUp ? lease.timeLeft : null));
       return false;
     }
     lease.begin();
@@ -217,6 +236,7 @@ final class Session implements Stream.Listener<Protocol.ConsumeReply> {
     route = chosen;
     hasOpened = false;
     isOutdated = false;
+    recall.reset();
     expected = 0;
     owedBytes = 0;
     isPongDue = false;
@@ -233,6 +253,7 @@ final class Session implements Stream.Listener<Protocol.ConsumeReply> {
     frame.open.address = address;
     frame.open.consumer = name;
     frame.open.session = id;
+    frame.open.selector = selector;
     begun.clear();
     long waiting = 0;
     for (Lease lease : held.values()) {
@@ -280,6 +301,13 @@ final class Session implements Stream.Listener<Protocol.ConsumeReply> {
       stream.finish();
     }
     alarm.notLaterThan(extendAt);
+    if (mayRecall()) {
+      alarm.notLaterThan(System.nanoTime() + Math.min(recall.nanosLeft(), leaseNanos));
+    }
+  }
+
+  private boolean mayRecall() {
+    return !prefetch.isFixed && !isDraining;
   }
 
   /**
@@ -307,6 +335,10 @@ final class Session implements Stream.Listener<Protocol.ConsumeReply> {
       frame.pong = new Protocol.Pong();
       return frame;
     }
+    if (mayRecall() && recall.begin()) {
+      frame.drain = new Protocol.ConsumeDrain();
+      return frame;
+    }
     int messages = isStopping || isDraining ? 0 : ask();
     if (messages == 0 && owedBytes <= WINDOW_BYTES / 2) {
       return null;
@@ -325,17 +357,12 @@ final class Session implements Stream.Listener<Protocol.ConsumeReply> {
 
   /** Returns the number of messages to request now, and counts them as expected. */
   private int ask() {
-    int size = prefetch.adjust(mailbox.pace());
-    mailbox.callWhenLeft(size / 2);
-    if (isPaused && !mailbox.isWanted()) {
+    if (recall.isUnderWay(held) || (isPaused && !mailbox.isWanted())) {
       return 0;
     }
     isPaused = false;
-    int ahead = mailbox.size() + expected;
-    if (ahead * 2 > size) {
-      return 0;
-    }
-    int messages = (int) Math.min(size - ahead, left);
+    int messages = (int) Math.min(prefetch.missing(mailbox.pace(), expected), left);
+    mailbox.callWhenLeft(prefetch.ahead() / 2);
     left -= messages;
     expected += messages;
     return messages;
@@ -400,6 +427,11 @@ final class Session implements Stream.Listener<Protocol.ConsumeReply> {
       lose(reply.lost.tags);
     } else if (reply.drain != null) {
       isDraining = true;
+    } else if (reply.caughtUp != null) {
+      left += expected + recall.end();
+      expected = 0;
+      isPaused = true;
+      prefetch.forget(mailbox.pace());
     }
     changed.run();
   }
@@ -418,7 +450,7 @@ final class Session implements Stream.Listener<Protocol.ConsumeReply> {
         left++;
         continue;
       }
-      Lease lease = new Lease(wire.tag, bytes / deliveries.size(), wire.timeLeft, this);
+      Lease lease = new Lease(wire, bytes / deliveries.size(), deadlines.timeLeft(wire), this);
       held.put(wire.tag, lease);
       fresh.add(new Delivery(wire, lease, connection));
     }

@@ -22,12 +22,16 @@ final class Stream<F extends WireWriter.Part, R extends WireWriter.Part> {
 
   private final Connection connection;
   private final Route route;
-  private final ManagedChannel channel;
+  private final Server server;
   private final ClientCall<Wire.Sized<F>, Wire.Sized<R>> call;
   private final Loop.Alarm opening;
   private final Loop.Alarm renewal;
   private final Loop.Alarm silence;
   private Listener<R> listener;
+
+  /** Null if the call is not watched. */
+  private Watchdog watchdog;
+
   private boolean isWritable = true;
   private long replies;
   private long repliesBefore;
@@ -55,12 +59,12 @@ final class Stream<F extends WireWriter.Part, R extends WireWriter.Part> {
   Stream(
       Connection connection,
       Route route,
-      ManagedChannel channel,
+      Server server,
       ClientCall<Wire.Sized<F>, Wire.Sized<R>> call,
       Listener<R> listener) {
     this.connection = connection;
     this.route = route;
-    this.channel = channel;
+    this.server = server;
     this.call = call;
     this.listener = listener;
     // If a server accepts the call but does not answer, the client tries another one.
@@ -113,10 +117,24 @@ final class Stream<F extends WireWriter.Part, R extends WireWriter.Part> {
     opening.cancel();
     renewal.cancel();
     silence.cancel();
+    if (watchdog != null) {
+      watchdog.stop();
+    }
   }
 
   ManagedChannel channel() {
-    return channel;
+    return server.channel();
+  }
+
+  Server server() {
+    return server;
+  }
+
+  /** Ends the call if its server is silent. A call to a leader follows the leader instead. */
+  void watch() {
+    if (!route.isLeader()) {
+      watchdog = new Watchdog(connection, this, () -> replies == 0, () -> fail(noAnswer()));
+    }
   }
 
   /**
@@ -134,6 +152,9 @@ final class Stream<F extends WireWriter.Part, R extends WireWriter.Part> {
   /** Sends a frame. Does nothing after the end of the call, which the listener is told. */
   void send(F frame, int bytesExpected) {
     if (isWritable) {
+      if (watchdog != null) {
+        watchdog.expect();
+      }
       call.sendMessage(new Wire.Sized<>(frame, bytesExpected));
     }
   }
@@ -178,7 +199,10 @@ final class Stream<F extends WireWriter.Part, R extends WireWriter.Part> {
           route.node().reached();
         }
       }
-      connection.heard();
+      connection.heard(Stream.this);
+      if (watchdog != null) {
+        watchdog.heard();
+      }
       if (listener == null) {
         return;
       }

@@ -9,6 +9,7 @@ import java.util.Base64;
 import java.util.Map;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Supplier;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
@@ -29,13 +30,28 @@ final class Token {
    */
   static long renewalMillisMin = 10_000;
 
-  private final Path named;
+  private final Supplier<String> source;
 
   /**
    * @param named the token file; null for that of the pod, if it has one
    */
   Token(Path named) {
-    this.named = named;
+    source = () -> read(named);
+  }
+
+  Token(Supplier<String> current) {
+    source =
+        () -> {
+          try {
+            return current.get().strip();
+          } catch (RuntimeException failure) {
+            throw unreadable("the supplier of the token has failed", failure);
+          }
+        };
+  }
+
+  private static MillraceException unreadable(String text, Exception cause) {
+    return new MillraceException("UNAUTHENTICATED", text, Applied.NO, null, Map.of(), cause);
   }
 
   /**
@@ -45,14 +61,14 @@ final class Token {
    */
   Metadata metadata() {
     Metadata shown = new Metadata();
-    String token = read();
+    String token = source.get();
     if (!token.isEmpty()) {
       shown.put(AUTHORIZATION, "Bearer " + token);
     }
     return shown;
   }
 
-  private String read() {
+  private static String read(Path named) {
     Path file = named == null ? MOUNTED : named;
     if (named == null && !Files.exists(file)) {
       return "";
@@ -60,8 +76,7 @@ final class Token {
     try {
       return Files.readString(file).strip();
     } catch (IOException failure) {
-      String text = "cannot read the token in " + file;
-      throw new MillraceException("UNAUTHENTICATED", text, Applied.NO, null, Map.of(), failure);
+      throw unreadable("cannot read the token in " + file, failure);
     }
   }
 
@@ -71,7 +86,7 @@ final class Token {
    * return together. 0 if the token does not end.
    */
   long renewalNanos() {
-    long end = endMillis(read());
+    long end = endMillis(source.get());
     if (end == 0) {
       return 0;
     }

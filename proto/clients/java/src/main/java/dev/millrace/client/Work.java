@@ -1,6 +1,8 @@
 package dev.millrace.client;
 
 import java.time.Duration;
+import java.util.Objects;
+import java.util.OptionalInt;
 import java.util.concurrent.ThreadFactory;
 
 /**
@@ -14,12 +16,22 @@ public final class Work {
   final boolean isByKey;
   final Duration grace;
   final ThreadFactory threads;
+  final OptionalInt prefetch;
+  final String selector;
 
-  private Work(int concurrency, boolean isByKey, Duration grace, ThreadFactory threads) {
+  private Work(
+      int concurrency,
+      boolean isByKey,
+      Duration grace,
+      ThreadFactory threads,
+      OptionalInt prefetch,
+      String selector) {
     this.concurrency = concurrency;
     this.isByKey = isByKey;
     this.grace = grace;
     this.threads = threads;
+    this.prefetch = prefetch;
+    this.selector = selector;
   }
 
   /** Handles this number of messages at the same time, each in a thread of its own. */
@@ -27,7 +39,8 @@ public final class Work {
     if (messages < 1) {
       throw new IllegalArgumentException("concurrency " + messages + ": at least 1");
     }
-    return new Work(messages, false, GRACE, Threads.daemons("millrace-worker"));
+    return new Work(
+        messages, false, GRACE, Threads.daemons("millrace-worker"), OptionalInt.empty(), "");
   }
 
   /**
@@ -35,12 +48,30 @@ public final class Work {
    * one that is retried. Workers in other processes are not taken into account.
    */
   public Work orderByKey() {
-    return new Work(concurrency, true, grace, threads);
+    return new Work(concurrency, true, grace, threads, prefetch, selector);
+  }
+
+  /**
+   * Buffers this number of messages besides those that can begin at once; 0 for none. By default,
+   * the worker buffers what it handles in 0.2 s, and returns that if a message has waited for 0.5
+   * s.
+   */
+  public Work withPrefetch(int messages) {
+    if (messages < 0) {
+      throw new IllegalArgumentException("prefetch " + messages + ": at least 0");
+    }
+    return new Work(concurrency, isByKey, grace, threads, OptionalInt.of(messages), selector);
+  }
+
+  /** Takes only the messages that fulfil this condition. Needs feature level 5. */
+  public Work withSelector(String condition) {
+    return new Work(
+        concurrency, isByKey, grace, threads, prefetch, Objects.requireNonNull(condition));
   }
 
   /** Time that running handlers have when the worker is closed. The default is 25 seconds. */
   public Work withGrace(Duration time) {
-    return new Work(concurrency, isByKey, time, threads);
+    return new Work(concurrency, isByKey, time, threads, prefetch, selector);
   }
 
   /**
@@ -54,6 +85,6 @@ public final class Work {
 
   /** Uses threads of this factory, one for each message that is handled at the same time. */
   public Work withThreads(ThreadFactory factory) {
-    return new Work(concurrency, isByKey, grace, factory);
+    return new Work(concurrency, isByKey, grace, factory, prefetch, selector);
   }
 }

@@ -16,6 +16,11 @@ final class Broker {
       spec: {delivery: {ackDeadline: 2s, maxDeliveries: 3, backoff: {initial: 10ms, max: 10ms}}}
       ---
       apiVersion: millrace.dev/v1alpha1
+      kind: Queue
+      metadata: {name: patient}
+      spec: {delivery: {ackDeadline: 10m}}
+      ---
+      apiVersion: millrace.dev/v1alpha1
       kind: Topic
       metadata: {name: orders}
       spec: {partitions: 3}
@@ -57,6 +62,10 @@ final class Broker {
 
   String url() {
     return "http://" + address;
+  }
+
+  void freeze() throws IOException, InterruptedException {
+    new ProcessBuilder("sh", "-c", "kill -STOP " + process.pid()).start().waitFor();
   }
 
   void kill() throws InterruptedException {

@@ -13,6 +13,7 @@ import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.OptionalInt;
 import org.junit.jupiter.api.Test;
 
 /** Tests that need no broker. */
@@ -143,12 +144,15 @@ class PiecesTest {
 
   @Test
   void prefetchFollowsTheConsumer() {
-    Prefetch prefetch = new Prefetch();
-    assertEquals(2, prefetch.adjust(new Mailbox.Pace(0, 0)));
-    int size = 0;
+    Prefetch prefetch = new Prefetch(OptionalInt.empty());
+    assertEquals(3, prefetch.missing(new Mailbox.Pace(0, 0, 3, 3, 0), 0));
+    assertEquals(0, prefetch.missing(new Mailbox.Pace(0, 0, 3, 0, 0), 0));
+    long second = Duration.ofSeconds(1).toNanos();
+    assertEquals(1, prefetch.missing(new Mailbox.Pace(1, second, 3, 1, 0), 0));
     for (int round = 1; round < 20; round++) {
-      size = prefetch.adjust(new Mailbox.Pace(round * 1_000_000L, 0));
+      prefetch.missing(new Mailbox.Pace(round * 1_000_000L, round * second, 3, 0, 0), 0);
     }
-    assertEquals(4_096, size);
+    assertEquals(4_096, prefetch.ahead());
+    assertEquals(0, prefetch.missing(new Mailbox.Pace(19_000_001, 30 * second, 3, 0, 0), 0));
   }
 }
