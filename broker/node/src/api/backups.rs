@@ -174,6 +174,17 @@ impl Broker {
         })
     }
 
+    /// The sorted names of this cluster's latest complete backups, with the last of each series.
+    /// `CutShard::continues` tells whether a new backup may build on one.
+    #[must_use]
+    pub fn known_backups(&self) -> Vec<String> {
+        let records = Arc::clone(self.core.catalogue.view.borrow().backups());
+        let mut names: Vec<String> = records.successes().map(String::from).collect();
+        names.sort_unstable();
+        names.dedup();
+        names
+    }
+
     /// Freezes all shards at one moment. Clients wait for about one round trip between the nodes,
     /// and none is refused. Attempts that fail are repeated until the deadline, for five minutes at
     /// most. Dropping the future ends the attempt.

@@ -55,8 +55,7 @@ fn one_backup_runs_at_a_time_and_every_node_knows_how_it_ended() {
         assert_eq!(verdict, Ok(BackupVerdict::GoOn));
         progress.backup = "ours/1".into();
         runner.end_backup(run.id, progress, None).await.unwrap();
-        let view = runner.core.view();
-        assert_eq!(view.backups().successes().next(), Some("ours/1"));
+        assert_eq!(runner.known_backups(), ["ours/1"]);
 
         let next = cluster.begin(2, order("b")).await;
         let status = other.backup_status().unwrap();
