@@ -376,12 +376,10 @@ impl Access {
     /// Whether the credential of a principal has expired or is denied.
     ///
     /// # Errors
-    /// `Expired`, `Denied` or `Deleted`.
+    /// `Expired`, `Deleted`, `Withdrawn`, or a reason because of `deny`.
     pub fn is_over(&self, principal: &Principal, now: Moment) -> Result<(), Unproven> {
         let policy = self.policy();
-        if policy.denies(principal) {
-            return Err(Unproven::Denied);
-        }
+        policy.deny.check(principal)?;
         if principal.proof == Proof::AccessKey && !self.has_key_of(principal) {
             return Err(Unproven::Withdrawn);
         }

@@ -192,6 +192,7 @@ impl Trail {
             node = self.node(),
             principal = principal.user(),
             proof = principal.proof.name(),
+            oidc_subject = principal.oidc.as_ref().map(|it| it.subject.as_str()),
             token_id = principal.token_id.as_deref(),
             certificate_serial = principal.serial.as_deref(),
             pod = principal.pod.as_deref(),

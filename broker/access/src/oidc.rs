@@ -9,18 +9,26 @@ use millrace_crds::access::{AccessFile, Oidc};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::principal::{Principal, Proof};
+use crate::deny::DenyList;
+use crate::policy::Policy;
+use crate::principal::{OidcIdentity, Principal, Proof};
 use crate::rights::fits;
 use crate::verifier::{Audiences, TOLERANCE, Unproven};
 
 /// Follows the prefix in the name of a user that has only a subject, as programs do.
-const SUBJECT: &str = "sub:";
+pub(crate) const SUBJECT: &str = "sub:";
+/// Follows the prefix where `managers` and `deny` name a group.
+pub(crate) const GROUP: &str = "group:";
 /// Upper bound for a name: that of OpenID Connect for a subject.
 const NAME_BYTES_MAX: usize = 255;
 /// Upper bound for a user's groups, each of which is a header of a forwarded call.
 const GROUPS_MAX: usize = 100;
 /// Upper bound for their names together.
 const GROUPS_BYTES_MAX: usize = 8 << 10;
+/// Upper bound for the names in the cookie of a person. Browsers drop one above 4096 bytes.
+const COOKIE_NAMES_BYTES_MAX: usize = 2_800;
+/// The cookie has room for so much of a subject besides.
+const COOKIE_SUBJECT_BYTES: usize = 64;
 
 /// The claims whose names are fixed.
 #[derive(Deserialize)]
@@ -30,6 +38,16 @@ struct RegisteredClaims {
     exp: u64,
     nbf: Option<u64>,
     jti: Option<String>,
+}
+
+/// The claims of a token, by their meaning.
+pub(crate) struct Claimed<'a> {
+    oidc: &'a Oidc,
+    registered: RegisteredClaims,
+    name: Option<&'a str>,
+    /// All groups, before the filter.
+    groups: Vec<&'a str>,
+    has_known_groups: bool,
 }
 
 /// Checks what the schema cannot. The error has the path within `oidc` and a message.
@@ -52,54 +70,165 @@ pub(crate) fn check(file: &AccessFile, oidc: &Oidc) -> Result<(), (&'static str,
     }
 }
 
-/// Does not check whether the token has expired. `now` is in seconds since 1970.
-pub(crate) fn principal(
-    oidc: &Oidc,
-    claims: &Value,
-    audiences: &[String],
-    now: u64,
-) -> Result<Principal, Unproven> {
-    let registered = RegisteredClaims::deserialize(claims).map_err(|_| Unproven::Claims)?;
-    if !registered.aud.is_some_and(|it| it.has_any(audiences)) {
-        return Err(Unproven::Audience);
+/// The group that an entry of `managers` names, as principals have it.
+pub(crate) fn group_in(oidc: &Oidc, entry: &str) -> Option<String> {
+    let name = entry.strip_prefix(&oidc.prefix)?.strip_prefix(GROUP)?;
+    Some(format!("{}{name}", oidc.prefix))
+}
+
+/// True if UserInfo may add the name or the groups to these claims.
+pub(crate) fn lacks_claims(oidc: &Oidc, claims: &Value) -> bool {
+    claim(claims, &oidc.user_claim).is_null() || !groups(oidc, claims).1
+}
+
+impl<'a> Claimed<'a> {
+    /// Does not check whether the token has expired. `now` is in seconds since 1970.
+    pub(crate) fn read(
+        oidc: &'a Oidc,
+        claims: &'a Value,
+        audiences: &[String],
+        now: u64,
+    ) -> Result<Self, Unproven> {
+        let registered = RegisteredClaims::deserialize(claims);
+        let mut registered = registered.map_err(|_| Unproven::Claims)?;
+        if !(registered.aud.take()).is_some_and(|it| it.has_any(audiences)) {
+            return Err(Unproven::Audience);
+        }
+        if registered.nbf > Some(now.saturating_add(TOLERANCE.as_secs())) {
+            return Err(Unproven::Early);
+        }
+        let (groups, has_known_groups) = groups(oidc, claims);
+        Ok(Self {
+            oidc,
+            registered,
+            name: name(oidc, claims)?,
+            groups,
+            has_known_groups,
+        })
     }
-    if registered.nbf > Some(now.saturating_add(TOLERANCE.as_secs())) {
-        return Err(Unproven::Early);
+
+    /// The principal of a client. Its token is verified again when `deny` changes, so the groups
+    /// that the filter leaves out need not be kept.
+    pub(crate) fn principal(&self, deny: &DenyList) -> Result<Principal, Unproven> {
+        if self.groups.iter().any(|it| deny.has_group(it)) {
+            return Err(Unproven::Denied);
+        }
+        let (prefix, subject) = (&self.oidc.prefix, &self.registered.sub);
+        let user = match self.name {
+            Some(name) => format!("{prefix}{name}"),
+            None if is_name(subject) => self.user_by_subject(),
+            None => return Err(Unproven::Claims),
+        };
+        let groups = self.groups.iter().filter(|it| self.counts(it));
+        let groups: BTreeSet<String> = groups.map(|name| format!("{prefix}{name}")).collect();
+        let bytes: usize = groups.iter().map(String::len).sum();
+        if groups.len() > GROUPS_MAX || bytes > GROUPS_BYTES_MAX {
+            return Err(Unproven::Groups);
+        }
+        let identity = OidcIdentity {
+            subject: subject.clone(),
+            has_known_groups: self.has_known_groups,
+            checked_against: None,
+        };
+        Ok(Principal {
+            until: Some(self.registered.exp),
+            token_id: self.registered.jti.clone(),
+            oidc: Some(Box::new(identity)),
+            ..Principal::new(user, groups.into_iter().collect(), Proof::Oidc)
+        })
     }
+
+    /// The principal of a person, which fits into a cookie. `user_info` supplies the claims that
+    /// the ID token lacks, if it is about the same subject (OpenID Connect Core 5.3.2).
+    pub(crate) fn person(
+        mut self,
+        user_info: &'a Value,
+        policy: &Policy,
+    ) -> Result<Principal, Unproven> {
+        let is_same = user_info["sub"] == self.registered.sub;
+        let user_info = if is_same { user_info } else { &Value::Null };
+        let (mut has_hidden, mut has_new_name) = (false, false);
+        if self.name.is_none() {
+            let name = name(self.oidc, user_info)?.ok_or(Unproven::NoUserClaim)?;
+            if policy.deny.has_name(name) {
+                return Err(Unproven::Denied);
+            }
+            // Permissions that were granted to the subject have to stay in effect.
+            has_hidden = policy.names_user(&self.user_by_subject());
+            has_new_name = !has_hidden;
+            self.name = has_new_name.then_some(name);
+        }
+        let of_token = self.groups.len();
+        if !self.has_known_groups {
+            let (more, is_whole) = groups(self.oidc, user_info);
+            self.groups.extend(more);
+            self.has_known_groups = is_whole;
+        }
+        has_hidden |= !self.groups.iter().all(|it| self.counts(it));
+        let mut person = self.principal(&policy.deny).and_then(fit_cookie);
+        // UserInfo must not refuse a person whom the ID token lets in.
+        if person == Err(Unproven::Groups) && !has_new_name && self.groups.len() > of_token {
+            tracing::warn!(
+                oidc_subject = self.registered.sub.as_str(),
+                "a person gets no groups from UserInfo, which has too many: set oidc.groupFilter"
+            );
+            self.groups.truncate(of_token);
+            has_hidden = true;
+            person = self.principal(&policy.deny).and_then(fit_cookie);
+        }
+        let mut person = person?;
+        if let Some(identity) = &mut person.oidc {
+            identity.checked_against = has_hidden.then_some(policy.deny.digest);
+        }
+        Ok(person)
+    }
+
+    fn user_by_subject(&self) -> String {
+        format!("{}{SUBJECT}{}", self.oidc.prefix, self.registered.sub)
+    }
+
+    /// True if the principal gets a group.
+    fn counts(&self, group: &str) -> bool {
+        let filter = &self.oidc.group_filter;
+        is_name(group) && (filter.is_empty() || filter.iter().any(|it| fits(it, group)))
+    }
+}
+
+fn fit_cookie(person: Principal) -> Result<Principal, Unproven> {
+    // Each group also takes a tag and a length.
+    let groups: usize = person.subject.groups.iter().map(|it| it.len() + 3).sum();
+    let subject = person.oidc.as_ref().map_or(0, |it| it.subject.len());
+    let bytes = person.user().len() + groups + subject.saturating_sub(COOKIE_SUBJECT_BYTES);
+    match bytes <= COOKIE_NAMES_BYTES_MAX {
+        true => Ok(person),
+        false => Err(Unproven::Groups),
+    }
+}
+
+fn name<'a>(oidc: &Oidc, claims: &'a Value) -> Result<Option<&'a str>, Unproven> {
     // Some providers write this flag as a text.
     let verified = &claims["email_verified"];
     let is_verified = verified.is_null() || verified.as_bool() == Some(true) || *verified == "true";
-    let name = match claim(claims, &oidc.user_claim) {
-        Value::Null if is_name(&registered.sub) => format!("{SUBJECT}{}", registered.sub),
-        Value::String(_) if oidc.user_claim == "email" && !is_verified => {
-            return Err(Unproven::Unverified);
-        }
-        Value::String(name) if is_name(name) && !name.starts_with(SUBJECT) => name.clone(),
-        _ => return Err(Unproven::Claims),
-    };
-    let user = format!("{}{name}", oidc.prefix);
-    Ok(Principal {
-        until: Some(registered.exp),
-        token_id: registered.jti,
-        ..Principal::new(user, groups(oidc, claims)?, Proof::Oidc)
-    })
+    match claim(claims, &oidc.user_claim) {
+        Value::Null => Ok(None),
+        Value::String(_) if oidc.user_claim == "email" && !is_verified => Err(Unproven::Unverified),
+        Value::String(name) if is_name(name) && !name.starts_with(SUBJECT) => Ok(Some(name)),
+        _ => Err(Unproven::Claims),
+    }
 }
 
-fn groups(oidc: &Oidc, claims: &Value) -> Result<Vec<String>, Unproven> {
-    let listed = match claim(claims, &oidc.groups_claim) {
-        Value::Array(listed) => listed.as_slice(),
-        one => std::slice::from_ref(one),
+/// The groups in some claims, and whether these are all groups of the user.
+fn groups<'a>(oidc: &Oidc, claims: &'a Value) -> (Vec<&'a str>, bool) {
+    let name = oidc.groups_claim.as_str();
+    let (listed, is_there) = match claim(claims, name) {
+        Value::Array(listed) => (listed.as_slice(), true),
+        one => (std::slice::from_ref(one), one.is_string()),
     };
-    let filter = &oidc.group_filter;
-    let counts = |name: &str| filter.is_empty() || filter.iter().any(|it| fits(it, name));
-    let names = listed.iter().filter_map(Value::as_str);
-    let names = names.filter(|name| is_name(name) && counts(name));
-    let groups: BTreeSet<String> = names.map(|name| format!("{}{name}", oidc.prefix)).collect();
-    let bytes: usize = groups.iter().map(String::len).sum();
-    if groups.len() > GROUPS_MAX || bytes > GROUPS_BYTES_MAX {
-        return Err(Unproven::Groups);
-    }
-    Ok(groups.into_iter().collect())
+    // Entra ID sends one of these markers if a user has too many groups for a token.
+    let is_elsewhere = !claims["_claim_names"][name].is_null()
+        || (name == "groups" && claims["hasgroups"] == true);
+    let groups = listed.iter().filter_map(Value::as_str).collect();
+    (groups, is_there && !is_elsewhere)
 }
 
 /// A name with dots is a path, unless a claim has that very name, as URLs do.

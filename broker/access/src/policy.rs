@@ -12,16 +12,12 @@ use millrace_crds::access::{
 use millrace_crds::scram::ScramVerifier;
 
 use crate::authorities::{Authorities, RESERVED};
+use crate::deny::DenyList;
 use crate::fingerprint::{Fingerprint, Fingerprints};
 use crate::principal::{Principal, Proof, Subject};
 use crate::protected::Protected;
 use crate::rights::Grant;
 use crate::verifier::{Unproven, Verified, Verifier};
-
-/// Beginning of an entry in `deny` that names a token by its id.
-const TOKEN_ID: &str = "jti:";
-/// Beginning of an entry in `deny` that names a certificate by its number.
-const SERIAL: &str = "serial:";
 
 /// An error of an access file that its schema cannot express.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,9 +82,9 @@ pub struct Policy {
     users: HashMap<Fingerprint, Arc<Principal>>,
     access_keys: HashMap<String, (Sensitive, Arc<Principal>)>,
     managers: HashSet<String>,
-    deny: HashSet<String>,
-    /// The serial numbers in `deny`, as `plain_serial` writes them.
-    denied_serials: HashSet<String>,
+    /// The provider's groups in `managers`, as principals have them.
+    manager_groups: HashSet<String>,
+    pub(crate) deny: DenyList,
     rights: Vec<Grant>,
 }
 
@@ -135,7 +131,8 @@ impl Policy {
             }
         }
         let duration = |span: &millrace_crds::Span| span.duration().unwrap_or_default();
-        let serials = file.deny.iter().filter_map(|it| it.strip_prefix(SERIAL));
+        let group = |entry: &String| crate::oidc::group_in(&oidc.as_ref()?.provider, entry);
+        let managers = file.managers.iter().filter(|it| group(it).is_none());
         let mut policy = Self {
             mode: file.mode,
             asks_operator: file.decisions == Decisions::Operator,
@@ -144,6 +141,8 @@ impl Policy {
             token_lifetime_max: file.service_accounts.max_lifetime.as_ref().map(duration),
             verifier: RwLock::new(Arc::new(verifier)),
             authorities,
+            managers: managers.cloned().collect(),
+            manager_groups: file.managers.iter().filter_map(group).collect(),
             oidc,
             same_namespace: file.same_namespace == SameNamespace::Allow,
             clients_declare: false,
@@ -152,9 +151,7 @@ impl Policy {
             users: HashMap::new(),
             access_keys: HashMap::new(),
             signers: HashSet::new(),
-            managers: file.managers.iter().cloned().collect(),
-            deny: file.deny.iter().cloned().collect(),
-            denied_serials: serials.map(plain_serial).collect(),
+            deny: DenyList::new(file),
             rights,
         };
         for (at, user) in file.users.iter().enumerate() {
@@ -283,18 +280,16 @@ impl Policy {
         self.access_keys.get(id)
     }
 
-    pub(crate) fn denies(&self, principal: &Principal) -> bool {
-        if self.deny.is_empty() {
-            return false;
-        }
-        let (id, serial) = (principal.token_id.as_deref(), principal.serial.as_deref());
-        self.deny.contains(principal.user())
-            || id.is_some_and(|id| self.deny.contains(&format!("{TOKEN_ID}{id}")))
-            || serial.is_some_and(|serial| self.denied_serials.contains(&plain_serial(serial)))
+    pub(crate) fn is_manager(&self, principal: &Principal) -> bool {
+        let mut groups = principal.subject.groups.iter();
+        principal.is_control()
+            || self.managers.contains(principal.user())
+            || groups.any(|it| self.manager_groups.contains(it))
     }
 
-    pub(crate) fn is_manager(&self, principal: &Principal) -> bool {
-        principal.is_control() || self.managers.contains(principal.user())
+    /// True if `managers` or `rights` grant something to the user itself.
+    pub(crate) fn names_user(&self, user: &str) -> bool {
+        self.managers.contains(user) || self.rights.iter().any(|it| it.names_user(user))
     }
 
     /// The reason in the access file why a principal has a right; `None` if only the operator can
@@ -329,12 +324,6 @@ impl Policy {
         let of = |grant: &Grant| grant.name_patterns(&principal.subject, verb, object);
         self.rights.iter().flat_map(of).collect()
     }
-}
-
-/// A serial number without the capitals, colons and leading zeros with which tools print it.
-fn plain_serial(serial: &str) -> String {
-    let digits = serial.replace(':', "");
-    digits.trim_start_matches('0').to_ascii_lowercase()
 }
 
 #[cfg(test)]

@@ -61,6 +61,20 @@ pub struct Principal {
     pub account: Option<AccountId>,
     /// Length of the authority's prefix in the name of a certificate's user; otherwise 0.
     pub prefix_bytes: usize,
+    /// Set if the OpenID Connect provider has proven the identity to this node.
+    pub oidc: Option<Box<OidcIdentity>>,
+}
+
+/// What `deny` needs to know about a user of the provider, besides its name and groups.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OidcIdentity {
+    /// The claim `sub`.
+    pub subject: String,
+    /// False if the provider has sent no list of groups, or only a part of it.
+    pub has_known_groups: bool,
+    /// Set for a login to the web UI that does not keep all names and groups: a digest of the
+    /// entries in `deny` that they were compared with. The login ends when these change.
+    pub checked_against: Option<u64>,
 }
 
 impl Proof {
@@ -93,6 +107,7 @@ impl Principal {
             pod: None,
             account: None,
             prefix_bytes: 0,
+            oidc: None,
         }
     }
 

@@ -41,6 +41,10 @@ impl Grant {
         patterns.iter().any(|pattern| pattern.fits(object))
     }
 
+    pub(crate) fn names_user(&self, user: &str) -> bool {
+        self.users.iter().any(|it| it == user)
+    }
+
     /// The patterns of names that this right covers in the namespace of an object.
     pub(crate) fn name_patterns(
         &self,

@@ -97,6 +97,21 @@ pub enum Unproven {
          oidc.groupFilter"
     )]
     Groups,
+    /// A person has no name, and so `deny` could not match it.
+    #[error(
+        "the identity provider has not sent the claim of oidc.userClaim: add its scope to \
+         oidc.webLogin.scopes, or choose another claim, such as sub"
+    )]
+    NoUserClaim,
+    /// The user may be in a group that is denied.
+    #[error(
+        "deny names a group, and the identity provider has not sent all groups of the user in the \
+         claim of oidc.groupsClaim"
+    )]
+    UnknownGroups,
+    /// A new entry in `deny` may name a group that the cookie does not have.
+    #[error("deny has changed since this login: log in again")]
+    DenyChanged,
     /// The ID token was not issued for this login.
     #[error("the token has the nonce of another login")]
     Nonce,
@@ -115,13 +130,13 @@ impl Unproven {
             Self::Unknown | Self::TooLong | Self::Withdrawn => "unknown",
             Self::Issuer => "issuer",
             Self::Key | Self::ProviderKey => "key",
-            Self::Claims | Self::Unverified | Self::Groups => "claims",
+            Self::Claims | Self::Unverified | Self::Groups | Self::NoUserClaim => "claims",
             Self::Nonce => "nonce",
             Self::Signature => "signature",
             Self::Audience => "audience",
             Self::Early => "early",
             Self::Expired => "expired",
-            Self::Denied => "denied",
+            Self::Denied | Self::UnknownGroups | Self::DenyChanged => "denied",
             Self::Deleted => "deleted",
             Self::Lifetime => "lifetime",
         }

@@ -70,8 +70,10 @@ async fn keep_fetching(access: &Access, oidc: &Oidc) {
 async fn fetch(access: &Access, client: &HttpClient, issuer: &str) -> Result<(), String> {
     let folder = issuer.trim_end_matches('/');
     let url = format!("{folder}/.well-known/openid-configuration");
-    let discovery: Discovery = document(client, &url).await?;
+    let mut discovery: Discovery = document(client, &url).await?;
     check(&discovery, issuer)?;
+    // Logins can do without UserInfo, so an unsafe URL does not make the provider unusable.
+    (discovery.userinfo_endpoint).take_if(|url| !is_safe(url, issuer));
     let keys = document(client, &discovery.jwks_uri).await?;
     match access.use_provider_keys(discovery, keys) {
         true => Ok(()),
@@ -86,6 +88,10 @@ async fn document<T: DeserializeOwned>(client: &HttpClient, url: &str) -> Result
 }
 
 /// Only an issuer on loopback can lack TLS, and so only URLs of its own origin may.
+fn is_safe(url: &str, issuer: &str) -> bool {
+    url.starts_with("https://") || url.split('/').take(3).eq(issuer.split('/').take(3))
+}
+
 fn check(discovery: &Discovery, issuer: &str) -> Result<(), String> {
     if discovery.issuer != issuer {
         return Err(format!(
@@ -93,12 +99,12 @@ fn check(discovery: &Discovery, issuer: &str) -> Result<(), String> {
             discovery.issuer
         ));
     }
-    let is_safe = |url: &str| {
-        url.starts_with("https://") || url.split('/').take(3).eq(issuer.split('/').take(3))
-    };
     let optional = [&discovery.authorization_endpoint, &discovery.token_endpoint];
     let urls = optional.into_iter().filter(|url| !url.is_empty());
-    match urls.chain([&discovery.jwks_uri]).find(|url| !is_safe(url)) {
+    match urls
+        .chain([&discovery.jwks_uri])
+        .find(|url| !is_safe(url, issuer))
+    {
         Some(url) => Err(format!("it names a URL without https: {url:.300}")),
         None => Ok(()),
     }

@@ -85,11 +85,18 @@ export async function startProvider() {
   await closeTab(page);
 }
 
-/** Opens the queue `billing` in a new tab, by way of the provider. */
-async function signOn(user, atProvider = () => undefined) {
+/** Opens the queue `billing` in a new tab, by way of the provider, maybe with other scopes. */
+async function signOn(user, atProvider = () => undefined, scope = undefined) {
   const page = await tab();
   assert.equal((await page.goto(home + queuePage("billing"))).status(), 401);
-  await follow(page, "Single sign-on");
+  if (scope) {
+    const begun = await page.request.get(`${home}oidc`, { maxRedirects: 0 });
+    const url = new URL(begun.headers().location);
+    url.searchParams.set("scope", scope);
+    await page.goto(url.href);
+  } else {
+    await follow(page, "Single sign-on");
+  }
   await page.fill("[name=login]", user);
   await page.fill("[name=password]", "any");
   await press(page, "Sign-in");
@@ -141,6 +148,22 @@ export async function providerLogin() {
   await changeAccess((access) => (access.deny = ["oidc:bob@shop.test"]));
   await everywhere(other, "queues", hasStatus(401));
   await closeTab(other);
+
+  const member = await signOn("temp");
+  await heading(member, "billing");
+  await changeAccess((access) => access.deny.push("oidc:group:temps"));
+  await everywhere(member, "queues", hasStatus(401));
+  await closeTab(member);
+  await isRefused(await signOn("temp"), /denied/);
+  await isRefused(await signOn("bob", undefined, "openid profile"), /userClaim/);
+  await isRefused(await signOn("temp", undefined, "openid email"), /all groups/);
+
+  // The tokens of programs have no groups.
+  await changeAccess((access) => delete access.deny);
+  const program = await tab();
+  const header = { authorization: `Bearer ${await clientToken(program)}` };
+  await everywhere(program, "queues", hasStatus(200), header);
+  await closeTab(program);
 }
 
 export async function wrongLogins() {

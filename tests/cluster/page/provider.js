@@ -1,4 +1,5 @@
 // A real OpenID Connect provider with TLS on loopback, whose tokens and health a test can change.
+// Its ID tokens have neither name nor groups, which come from UserInfo.
 
 import { execFileSync } from "node:child_process";
 import { generateKeyPairSync, randomUUID, sign } from "node:crypto";
@@ -12,6 +13,7 @@ export const SECRET = "a secret: with +/& in it";
 const GROUPS = {
   ann: ["shop-team"],
   bob: ["system:serviceaccounts:shop"],
+  temp: ["shop-team", "temps"],
   joiner: Array.from({ length: 90 }, () => randomUUID()),
 };
 
@@ -50,8 +52,12 @@ export class TestProvider {
         // Its forms load a font from the internet, and have no icon.
         const icon = '<head><link rel="icon" href="data:,">';
         context.body = context.body.replace(/@import url\(.*?\);/, "").replace("<head>", icon);
-      } else if (context.body?.id_token && this.claims) {
-        context.body.id_token = changed(context.body.id_token, this.claims, privateKey);
+      } else if (context.body?.id_token) {
+        // As Entra ID writes it.
+        context.body.expires_in = String(context.body.expires_in);
+        if (this.claims) {
+          context.body.id_token = changed(context.body.id_token, this.claims, privateKey);
+        }
       }
     });
     this.serve = provider.callback();
@@ -69,7 +75,6 @@ function configuration(key, redirectUrl) {
     ],
     pkce: { required: () => true },
     claims: { email: ["email", "email_verified"], profile: ["groups"] },
-    conformIdTokenClaims: false,
     findAccount: (_, sub) => ({
       accountId: sub,
       claims: () => ({ sub, email: `${sub}@shop.test`, email_verified: true, groups: GROUPS[sub] }),

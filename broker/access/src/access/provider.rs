@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use super::{Access, Moment, lock};
 use crate::certificate::Credential;
 use crate::key_search::KeySearch;
-use crate::oidc;
+use crate::oidc::{self, Claimed};
 use crate::policy::Policy;
 use crate::principal::Principal;
 use crate::verifier::{Unproven, Verifier, claimed_issuer};
@@ -33,6 +33,8 @@ pub struct Discovery {
     pub authorization_endpoint: String,
     /// URL at which a code is traded for tokens; likewise.
     pub token_endpoint: String,
+    /// URL of UserInfo, which has the claims about a person that the ID token lacks.
+    pub userinfo_endpoint: Option<String>,
     /// The ways in which a client can send its secret.
     pub token_endpoint_auth_methods_supported: Vec<String>,
 }
@@ -118,13 +120,25 @@ impl Access {
         Err(refusal.retry_after_millis(RETRY_AFTER_MS))
     }
 
-    /// Identifies the person in the ID token of a login to the web UI.
+    /// False if an ID token has all claims that [`Self::identify_person`] reads.
+    #[must_use]
+    pub fn needs_user_info(&self, id_token: &[u8]) -> bool {
+        let policy = self.policy();
+        provider_of(&policy, id_token).is_some_and(|oidc| {
+            let claims = self.signed_claims(oidc, id_token).ok();
+            claims.is_none_or(|it| oidc::lacks_claims(oidc, &it))
+        })
+    }
+
+    /// Identifies the person in the ID token of a login to the web UI. `user_info` is the reply of
+    /// UserInfo, or empty.
     ///
     /// # Errors
     /// The reason why the token proves nothing, also if it has expired or is denied.
     pub fn identify_person(
         &self,
         id_token: &[u8],
+        user_info: &[u8],
         nonce: &str,
         now: Moment,
     ) -> Result<Principal, Unproven> {
@@ -132,13 +146,15 @@ impl Access {
         let oidc = provider_of(&policy, id_token).ok_or(Unproven::Issuer)?;
         let client = &oidc.web_login.as_ref().ok_or(Unproven::Audience)?.client_id;
         let claims = self.signed_claims(oidc, id_token)?;
-        let principal = oidc::principal(oidc, &claims, std::slice::from_ref(client), now.wall)?;
+        let claimed = Claimed::read(oidc, &claims, std::slice::from_ref(client), now.wall)?;
         if claims.get("azp").is_some_and(|party| party != client) {
             return Err(Unproven::Audience);
         }
         if claims["nonce"] != nonce {
             return Err(Unproven::Nonce);
         }
+        let user_info: Value = serde_json::from_slice(user_info).unwrap_or_default();
+        let principal = claimed.person(&user_info, &policy)?;
         self.is_over(&principal, now)?;
         self.0.logins.add(&[principal.proof.name(), "accepted"]);
         Ok(principal)
@@ -163,7 +179,9 @@ impl Access {
     ) -> Option<Result<Principal, Unproven>> {
         let oidc = provider_of(policy, token)?;
         let claims = self.signed_claims(oidc, token);
-        Some(claims.and_then(|it| oidc::principal(oidc, &it, &oidc.audiences, now.wall)))
+        Some(claims.and_then(|it| {
+            Claimed::read(oidc, &it, &oidc.audiences, now.wall)?.principal(&policy.deny)
+        }))
     }
 
     fn signed_claims(&self, oidc: &Oidc, token: &[u8]) -> Result<Value, Unproven> {

@@ -94,6 +94,13 @@ pub(crate) struct BrowserSession {
     is_of_provider: bool,
     #[prost(string, repeated, tag = "7")]
     groups: Vec<String>,
+    /// This field and the next two are those of `OidcIdentity`.
+    #[prost(string, tag = "8")]
+    subject: String,
+    #[prost(bool, tag = "9")]
+    has_known_groups: bool,
+    #[prost(fixed64, optional, tag = "10")]
+    checked_against: Option<u64>,
 }
 
 impl fmt::Debug for Browsers {
@@ -230,11 +237,13 @@ impl AuthLayer {
     /// Writes the audit line of something that a visitor of the web page has done, in every access
     /// mode. `outcome` is `done`, or the reason why it has failed.
     pub fn note_page_action(&self, caller: &Caller, action: &str, object: &str, outcome: &str) {
+        let oidc = caller.principal().and_then(|it| it.oidc.as_deref());
         tracing::info!(
             target: "audit",
             cluster = self.cluster_id(),
             node = %self.broker().node_id(),
             principal = caller.principal().map(|it| it.user()),
+            oidc_subject = oidc.map(|it| it.subject.as_str()),
             client = caller.source().address.map(tracing::field::display),
             action,
             object,

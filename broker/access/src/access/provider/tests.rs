@@ -1,5 +1,7 @@
 //! Tokens and keys of an OpenID Connect provider.
 
+mod people;
+
 use millrace_crds::access::{AccessFile, Author};
 use serde_json::json;
 
@@ -28,10 +30,14 @@ fn trusting(more: &str) -> (Access, TestKey) {
         Access::open([7; 32], Instant::now()),
         TestKey::elliptic("a"),
     );
-    let file = AccessFile::read(&format!("{FILE}{more}"), Author::Person).unwrap();
-    access.replace(access.prepare(&file).0);
+    change(&access, more);
     publish(&access, &key);
     (access, key)
+}
+
+fn change(access: &Access, more: &str) {
+    let file = AccessFile::read(&format!("{FILE}{more}"), Author::Person).unwrap();
+    access.replace(access.prepare(&file).0);
 }
 
 fn token(key: &TestKey, changes: &Value) -> Vec<u8> {
@@ -151,7 +157,9 @@ fn an_id_token_is_for_one_client_and_one_login() {
             Some(Unproven::Denied),
         ),
     ] {
-        let found = access.identify_person(&token(&key, &claims), "n", Moment::now());
+        let mut claims = claims;
+        claims["email"] = json!("ann@b");
+        let found = access.identify_person(&token(&key, &claims), b"", "n", Moment::now());
         assert_eq!(found.err(), expected, "{claims}");
     }
 }

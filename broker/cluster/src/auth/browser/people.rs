@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
-use millrace_access::{Credential, Moment, Principal, Proof, Unproven};
+use millrace_access::{Credential, Moment, OidcIdentity, Principal, Proof, Unproven};
 use millrace_types::{ErrorCode, Refusal};
 
-use super::{BrowserSession, TOKEN_BYTES_MAX, random_text};
+use super::{BrowserSession, random_text};
 use crate::auth::AuthLayer;
 use crate::base::caller::Caller;
 
@@ -34,7 +34,8 @@ impl AuthLayer {
         self.first_cookie(client, &session).await
     }
 
-    /// Trades the ID token of the login with this nonce for the value of a cookie.
+    /// Trades the ID token of the login with this nonce for the value of a cookie. `user_info` is
+    /// the reply of UserInfo, which is empty if it was not called, or the reason why there is none.
     ///
     /// # Errors
     /// `UNAUTHENTICATED`; `AUTHORIZATION_UNAVAILABLE` if the provider's keys cannot be fetched.
@@ -43,29 +44,31 @@ impl AuthLayer {
         &self,
         client: Caller,
         id_token: &[u8],
+        user_info: Result<Vec<u8>, String>,
         nonce: &str,
     ) -> Result<String, Refusal> {
         let (access, now) = (self.access(), Moment::now());
-        let mut person = access.identify_person(id_token, nonce, now);
+        if let Err(error) = &user_info {
+            tracing::warn!(%error, "a login gets no claims from UserInfo");
+        }
+        let claims = user_info.as_deref().unwrap_or_default();
+        let mut person = access.identify_person(id_token, claims, nonce, now);
         if matches!(person, Err(Unproven::ProviderKey)) {
             access.newest_provider_keys().await?;
-            person = access.identify_person(id_token, nonce, now);
+            person = access.identify_person(id_token, claims, nonce, now);
         }
-        let refuse = |why: Unproven| {
-            access.note_unproven(
-                (Credential::Token(id_token), why),
-                None,
-                client.source(),
-                now,
-            );
-            Refusal::new(ErrorCode::Unauthenticated, why.to_string())
-        };
-        let subject = Arc::unwrap_or_clone(person.map_err(refuse)?.subject);
-        // Each group also takes a tag and a length.
-        let groups = subject.groups.iter().map(|it| it.len() + 3);
-        if subject.user.len() + groups.sum::<usize>() > TOKEN_BYTES_MAX {
-            return Err(refuse(Unproven::Groups));
-        }
+        let person = person.map_err(|why| {
+            let failed = (Credential::Token(id_token), why);
+            access.note_unproven(failed, None, client.source(), now);
+            let text = match (why, &user_info) {
+                (Unproven::NoUserClaim | Unproven::UnknownGroups, Err(error)) => {
+                    format!("the ID token lacks a claim, and UserInfo has failed: {error}")
+                }
+                _ => why.to_string(),
+            };
+            Refusal::new(ErrorCode::Unauthenticated, text)
+        })?;
+        let (subject, oidc) = (Arc::unwrap_or_clone(person.subject), person.oidc.as_deref());
         let (token, seconds) = self.provider_terms().ok_or_else(provider_changed)?;
         let session = BrowserSession {
             id: random_text()?,
@@ -75,6 +78,9 @@ impl AuthLayer {
             login_name: None,
             is_of_provider: true,
             groups: subject.groups,
+            subject: oidc.map(|it| it.subject.clone()).unwrap_or_default(),
+            has_known_groups: oidc.is_some_and(|it| it.has_known_groups),
+            checked_against: oidc.and_then(|it| it.checked_against),
         };
         self.first_cookie(client, &session).await
     }
@@ -86,8 +92,14 @@ impl AuthLayer {
         {
             return Err(provider_changed());
         }
+        let identity = OidcIdentity {
+            subject: session.subject.clone(),
+            has_known_groups: session.has_known_groups,
+            checked_against: session.checked_against,
+        };
         Ok(Principal {
             until: Some(session.until),
+            oidc: Some(Box::new(identity)),
             ..Principal::new(&*session.user, session.groups.clone(), Proof::Oidc)
         })
     }

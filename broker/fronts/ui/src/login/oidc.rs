@@ -3,11 +3,13 @@
 
 use std::fmt::Display;
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use hyper::header::{ACCEPT, AUTHORIZATION};
 use hyper::http::request::Parts;
-use hyper::{Method, StatusCode};
+use hyper::{Method, Request, StatusCode};
 use maud::html;
 use millrace_cluster::{Discovery, OidcEntry};
 use millrace_front::{HttpClient, HttpError};
@@ -16,9 +18,9 @@ use oauth2::basic::{
     BasicTokenType,
 };
 use oauth2::{
-    AsyncHttpClient, AuthType, AuthUrl, AuthorizationCode, ClientId, ClientSecret, CsrfToken,
-    ExtraTokenFields, HttpRequest, HttpResponse, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl,
-    RequestTokenError, Scope, StandardRevocableToken, StandardTokenResponse, TokenUrl,
+    AccessToken, AsyncHttpClient, AuthType, AuthUrl, AuthorizationCode, ClientId, ClientSecret,
+    CsrfToken, HttpRequest, HttpResponse, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl,
+    RefreshToken, RequestTokenError, Scope, StandardRevocableToken, TokenResponse, TokenUrl,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
@@ -42,16 +44,41 @@ pub(crate) struct ProviderCalls {
     client: Mutex<Option<(Option<String>, HttpClient)>>,
 }
 
+/// The parts of the token endpoint's reply that are used. Providers differ in the others: Entra ID
+/// writes `expires_in` as a text.
 #[derive(Debug, Deserialize, Serialize)]
-struct IdToken {
+struct Tokens {
     id_token: String,
+    access_token: AccessToken,
 }
 
-impl ExtraTokenFields for IdToken {}
+impl TokenResponse for Tokens {
+    type TokenType = BasicTokenType;
+
+    fn access_token(&self) -> &AccessToken {
+        &self.access_token
+    }
+
+    fn token_type(&self) -> &BasicTokenType {
+        &BasicTokenType::Bearer
+    }
+
+    fn expires_in(&self) -> Option<Duration> {
+        None
+    }
+
+    fn refresh_token(&self) -> Option<&RefreshToken> {
+        None
+    }
+
+    fn scopes(&self) -> Option<&Vec<Scope>> {
+        None
+    }
+}
 
 type OAuthClient = oauth2::Client<
     BasicErrorResponse,
-    StandardTokenResponse<IdToken, BasicTokenType>,
+    Tokens,
     BasicTokenIntrospectionResponse,
     StandardRevocableToken,
     BasicRevocationErrorResponse,
@@ -197,13 +224,36 @@ async fn finish(browser: &Browser, query: &Query, begun: &Query) -> Result<Strin
         Ok(tokens) => tokens,
         Err(RequestTokenError::ServerResponse(error)) => return Err(says(&error.to_string())),
         Err(RequestTokenError::Request(error)) => return Err(unusable(error)),
-        Err(_) => return Err(unusable("its reply has no ID token")),
+        Err(RequestTokenError::Other(why)) => return Err(unusable(format!("{why:.300}"))),
+        Err(RequestTokenError::Parse(..)) => {
+            return Err(unusable("its reply has neither both tokens nor an error"));
+        }
     };
-    let (token, nonce) = (&tokens.extra_fields().id_token, begun.required("nonce")?);
+    let (token, nonce) = (tokens.id_token.as_bytes(), begun.required("nonce")?);
     let cluster = &browser.site.cluster;
-    Ok(cluster
-        .oidc_cookie(browser.link.caller(), token.as_bytes(), nonce)
-        .await?)
+    let claims = match &discovery.userinfo_endpoint {
+        Some(url) if cluster.access().needs_user_info(token) => {
+            user_info(&transport.0, url, &tokens.access_token).await
+        }
+        _ => Ok(Vec::new()),
+    };
+    let client = browser.link.caller();
+    Ok(cluster.oidc_cookie(client, token, claims, nonce).await?)
+}
+
+/// Fetches the claims about a person, as JSON.
+async fn user_info(client: &HttpClient, url: &str, token: &AccessToken) -> Result<Vec<u8>, String> {
+    let request = Request::get(url)
+        .header(ACCEPT, "application/json")
+        .header(AUTHORIZATION, format!("Bearer {}", token.secret()))
+        .body(Vec::new());
+    let reply = client.send(request.map_err(|it| it.to_string())?).await;
+    let (head, body) = reply.map_err(|it| it.0)?.into_parts();
+    match head.status {
+        StatusCode::OK if body.trim_ascii_start().starts_with(b"{") => Ok(body),
+        StatusCode::OK => Err("the reply is no JSON; turn off its signature".to_owned()),
+        status => Err(format!("the reply has status {status}")),
+    }
 }
 
 async fn provider(browser: &Browser) -> Result<(OidcEntry, Discovery, OAuthClient), Fault> {
