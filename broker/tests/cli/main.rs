@@ -5,6 +5,7 @@
 )]
 
 mod access;
+mod audit;
 mod consume;
 mod declare;
 mod describe;

@@ -28,13 +28,16 @@ impl LinkRights for CallerRights {
     fn has(&self, right: LinkRight) -> BoxFuture<'_, Result<bool, Refusal>> {
         let Self { cluster, caller } = self;
         Box::pin(async move {
+            let copying = &caller.doing("link_copy");
             match right {
-                LinkRight::Browse(it) => cluster.try_grant(caller, Verb::Browse, &it).await,
-                LinkRight::Manage(it) => cluster.try_grant(caller, Verb::Manage, &it).await,
+                LinkRight::Browse(it) => cluster.use_right(copying, Verb::Browse, &it).await,
+                LinkRight::Manage(it) => {
+                    let promoting = &caller.doing("link_promote");
+                    cluster.use_right(promoting, Verb::Manage, &it).await
+                }
                 LinkRight::BrowseGroup(it) => {
-                    cluster
-                        .try_grant(caller, Verb::Browse, &protected(&it))
-                        .await
+                    let group = protected(&it);
+                    cluster.use_right(copying, Verb::Browse, &group).await
                 }
             }
         })

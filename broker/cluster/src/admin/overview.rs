@@ -147,7 +147,7 @@ impl AdminLayer {
     #[crate::boxed]
     pub async fn visible_links(&self, caller: &Caller) -> Result<Vec<v1::LinkStatus>, Refusal> {
         let caller = &self.admit_known(caller).await?;
-        self.admit_to_brokers(caller).await?;
+        self.admit_cluster_view(caller, "view_links").await?;
         self.link_status("").await
     }
 

@@ -256,7 +256,8 @@ impl AuthLayer {
         self.try_grant(caller, verb, address).await.unwrap_or(false)
     }
 
-    /// As `is_granted`, but fails while the right cannot be decided.
+    /// As `is_granted`, but fails while the right cannot be decided. It only filters lists, and
+    /// writes no audit line. Whatever gives access calls `admit` or `use_right`.
     pub(crate) async fn try_grant<O: Protected>(
         &self,
         caller: &Caller,

@@ -119,7 +119,24 @@ impl AdminLayer {
     #[crate::boxed]
     pub async fn brokers(&self, caller: &Caller) -> Result<v1::BrokersResponse, Refusal> {
         let caller = &self.admit_known(caller).await?;
+        self.admit_cluster_view(&hurried(caller), "view_brokers")
+            .await?;
+        self.broker_states().await
+    }
+
+    /// Like `brokers`, for a page that leaves them out if its visitor may not see them. As with
+    /// any filtered list, the audit log gets no line.
+    ///
+    /// # Errors
+    /// As `brokers`.
+    #[crate::boxed]
+    pub async fn visible_brokers(&self, caller: &Caller) -> Result<v1::BrokersResponse, Refusal> {
+        let caller = &self.admit_known(caller).await?;
         self.admit_to_brokers(&hurried(caller)).await?;
+        self.broker_states().await
+    }
+
+    async fn broker_states(&self) -> Result<v1::BrokersResponse, Refusal> {
         self.require_monitor("the list of brokers").await?;
         let vitals = self.vitals().await;
         let leaders = Reporters::new(self).leaders;
@@ -167,6 +184,19 @@ impl AdminLayer {
             Arc::new(ClusterVitals(replies))
         });
         self.overviews().vitals.share(Vec::new(), collect).await
+    }
+
+    /// Like `admit_to_brokers`, with a line in the audit log.
+    pub(super) async fn admit_cluster_view(
+        &self,
+        caller: &Caller,
+        action: &'static str,
+    ) -> Result<(), Refusal> {
+        let decision = self.admit_to_brokers(caller).await;
+        let census = self.census().ok();
+        let namespace = census.and_then(|it| it.namespaces().into_iter().next());
+        self.record_cluster_view(&caller.doing(action), namespace.as_deref(), &decision);
+        decision
     }
 
     /// Kubernetes is asked about single namespaces only, so a right to each that has objects counts

@@ -4,10 +4,14 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use millrace_access::{Look, Moment, Names, Principal, Protected, Verb, forbidden, unavailable};
+use millrace_access::{
+    Grounds, Look, Mode, Moment, Names, Principal, Protected, Verb, forbidden, unavailable,
+};
+use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
-use super::{Authorization, OBSERVING, VERBS};
+use super::{Authorization, OBSERVING, VERBS, may, patience};
 use crate::auth::AuthLayer;
 use crate::base::caller::Caller;
 use crate::base::tasks::Kind;
@@ -27,8 +31,74 @@ impl Default for PendingAudits {
 }
 
 impl AuthLayer {
+    /// Like `try_grant`, for a right that the caller goes on to use. The decision is audited.
+    pub(crate) async fn use_right<O: Protected>(
+        &self,
+        caller: &Caller,
+        verb: Verb,
+        object: &O,
+    ) -> Result<bool, Refusal> {
+        let (access, mode) = (self.access(), self.access().mode());
+        let Some(principal) = caller.principal().filter(|_| mode != Mode::Open) else {
+            return self.try_grant(caller, verb, object).await;
+        };
+        let right = (verb, object, Names::Known);
+        let grounds = if mode == Mode::Enforce {
+            may(access, principal, right, Instant::now() + patience(caller)).await
+        } else {
+            match access.look(principal, right, Moment::now()) {
+                Look::Allowed(grounds) => Ok(Some(grounds)),
+                Look::Refused => Ok(None),
+                Look::Asked { .. } => {
+                    // Readers of many objects come back soon, and get their lines then.
+                    if verb != Verb::Browse {
+                        self.audit(caller, principal, &[verb], object);
+                    }
+                    return Ok(true);
+                }
+            }
+        };
+        let refused = || forbidden(principal, verb, object);
+        let result = (grounds.clone()).and_then(|it| Ok((verb, it.ok_or_else(refused)?)));
+        self.record(caller, principal, &[verb], object, &result);
+        Ok(grounds?.is_some() || mode != Mode::Enforce)
+    }
+
+    /// Records the decision about a view of the whole cluster, which needs `browse` everywhere.
+    /// `namespace` is any that has objects; the line names what has granted the right there.
+    pub(crate) fn record_cluster_view(
+        &self,
+        caller: &Caller,
+        namespace: Option<&str>,
+        decision: &Result<(), Refusal>,
+    ) {
+        let access = self.access();
+        let Some(principal) = (caller.principal()).filter(|_| access.mode() == Mode::Enforce)
+        else {
+            return;
+        };
+        let queues = |namespace: Option<&str>| Address::Queue {
+            namespace: namespace.unwrap_or("*").to_owned(),
+            name: "*".to_owned(),
+        };
+        let result = match decision {
+            Ok(()) => {
+                let right = (Verb::Browse, &queues(namespace), Names::Known);
+                match access.look(principal, right, Moment::now()) {
+                    Look::Allowed(grounds) => Ok((Verb::Browse, grounds)),
+                    Look::Refused | Look::Asked { .. } => Ok((Verb::Browse, Grounds::Operator)),
+                }
+            }
+            Err(refusal) => match refusal.code {
+                ErrorCode::Forbidden | ErrorCode::AuthorizationUnavailable => Err(refusal.clone()),
+                _ => return,
+            },
+        };
+        self.record(caller, principal, &[Verb::Browse], &queues(None), &result);
+    }
+
     /// Counts and logs a decision, under the verb that has allowed the call, or else the first one.
-    pub(super) fn record<O: Protected>(
+    pub(crate) fn record<O: Protected>(
         &self,
         caller: &Caller,
         principal: &Principal,

@@ -146,7 +146,11 @@ impl CatalogueLayer {
         let principal = self.identity(caller).await?;
         match self.decide(caller, &principal, &SENDING, topic).await {
             Err(unknown) if unknown.code.is_retryable() => Err(unknown),
-            decision => Ok(decision.is_ok()),
+            Err(_) => Ok(false),
+            allowed => {
+                self.record(caller, &principal, &SENDING, topic, &allowed);
+                Ok(true)
+            }
         }
     }
 

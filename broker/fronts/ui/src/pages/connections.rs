@@ -31,7 +31,7 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
         page_token: query.text("after").to_owned(),
     };
     let listed = visit.cluster.connections(&visit.caller, request);
-    let (listed, brokers) = join(listed, visit.cluster.brokers(&visit.caller)).await;
+    let (listed, brokers) = join(listed, visit.cluster.visible_brokers(&visit.caller)).await;
     let (listed, brokers) = (listed?, brokers.unwrap_or_default().brokers);
     let silent = listed.silent_nodes.iter();
     let silent: Vec<&str> = silent.map(|id| name_of(id, &brokers)).collect();

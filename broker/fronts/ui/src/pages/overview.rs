@@ -52,7 +52,11 @@ pub(super) async fn page(visit: &Visit<'_>) -> (Page, Option<v1::OverviewRespons
         ..v1::OverviewRequest::default()
     };
     let (cluster, caller) = (visit.cluster, &visit.caller);
-    let (all, machines) = join(cluster.overview(caller, request), cluster.brokers(caller)).await;
+    let (all, machines) = join(
+        cluster.overview(caller, request),
+        cluster.visible_brokers(caller),
+    )
+    .await;
     let machines = machines.map(|it| it.brokers).unwrap_or_default();
     let all = match all {
         Ok(all) => all,
