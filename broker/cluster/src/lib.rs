@@ -101,6 +101,9 @@ pub use millrace_access::{
     ScramExchange, ScramHash, Signer, SigningSecret,
 };
 
+/// Edits of a message, which each front carries into the origins of its protocol.
+pub use millrace_records::{HeaderEdit, MessageEdit, OriginEditor, edited};
+
 /// Arguments and results of the calls about consumer groups.
 pub use millrace_engine::group::{Committer, GroupFault, GroupName};
 pub use millrace_node::is_stream;

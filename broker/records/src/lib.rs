@@ -22,6 +22,7 @@ mod writer;
 pub use batch::{KafkaBatch, Limits, ProducerSequence};
 pub use binding::{encoded_binding, encoded_time};
 pub use error::BatchError;
+pub use message::edit::{HeaderEdit, MessageEdit, OriginEditor, edited};
 pub use message::timestamp;
 pub use packed::{PackableBatch, PackedMessages, UNPACKED_BYTES_MAX, unpacked_bytes_max};
 pub use settings::ignored_setting;

@@ -4,6 +4,7 @@
 //! hold it, then all headers as Kafka encodes them if `headers` cannot hold all. Most messages have
 //! none. Any publisher can set an origin, so a malformed one is ignored.
 
+pub(crate) mod edit;
 mod header;
 
 use bytes::{Buf as _, BufMut as _, Bytes};

@@ -30,7 +30,21 @@ pub(crate) const FRONTS: &[Mount] = &[
     #[cfg(feature = "rabbithttp")]
     millrace_rabbithttp::MOUNT,
     #[cfg(feature = "ui")]
-    millrace_ui::MOUNT,
+    Mount {
+        protocol: "ui",
+        front: |services| millrace_ui::front(services, ORIGIN_EDITORS),
+    },
+];
+
+/// The fronts that keep a message's header in its `origin`, where a repair has to change it too.
+#[cfg(feature = "ui")]
+const ORIGIN_EDITORS: &[millrace_cluster::OriginEditor] = &[
+    #[cfg(feature = "sqs")]
+    millrace_sqs::edited_origin,
+    #[cfg(feature = "amqp")]
+    millrace_amqp::edited_origin,
+    #[cfg(feature = "mqtt")]
+    millrace_mqtt::edited_origin,
 ];
 
 /// A port for clients that is bound, and not served yet.

@@ -22,4 +22,5 @@ mod server;
 mod v1;
 mod wire;
 
+pub use message::edited_origin;
 pub use server::MOUNT;

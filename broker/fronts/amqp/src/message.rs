@@ -9,7 +9,7 @@ mod headers;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_cluster::{ReplySubject, fitted_dedup_id};
+use millrace_cluster::{MessageEdit, ReplySubject, fitted_dedup_id};
 use millrace_proto::v1;
 use millrace_types::{PROPERTY_BYTES_MAX, TEXT_BYTES_MAX};
 
@@ -91,6 +91,34 @@ pub(crate) fn stored(
         message.set_key(key.clone());
     }
     Ok(message)
+}
+
+/// The [`millrace_cluster::OriginEditor`] of both versions of AMQP.
+#[must_use]
+pub fn edited_origin(origin: &v1::Origin, edit: MessageEdit<'_>) -> Option<Bytes> {
+    if origin.protocol != PROTOCOL {
+        return crate::v1::edited_origin(origin, edit);
+    }
+    let mut properties = Properties::decode(origin.header.clone()).ok()?;
+    let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
+    if let Some(text) = edit.content_type() {
+        properties.content_type = (!text.is_empty()).then(|| bytes(text));
+    }
+    for header in edit.headers {
+        header.apply(
+            &mut properties.headers.get_or_insert_default().0,
+            |it| (&it.0[..], it.1.text().map(str::as_bytes)),
+            |name, text| (bytes(name), Value::from(text)),
+        );
+    }
+    if let Some(key) = edit.key() {
+        let headers = properties.headers.get_or_insert_default();
+        match key {
+            "" => drop(headers.remove(KEY)),
+            key => headers.set(KEY, key.into()),
+        }
+    }
+    Some(properties.encode())
 }
 
 pub(crate) fn duration(millis: u64) -> prost_types::Duration {
@@ -194,5 +222,44 @@ fn translated(message: &v1::Message, namespace: &str) -> Properties {
         user_id: short(&message.user_id),
         app_id: short(&message.app_id),
         cluster_id: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_cluster::{HeaderEdit, edited};
+
+    use super::*;
+
+    #[test]
+    fn an_edited_message_keeps_its_other_properties_and_their_types() {
+        let message = |region: &str, content_type: &'static str, key: &str| {
+            let headers = [
+                ("region", region.into()),
+                ("tries", Value::I8(3)),
+                (KEY, key.into()),
+            ];
+            let properties = Properties {
+                content_type: Some(content_type.into()),
+                headers: Some(Table::from(headers)),
+                delivery_mode: Some(1),
+                correlation_id: Some(Bytes::from_static(b"\xff")),
+                ..Properties::default()
+            };
+            let content = Content {
+                properties: properties.encode(),
+                body: Bytes::new(),
+            };
+            stored(&content, &properties, "", "shop").unwrap()
+        };
+        let (before, mut after) = (message("ue", "a", "k"), message("ue", "a", "k"));
+        (after.content_type, after.key) = ("b".to_owned(), "l".to_owned());
+        let edit = HeaderEdit {
+            name: "region".to_owned(),
+            old: vec!["ue".to_owned()],
+            new: vec!["eu".to_owned()],
+        };
+        let after = edited(&before, after, vec![edit], &[edited_origin]);
+        assert_eq!(after, message("eu", "b", "l"));
     }
 }

@@ -31,3 +31,4 @@ mod transaction;
 
 pub(crate) use connection::talk;
 pub(crate) use frame::Protocol;
+pub(crate) use message::edited_origin;

@@ -9,4 +9,5 @@ pub mod packet;
 mod server;
 pub mod websocket;
 
+pub use message::edited_origin;
 pub use server::MOUNT;

@@ -10,8 +10,8 @@ mod tests;
 use std::mem::take;
 use std::time::Duration;
 
-use bytes::BytesMut;
-use millrace_cluster::fitted_dedup_id;
+use bytes::{Bytes, BytesMut};
+use millrace_cluster::{MessageEdit, fitted_dedup_id};
 use millrace_proto::v1;
 use millrace_proto::v1::header::Value;
 use millrace_types::{
@@ -69,6 +69,24 @@ pub(crate) fn native(mut publish: Publish, exchange: &Address) -> v1::Message {
     message
 }
 
+/// The [`millrace_cluster::OriginEditor`] of MQTT.
+#[must_use]
+pub fn edited_origin(kept: &v1::Origin, edit: MessageEdit<'_>) -> Option<Bytes> {
+    let mut publish = sent(kept)?;
+    let properties = &mut publish.properties;
+    if let Some(text) = edit.content_type() {
+        properties.content_type = (!text.is_empty()).then(|| text.to_owned());
+    }
+    for header in edit.headers {
+        header.apply(
+            &mut properties.user_properties,
+            |it| (it.0.as_bytes(), Some(it.1.as_bytes())),
+            |name, text| (name.to_owned(), text.to_owned()),
+        );
+    }
+    Some(origin(publish).header)
+}
+
 impl Outbound {
     /// `None` if the subject is no legal topic and there is no `other_topic`.
     pub(crate) fn of(
@@ -76,7 +94,7 @@ impl Outbound {
         exchange: &Address,
         other_topic: Option<&str>,
     ) -> Option<Self> {
-        let (qos, retain, mut properties) = match sent(message) {
+        let (qos, retain, mut properties) = match message.origin.as_ref().and_then(sent) {
             Some(sent) => (sent.qos, sent.retain, sent.properties),
             None => (Qos::AtLeastOnce, false, translated(message, exchange)),
         };
@@ -120,11 +138,10 @@ fn origin(mut publish: Publish) -> v1::Origin {
 }
 
 /// The packet in `origin`. A client of another protocol can write anything there.
-fn sent(message: &v1::Message) -> Option<Publish> {
-    let origin = message
-        .origin
-        .as_ref()
-        .filter(|it| it.protocol == PROTOCOL)?;
+fn sent(origin: &v1::Origin) -> Option<Publish> {
+    if origin.protocol != PROTOCOL {
+        return None;
+    }
     let mut header = BytesMut::from(&origin.header[..]);
     match codec::decode(&mut header, Version::V5, origin.header.len()) {
         Ok(Some(Packet::Publish(publish))) => Some(publish),

@@ -23,4 +23,5 @@ mod signature;
 mod sns;
 mod text;
 
+pub use message::edited_origin;
 pub use server::MOUNT;

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use millrace_cluster::MessageEdit;
 use millrace_proto::v1;
 use serde::{Deserialize, Serialize};
 
@@ -139,6 +140,24 @@ impl Letter {
     }
 }
 
+/// The [`millrace_cluster::OriginEditor`] of SQS. An edited text keeps the label of its type.
+#[must_use]
+pub fn edited_origin(origin: &v1::Origin, edit: MessageEdit<'_>) -> Option<Bytes> {
+    let header = (origin.protocol == PROTOCOL).then_some(&origin.header)?;
+    let mut kept = serde_json::from_slice::<Kept>(header).ok()?;
+    for header in edit.headers {
+        if let Some(wire) = kept.attributes.remove(&header.name)
+            && let Ok(mut attribute) = Attribute::read(&header.name, wire)
+            && let Some(text) = header.new.first()
+            && attribute.data_type.starts_with("String")
+        {
+            attribute.content = Content::Text(text.clone());
+            (kept.attributes).insert(header.name.clone(), attribute.wire());
+        }
+    }
+    serde_json::to_vec(&kept).ok().map(Bytes::from)
+}
+
 /// Whether a pattern of `MessageAttributeNames` matches the name of an attribute.
 fn is_match(pattern: &str, name: &str) -> bool {
     match pattern.strip_suffix(".*") {
@@ -150,6 +169,8 @@ fn is_match(pattern: &str, name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use millrace_cluster::{HeaderEdit, edited};
+
     use super::*;
 
     fn text(data_type: &str, text: &str) -> Attribute {
@@ -187,6 +208,28 @@ mod tests {
         let message = letter.clone().into_message().unwrap();
         assert_eq!(message.headers.len(), 6);
         assert_eq!(Letter::of(&message), letter);
+    }
+
+    #[test]
+    fn an_edited_message_keeps_its_types_and_its_trace() {
+        let letter = |region: &str| Letter {
+            body: "a".into(),
+            attributes: [
+                ("region".to_owned(), text("String.code", region)),
+                ("price".to_owned(), text("Number", "1.50")),
+            ]
+            .into(),
+            trace: Some("Root=1-2-3".into()),
+            dedup_id: None,
+        };
+        let before = letter("ue").into_message().unwrap();
+        let edit = HeaderEdit {
+            name: "region".to_owned(),
+            old: vec!["ue".to_owned()],
+            new: vec!["eu".to_owned()],
+        };
+        let after = edited(&before, before.clone(), vec![edit], &[edited_origin]);
+        assert_eq!(Letter::of(&after), letter("eu"));
     }
 
     #[test]

@@ -22,4 +22,4 @@ mod text;
 mod turns;
 mod visit;
 
-pub use server::MOUNT;
+pub use server::front;

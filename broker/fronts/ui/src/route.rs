@@ -168,6 +168,7 @@ fn visit<'a>(site: &'a Site, visitor: &Visitor, query: Query) -> Visit<'a> {
     let principal = visitor.caller.principal();
     Visit {
         cluster: &site.cluster,
+        editors: site.editors,
         schemas: site.schemas.as_ref(),
         caller: visitor.caller.clone().within(CALLS_WITHIN),
         query,

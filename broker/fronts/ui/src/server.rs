@@ -11,8 +11,8 @@ use futures::future::BoxFuture;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use millrace_cluster::{Cluster, WhenCutOff};
-use millrace_front::{Connection, Front, Link, Listener, ListenerSettings, Mount};
+use millrace_cluster::{Cluster, OriginEditor, WhenCutOff};
+use millrace_front::{Connection, Front, Link, Listener, ListenerSettings, Services};
 use tokio::time::timeout;
 
 use crate::login::oidc::ProviderCalls;
@@ -27,17 +27,22 @@ const LEAVE_WITHIN: Duration = Duration::from_secs(2);
 /// Upper bound for the buffer of a connection, and so for the head of a request.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 
-/// Makes the front for the listener of the web page.
-pub const MOUNT: Mount = Mount {
-    protocol: "ui",
-    front: |services| Box::new(PageFront(services.cluster.clone())),
-};
+/// Makes the front for the listener of the web page. A repair passes each message to `editors`.
+#[must_use]
+pub fn front(services: &Services, editors: &'static [OriginEditor]) -> Box<dyn Front> {
+    let cluster = services.cluster.clone();
+    Box::new(PageFront { cluster, editors })
+}
 
-struct PageFront(Cluster);
+struct PageFront {
+    cluster: Cluster,
+    editors: &'static [OriginEditor],
+}
 
 /// The parts that all connections of a listener share.
 pub(crate) struct Site {
     pub(crate) cluster: Cluster,
+    pub(crate) editors: &'static [OriginEditor],
     pub(crate) settings: Arc<ListenerSettings>,
     pub(crate) schemas: Option<Schemas>,
     /// True if the port is bound to a loopback address.
@@ -57,7 +62,8 @@ pub(crate) struct Browser {
 impl Front for PageFront {
     fn serve(&self, listener: Listener) -> BoxFuture<'static, Result<(), String>> {
         let site = Arc::new(Site {
-            cluster: self.0.clone(),
+            cluster: self.cluster.clone(),
+            editors: self.editors,
             settings: Arc::clone(listener.settings()),
             schemas: Schemas::new(&listener.settings().page),
             is_on_loopback: listener.is_on_loopback(),

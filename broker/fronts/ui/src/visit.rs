@@ -2,7 +2,7 @@
 
 use std::sync::atomic::AtomicBool;
 
-use millrace_cluster::{Caller, Cluster};
+use millrace_cluster::{Caller, Cluster, OriginEditor};
 
 use crate::query::Query;
 use crate::schemas::Schemas;
@@ -10,6 +10,7 @@ use crate::schemas::Schemas;
 /// Everything that a page may know about its request.
 pub(crate) struct Visit<'a> {
     pub(crate) cluster: &'a Cluster,
+    pub(crate) editors: &'static [OriginEditor],
     /// `None` without a schema registry.
     pub(crate) schemas: Option<&'a Schemas>,
     pub(crate) caller: Caller,

@@ -14,13 +14,13 @@ use super::millis;
 use crate::wire::{put_length, put_nullable};
 
 /// A field of messages that is a header for Kafka's clients.
-struct Field {
-    header: &'static str,
+pub(super) struct Field {
+    pub(super) header: &'static str,
     bytes_max: usize,
-    of: fn(&mut v1::Message) -> &mut String,
+    pub(super) of: fn(&mut v1::Message) -> &mut String,
 }
 
-const FIELDS: [Field; 5] = [
+pub(super) const FIELDS: [Field; 5] = [
     Field {
         header: "millrace-subject",
         bytes_max: SUBJECT_BYTES_MAX,

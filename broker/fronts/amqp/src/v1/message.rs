@@ -4,6 +4,7 @@
 //! back byte for byte. For other consumers, the native fields are filled as far as their limits
 //! allow.
 
+mod edit;
 pub(super) mod headers;
 mod outbound;
 mod reply_to;
@@ -19,6 +20,7 @@ use serde_amqp::serde::de::DeserializeOwned;
 use super::encoded::{BINARY, Encoded, LIST, MAP, NULL, STRING, malformed};
 use crate::fault::Fault;
 
+pub(crate) use edit::edited_origin;
 pub(super) use outbound::{Attempt, outbound};
 pub(super) use stored::Route;
 
@@ -30,6 +32,11 @@ const PROTOCOL: &str = "amqp-1.0";
 const OWN_ANNOTATIONS: [&str; 3] = ["x-exchange", "x-routing-key", "x-opt-deaths"];
 /// Values in a section other than the body. An array can announce any number in a few bytes.
 const SECTION_VALUES_MAX: usize = 32_768;
+
+// Positions in the section `properties`.
+const CONTENT_TYPE_FIELD: usize = 6;
+const EXPIRY_FIELD: usize = 8;
+const GROUP_FIELD: usize = 10;
 
 // The descriptors of the sections, in the order that a message has them.
 const HEADER: u8 = 0x70;

@@ -1,7 +1,7 @@
 //! Tests what other protocols see of an MQTT message, and the reverse.
 
 use bytes::Bytes;
-use millrace_cluster::check_message;
+use millrace_cluster::{HeaderEdit, check_message, edited};
 use proptest::prelude::*;
 
 use super::*;
@@ -46,6 +46,29 @@ fn other_protocols_get_the_properties_as_native_fields() {
 }
 
 #[test]
+fn an_edited_message_keeps_its_qos_and_other_properties() {
+    let message = |region: &str, content_type: &str| {
+        let mut publish = with(MessageProperties {
+            content_type: Some(content_type.to_owned()),
+            correlation_data: Some(Bytes::from_static(b"\xff")),
+            user_properties: vec![pair("region", region), pair("", "nameless")],
+            ..MessageProperties::default()
+        });
+        (publish.qos, publish.retain) = (Qos::ExactlyOnce, true);
+        native(publish, &exchange())
+    };
+    let (before, mut after) = (message("ue", "a"), message("ue", "a"));
+    after.content_type = "b".to_owned();
+    let edit = HeaderEdit {
+        name: "region".to_owned(),
+        old: vec!["ue".to_owned()],
+        new: vec!["eu".to_owned()],
+    };
+    let after = edited(&before, after, vec![edit], &[edited_origin]);
+    assert_eq!(after, message("eu", "b"));
+}
+
+#[test]
 fn properties_beyond_the_native_limits_still_reach_mqtt_subscribers() {
     let long = "x".repeat(300);
     let mut user_properties = vec![pair("", "empty"), pair(&long, "long")];
@@ -61,7 +84,10 @@ fn properties_beyond_the_native_limits_still_reach_mqtt_subscribers() {
     let message = native(with(properties.clone()), &exchange());
 
     check_message(&message).unwrap();
-    assert_eq!(sent(&message).unwrap().properties, properties);
+    assert_eq!(
+        sent(&message.origin.unwrap()).unwrap().properties,
+        properties
+    );
 }
 
 fn asking_at(topic: &str) -> v1::Message {

@@ -19,7 +19,8 @@ use crate::text::Plain;
 use crate::visit::Visit;
 use draft::Draft;
 
-/// Upper bound for a payload that is put into the form. The form's own limit has room for it.
+/// Upper bound for a payload that is put into the form, whose own limit has room for it. It also
+/// bounds an origin, which takes a multiple of its size while it is edited.
 const REPAIR_BYTES_MAX: usize = 1 << 20;
 
 /// The dead letter that is being repaired.
@@ -41,7 +42,7 @@ pub(super) async fn run(visit: &Visit<'_>, form: &Query) -> Result<Reply, Fault>
     let (target, original) = (Target::of(&address), original(visit).await?);
     let draft = Draft::typed(form);
     let base = original.as_ref().map(|it| it.message.clone());
-    let published = match draft.message(base.unwrap_or_default()) {
+    let published = match draft.message(&base.unwrap_or_default(), visit.editors) {
         Ok(message) => target.audited(visit, "publish", send(visit, address, message).await),
         Err(fault) => Err(fault),
     };
@@ -127,8 +128,9 @@ async fn original(visit: &Visit<'_>) -> Result<Option<Original>, Fault> {
         let text = format!("{address} has no message at offset {offset} any more.");
         return Err(Fault::new(StatusCode::NOT_FOUND, text));
     };
-    if message.payload.len() > REPAIR_BYTES_MAX {
-        let text = "The payload has more than 1 MiB. Save it, and use millrace publish.";
+    let origin_bytes = message.origin.as_ref().map_or(0, |it| it.header.len());
+    if message.payload.len().max(origin_bytes) > REPAIR_BYTES_MAX {
+        let text = "The message has more than 1 MiB. Save it, and use millrace publish.";
         return Err(Fault::new(StatusCode::PAYLOAD_TOO_LARGE, text));
     }
     Ok(Some(Original {

@@ -8,15 +8,12 @@ use millrace_types::PROPERTY_BYTES_MAX;
 
 use super::headers::{self, write_id, write_text, write_time, write_value};
 use super::{
-    ANNOTATIONS, APPLICATION_PROPERTIES, Body, DATA, FOOTER, HEADER, Inbound, OWN_ANNOTATIONS,
-    PROPERTIES, PROTOCOL, reply_to,
+    ANNOTATIONS, APPLICATION_PROPERTIES, Body, DATA, EXPIRY_FIELD, FOOTER, HEADER, Inbound,
+    OWN_ANNOTATIONS, PROPERTIES, PROTOCOL, reply_to,
 };
 use crate::message::{TRACEPARENT, deaths};
 use crate::names;
 use crate::v1::encoded::{BINARY, Encoded, LIST, MAP, STRING, SYMBOL, UBYTE, UINT, ULONG, Writer};
-
-/// The position of `absolute-expiry-time` in the properties.
-const EXPIRY_FIELD: usize = 8;
 
 /// What the header of a delivery says about earlier ones.
 #[derive(Clone, Copy, Debug)]

@@ -1,10 +1,11 @@
 //! Tests of the conversion of messages.
 
+use millrace_cluster::{HeaderEdit, edited};
 use millrace_proto::v1;
 
 use super::*;
 use crate::message::duration;
-use crate::v1::encoded::{LONG, UINT, Writer};
+use crate::v1::encoded::{LONG, TIMESTAMP, UBYTE, UINT, Writer};
 
 const ROUTE: Route<'_> = Route {
     namespace: "shop",
@@ -47,6 +48,61 @@ fn each_kind_of_body_has_its_payload_and_comes_back_byte_for_byte() {
         let message = stored(&sent);
         assert_eq!((&message.payload[..], &*message.id), (payload, "9"));
         assert!(delivered(message).bytes.ends_with(&sent), "{body:?}");
+    }
+}
+
+#[test]
+fn an_edited_dead_letter_keeps_each_kind_of_body_and_all_other_values() {
+    let encoded = |texts: [&str; 3], added: &str, expiry: Option<i64>, body: &[u8]| {
+        let ([region, content_type, group], mut out) = (texts, Writer::default());
+        out.section(ANNOTATIONS).compound(MAP, |out| {
+            out.symbol("x-opt-jms-msg-type").fixed(UBYTE, &[2]);
+            out.symbol("x-region").symbol(region);
+        });
+        out.section(PROPERTIES).compound(LIST, |out| {
+            out.fixed(UINT, &[0, 0, 0, 9]);
+            (1..CONTENT_TYPE_FIELD).for_each(|_| out.null());
+            out.symbol(content_type).null();
+            out.optional(TIMESTAMP, expiry.map(i64::to_be_bytes));
+            out.null();
+            out.string(group).null();
+            out.string("replies");
+        });
+        out.section(APPLICATION_PROPERTIES).compound(MAP, |out| {
+            out.string("region").string(region);
+            out.string("tries").fixed(UBYTE, &[3]);
+            out.string(added).string("1");
+        });
+        [&out.finish()[..], body, b"\0\x53\x78\xc1\x01\0"].concat()
+    };
+    let edit = |name: &str, old: &str, new: &str| HeaderEdit {
+        name: name.to_owned(),
+        old: old.split_whitespace().map(str::to_owned).collect(),
+        new: new.split_whitespace().map(str::to_owned).collect(),
+    };
+    let bodies: [&[u8]; 7] = [
+        b"\0\x53\x75\xa0\x02hi",
+        b"\0\x53\x77\xa1\x02hi",
+        b"\0\x53\x77\x40",
+        b"",
+        b"\0\x53\x77\xc1\x06\x02\xa1\x01a\x50\x07",
+        b"\0\x53\x76\xc0\x03\x01\x50\x07",
+        b"\0\x53\x75\xa0\x01a\0\x53\x75\xa0\x01b",
+    ];
+    for body in bodies {
+        let mut before = stored(&encoded(["ue", "a", "k"], "old", Some(5), body));
+        let mut after = before.clone();
+        before.death = Some(v1::Death::default());
+        (after.content_type, after.key) = ("b".to_owned(), "l".to_owned());
+        let edits = vec![
+            edit("region", "ue", "eu"),
+            edit("x-region", "ue", "eu"),
+            edit("old", "1", ""),
+            edit("new", "", "1"),
+        ];
+        let after = edited(&before, after, edits, &[crate::edited_origin]);
+        let wanted = delivered(stored(&encoded(["eu", "b", "l"], "new", None, body)));
+        assert_eq!(delivered(after).bytes, wanted.bytes, "{body:?}");
     }
 }
 

@@ -4,8 +4,10 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use maud::{Markup, html};
+use millrace_cluster::{HeaderEdit, OriginEditor, edited};
 use millrace_proto::v1;
 use millrace_proto::v1::header::Value;
+use millrace_types::HEADERS_MAX;
 
 use crate::query::Query;
 use crate::reply::Fault;
@@ -51,8 +53,12 @@ impl Draft {
     }
 
     /// The original with the changes of this draft, as a client would publish it anew.
-    pub(super) fn message(&self, mut message: v1::Message) -> Result<v1::Message, Fault> {
-        let shown = Self::of(&message);
+    pub(super) fn message(
+        &self,
+        original: &v1::Message,
+        editors: &[OriginEditor],
+    ) -> Result<v1::Message, Fault> {
+        let (shown, mut message) = (Self::of(original), original.clone());
         if self.subject != shown.subject {
             message.subject.clone_from(&self.subject);
         }
@@ -61,25 +67,17 @@ impl Draft {
         }
         if self.content_type != shown.content_type {
             message.content_type.clone_from(&self.content_type);
-            // The header of another protocol would hide the change from its consumers.
-            message.origin = None;
-        }
-        if self.headers != shown.headers {
-            message.headers.retain(|header| line(header).is_none());
-            for line in self.headers.lines().filter(|it| !it.trim().is_empty()) {
-                message.headers.push(header(line)?);
-            }
-            message.origin = None;
         }
         if (&self.payload, self.is_base64) != (&shown.payload, shown.is_base64) {
             (message.payload, message.no_payload) = (self.payload_bytes()?.into(), false);
         }
+        let headers = header_edits(&shown.headers, &self.headers)?;
         Ok(v1::Message {
             dedup_id: String::new(),
             deliver_at: None,
             death: None,
             earlier_deaths: Vec::new(),
-            ..message
+            ..edited(original, message, headers, editors)
         })
     }
 
@@ -120,17 +118,42 @@ fn line(original: &v1::Header) -> Option<String> {
         return None;
     };
     let line = format!("{}: {value}", original.name);
-    let is_same = header(&line).is_ok_and(|it| it == *original);
+    let is_same = split(&line).is_ok_and(|it| it == (&*original.name, &**value));
     (is_same && !line.contains(char::is_control)).then_some(line)
 }
 
-fn header(line: &str) -> Result<v1::Header, Fault> {
+/// The name and the value of a header.
+fn split(line: &str) -> Result<(&str, &str), Fault> {
     let wrong = || Fault::field("headers", "each line must be NAME: VALUE");
     let (name, value) = line.split_once(':').ok_or_else(wrong)?;
-    Ok(v1::Header {
-        name: name.trim().to_owned(),
-        value: Some(Value::Text(value.trim().to_owned())),
-    })
+    Ok((name.trim(), value.trim()))
+}
+
+/// The names whose lines differ, in the order in which they first appear.
+fn header_edits(shown: &str, typed: &str) -> Result<Vec<HeaderEdit>, Fault> {
+    let (old, new) = (pairs(shown)?, pairs(typed)?);
+    let texts = |pairs: &[(&str, &str)], name: &str| -> Vec<String> {
+        let named = pairs.iter().filter(|it| it.0 == name);
+        named.map(|it| it.1.to_owned()).collect()
+    };
+    let mut edits: Vec<HeaderEdit> = Vec::new();
+    for (name, _) in old.iter().chain(&new) {
+        let (old, new) = (texts(&old, name), texts(&new, name));
+        if old != new && edits.iter().all(|it| it.name != *name) {
+            let name = (*name).to_owned();
+            edits.push(HeaderEdit { name, old, new });
+        }
+    }
+    Ok(edits)
+}
+
+fn pairs(lines: &str) -> Result<Vec<(&str, &str)>, Fault> {
+    let lines = lines.lines().filter(|it| !it.trim().is_empty());
+    if lines.clone().count() > HEADERS_MAX {
+        let text = format!("there are more than {HEADERS_MAX}");
+        return Err(Fault::field("headers", text));
+    }
+    lines.map(split).collect()
 }
 
 fn newlines(text: &str) -> String {
@@ -141,6 +164,27 @@ fn newlines(text: &str) -> String {
 mod tests {
     use super::*;
 
+    fn header(line: &str) -> v1::Header {
+        let (name, value) = split(line).unwrap();
+        v1::Header {
+            name: name.to_owned(),
+            value: Some(Value::Text(value.to_owned())),
+        }
+    }
+
+    #[test]
+    fn a_typed_name_replaces_a_header_that_is_not_shown() {
+        let mut original = v1::Message {
+            headers: vec![header("tries: x"), header("a: 1"), header("b: 1")],
+            ..Default::default()
+        };
+        original.headers[0].value = Some(Value::Integer(3));
+        let mut draft = Draft::of(&original);
+        draft.headers = "b: 1\nz: 1\ntries: 0\nc: 1\nc: 2".to_owned();
+        let wanted = ["tries: 0", "b: 1", "z: 1", "c: 1", "c: 2"].map(header);
+        assert_eq!(draft.message(&original, &[]).unwrap().headers, wanted);
+    }
+
     #[test]
     fn a_repair_changes_only_what_was_edited() {
         let number = v1::Header {
@@ -150,9 +194,10 @@ mod tests {
         for payload in [&b"a\r\nb"[..], b"\xff\0"] {
             let original = v1::Message {
                 payload: payload.to_vec().into(),
-                headers: vec![header("a: 1").unwrap(), number.clone()],
+                headers: vec![header("a: 1"), number.clone()],
                 binary_key: Some(vec![0xff].into()),
                 correlation_id: "c".to_owned(),
+                origin: Some(v1::Origin::default()),
                 ..Default::default()
             };
             let dead = v1::Message {
@@ -161,11 +206,13 @@ mod tests {
                 ..original.clone()
             };
             let mut draft = Draft::of(&dead);
-            assert_eq!(draft.message(dead.clone()).unwrap(), original);
+            assert_eq!(draft.message(&dead, &[]).unwrap(), original);
 
             draft.headers = "a: 2\n".to_owned();
-            let repaired = draft.message(dead).unwrap();
-            assert_eq!(repaired.headers, [number.clone(), header("a: 2").unwrap()]);
+            let editor: OriginEditor = |_, edit| Some(edit.headers[0].new.concat().into());
+            let repaired = draft.message(&dead, &[editor]).unwrap();
+            assert_eq!(repaired.headers, [header("a: 2"), number.clone()]);
+            assert_eq!(repaired.origin.unwrap().header, "2");
             assert_eq!(repaired.payload, original.payload);
         }
     }
