@@ -6,6 +6,7 @@ Executes commands from stdin and reports events on stdout, as ../conformance/REA
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
 import signal
@@ -20,6 +21,7 @@ from millrace_client import Client, Delivery, Event, MillraceError, Reject
 SLOW_SECONDS = 8.0
 LINGER_SECONDS = 1.0
 LOOK_SECONDS = 0.1
+BAD_ENDINGS = UNSENT, SWALLOW, ABORT = 9, 10, 11
 
 
 def say(event: str, **fields: Any) -> None:
@@ -103,6 +105,16 @@ class Driver:
             os._exit(0)
         await asyncio.to_thread(os.waitpid, child, 0)
 
+    async def end_badly(self, action: int, taken: Delivery | Event) -> None:
+        """Ends a handler in a way that must count as a failure, though it raises no `Exception`."""
+        if action == ABORT:
+            sys.exit(1)
+        commit = self.client.commit()
+        commit = commit.advance(taken) if isinstance(taken, Event) else commit.accept(taken)
+        if action == SWALLOW:
+            with contextlib.suppress(MillraceError):
+                await commit.publish("queue/default/missing", b"").send()
+
     async def work(self, address: str, concurrency: int, orderBy: Any = None) -> None:  # noqa: N803
         """Handles messages until the driver ends."""
 
@@ -143,6 +155,10 @@ class Driver:
             if number % 16 == 2 and number not in self.failed:
                 self.failed.add(number)
                 raise RuntimeError("as its number says")
+            if number % 16 in BAD_ENDINGS and number not in self.failed:
+                self.failed.add(number)
+                await self.end_badly(number % 16, event)
+                return
             if number % 16 == 7:
                 await asyncio.sleep(LINGER_SECONDS)
             say_read(address, event)
@@ -198,6 +214,10 @@ class Driver:
         if action == 1 or (action == 2 and delivery.attempts == 0):
             say("settled", ending="retry", **place)
             raise RuntimeError("as its number says")
+        if action in BAD_ENDINGS and delivery.attempts == 0:
+            say("settled", ending="retry", **place)
+            await self.end_badly(action, delivery)
+            return
         if action == 3 and number not in self.released:
             self.released.add(number or 0)
             say("settled", ending="release", **place)
