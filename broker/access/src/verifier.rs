@@ -349,13 +349,13 @@ impl Verifier {
 /// The issuer that a token names, which is not proven.
 pub(crate) fn claimed_issuer(token: &[u8]) -> Option<String> {
     #[derive(Deserialize)]
-    struct Claimed {
+    struct IssuerClaim {
         iss: String,
     }
     if token.len() > TOKEN_BYTES_MAX {
         return None;
     }
-    Some(insecure_decode_claims::<Claimed>(token).ok()?.iss)
+    Some(insecure_decode_claims::<IssuerClaim>(token).ok()?.iss)
 }
 
 impl PublicKey {
