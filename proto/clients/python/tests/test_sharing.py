@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import threading
 from collections.abc import Iterator
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -46,13 +47,18 @@ def publish(broker: Broker, payloads: list[str]) -> None:
             jobs.send(payload)
 
 
-def test_the_buffer_follows_the_times_of_handlers() -> None:
+def test_the_buffer_follows_the_times_of_handlers(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = SimpleNamespace(monotonic=lambda: 0.0)
+    monkeypatch.setattr("millrace_client._demand.time", clock)
     demand = Demand(None, concurrency=4)
     demand.handled(1, 1.0)
     assert demand.ahead == 0
     for _ in range(200):
         demand.handled(1, 1 / 128)
     assert demand.ahead == 102
+    clock.monotonic = lambda: 1.0
+    demand.handled(100, 0.0)
+    assert demand.ahead < 30, "the worker as a whole is slower than its handlers"
     demand.handled(1, 60.0)
     assert demand.ahead == 0
 

@@ -6,6 +6,7 @@ With too few, it waits for the broker after each message. With too many, other c
 from __future__ import annotations
 
 import threading
+import time
 
 _AHEAD_SECONDS = 0.2
 """The buffer has as many messages as the program handles within this time."""
@@ -26,6 +27,7 @@ class Demand:
         self._lock = threading.Lock()
         self._count = 0
         self._busy = 0.0
+        self._since = time.monotonic()
 
     def handled(self, count: int, seconds: float) -> None:
         """Notes that a handler has ended. The buffer at most doubles, and may shrink at once."""
@@ -36,10 +38,12 @@ class Demand:
             self._busy += seconds
             if self._count < self.ahead // 4 and self._busy < _AHEAD_SECONDS:
                 return
-            rate = self._concurrency * self._count / max(self._busy, 1e-6)
+            # Handing messages to very short handlers takes longer than these themselves.
+            now = time.monotonic()
+            rate = self._count / max(self._busy / self._concurrency, now - self._since, 1e-6)
             most = min(max(self.ahead * 2, count), _AHEAD_MAX)
             self.ahead = min(int(rate * _AHEAD_SECONDS), most)
-            self._count, self._busy = 0, 0.0
+            self._count, self._busy, self._since = 0, 0.0, now
 
     def slow_down(self) -> None:
         """Forgets what was measured, because the jobs have turned long."""

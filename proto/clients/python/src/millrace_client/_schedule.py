@@ -144,9 +144,10 @@ class Schedule:
         return (plan.concurrency - self._running) * plan.size - len(self._batch)
 
     def _tell_demand(self) -> None:
-        allowed, demand = self._taken + self._free(), self.session.demand
-        if allowed != demand.allowed:
-            demand.allowed = allowed
+        free = self._free()
+        before, self.session.demand.allowed = self.session.demand.allowed, self._taken + free
+        # While the buffer has enough, it asks for more by itself.
+        if before != self._taken + free and len(self.session.mailbox) < free:
             with contextlib.suppress(MillraceError):
                 self.session.wake()
 
