@@ -145,8 +145,6 @@ fn the_walk_leaves_out_no_command() {
 #[test]
 fn the_source_of_a_link_audits_the_copy_and_the_promotion() {
     let (source, standby) = (guarded(1), Node::without_yaml());
-    let credentials = standby.disk.data_dir().join("link-credentials/east");
-    fs::create_dir_all(&credentials).unwrap();
     let control = format!("http://{}", standby.broker().addresses().control);
     let link = |line: &str| {
         let mut command = millrace(&["link"]);
@@ -160,18 +158,22 @@ fn the_source_of_a_link_audits_the_copy_and_the_promotion() {
         });
         logs(&source, &fields);
     };
-    let create = format!(
-        "create east --source {} --queues default/*",
-        source.server()
-    );
+    // A link keeps its connection, and with it its token, so each user gets a link of its own.
+    let create = |user: &str, option: &str| {
+        let credentials = standby.disk.data_dir().join("link-credentials").join(user);
+        fs::create_dir_all(&credentials).unwrap();
+        fs::write(credentials.join("token"), user).unwrap();
+        let url = source.server();
+        link(&format!(
+            "create {user} --source {url} --queues default/*{option}"
+        ))
+    };
 
-    fs::write(credentials.join("token"), "without0").unwrap();
-    link(&format!("{create} --dry-run"));
+    create("without0", " --dry-run");
     has_line("without0", ["browse", "link_copy", "refused"]);
 
-    fs::write(credentials.join("token"), "with0").unwrap();
-    assert!(link(&create));
+    assert!(create("with0", ""));
     has_line("with0", ["browse", "link_copy", "allowed"]);
-    eventually("the link is promoted", || link("promote east"));
+    eventually("the link is promoted", || link("promote with0"));
     has_line("with0", ["manage", "link_promote", "allowed"]);
 }
