@@ -8,6 +8,7 @@ mod kubelet;
 pub(crate) mod many;
 pub(crate) mod operator;
 pub(crate) mod room;
+mod webhook;
 
 use std::fmt::Display;
 use std::fs::{self, File};

@@ -103,8 +103,8 @@ pub(crate) enum Suite {
     Helm,
     /// Objects that are deleted while the operator, the brokers or the Secret are missing.
     Deletion,
-    /// An operator that is killed after each of its writes, whose writes are refused, or that sees
-    /// an older state.
+    /// An operator that is killed after each of its writes, whose writes are refused or changed, or
+    /// that sees an older state.
     Crash,
     /// Hundreds of clusters and thousands of queues.
     Scale,

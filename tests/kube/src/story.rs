@@ -1,6 +1,7 @@
 //! The cases of each suite, in their order.
 
 mod access;
+mod admission;
 mod backup;
 mod certificates;
 mod change;
@@ -84,8 +85,8 @@ pub(crate) const HELM: &[&[Case]] = &[helm::CASES];
 /// Deletions while the operator, the brokers or the Secret are missing.
 pub(crate) const DELETION: &[&[Case]] = &[deletion::CASES];
 
-/// Crashes of the operator.
-pub(crate) const CRASH: &[&[Case]] = &[crash::CASES];
+/// Quotas, policies and webhooks, and crashes of the operator.
+pub(crate) const CRASH: &[&[Case]] = &[admission::CASES, crash::CASES];
 
 /// Many clusters.
 pub(crate) const SCALE: &[&[Case]] = &[many::CASES];
@@ -94,7 +95,7 @@ pub(crate) const SCALE: &[&[Case]] = &[many::CASES];
 pub(crate) const REPLICAS: &[&[Case]] = &[replicas::CASES, scale::CASES];
 
 /// Workers that KEDA scales, and what kubectl shows of queues.
-pub(crate) const KEDA: &[&[Case]] = &[keda::CASES, verdicts::CASES, page::CASES, verdicts::LATER];
+pub(crate) const KEDA: &[&[Case]] = &[keda::CASES, verdicts::CASES, verdicts::LATER, page::CASES];
 
 /// Measurements.
 pub(crate) const MEASURE: &[&[Case]] = &[measure::CASES];

@@ -21,6 +21,11 @@ pub(super) const CASES: &[Case] = &[
         run: unowned,
     },
     Case {
+        name: "a name that looks like a number or a boolean stays a name",
+        need: Need::None,
+        run: quoted,
+    },
+    Case {
         name: "both charts take the value by which a parent chart enables them",
         need: Need::None,
         run: as_subcharts,
@@ -70,6 +75,19 @@ fn refuses(world: &mut World) -> Result<Verdict> {
                 ensure!(said.contains(reason), "--set {value}: {said}");
             }
         }
+    }
+    Ok(Verdict::Holds)
+}
+
+fn quoted(world: &mut World) -> Result<Verdict> {
+    let values = [
+        "queues.123.limits.maxMessages=1",
+        "topics.true.partitions=1",
+    ];
+    let objects = render(world, &world.options.cluster_chart(), &values)?;
+    let names: Vec<_> = objects.iter().map(|it| &it["metadata"]["name"]).collect();
+    for name in ["123", "true"] {
+        ensure!(names.iter().any(|it| *it == name), "{names:?}");
     }
     Ok(Verdict::Holds)
 }

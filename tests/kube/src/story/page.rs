@@ -8,9 +8,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 
 use super::plugin::millrace;
+use super::replicas::wait_stable;
 use super::verdicts::FORGOTTEN;
 use crate::case::{Case, Need, Verdict};
-use crate::world::World;
+use crate::world::{CLUSTER, SHOP, World};
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 
@@ -21,6 +22,15 @@ pub(super) const CASES: &[Case] = &[Case {
 }];
 
 fn opened(world: &mut World) -> Result<Verdict> {
+    // The cases about KEDA have a cluster without listeners, as in the manual.
+    let (object, patch) = (
+        format!("brokercluster/{CLUSTER}"),
+        r#"{"spec":{"listeners":{"ui":{"port":7074}}}}"#,
+    );
+    world
+        .shell
+        .kubectl(&["patch", "-n", SHOP, &object, "--type=merge", "-p", patch])?;
+    wait_stable(world, SHOP)?;
     let mut command = millrace(world, ["ui", "--no-browser"])?;
     let mut child = command.stdout(Stdio::piped()).spawn()?;
     let browsed = browse(&mut child);

@@ -73,14 +73,17 @@ fn five(world: &mut World) -> Result<Verdict> {
     let founders = founding.as_array().map_or(0, Vec::len);
     ensure!(founders == 5, "{founders} founders");
     let warning = |world: &World| find_condition(&status(world, SECOND)?, "Warning");
-    ensure!(warning(world).is_err(), "five are warned of");
+    // Where the brokers land is the scheduler's choice.
+    let is_warned =
+        |world: &World| warning(world).is_ok_and(|it| it["reason"] != "MajorityTogether");
+    ensure!(!is_warned(world), "five are warned of");
     scale(world, SECOND, 4)?;
     wait_brokers(world, SECOND, 4)?;
     let even = warning(world)?;
     ensure!(even["reason"] == "EvenReplicas", "{even}");
     scale(world, SECOND, 3)?;
     wait_brokers(world, SECOND, 3)?;
-    ensure!(warning(world).is_err(), "three are warned of");
+    ensure!(!is_warned(world), "three are warned of");
     refused(world)?;
     let object = format!("brokercluster/{CLUSTER}");
     world.shell.kubectl(&["delete", "-n", SECOND, &object])?;

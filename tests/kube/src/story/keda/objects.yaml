@@ -5,7 +5,6 @@ spec:
   replicas: 3
   storage: {size: 1Gi}
   shutdown: {drainTimeout: 10s}
-  listeners: {ui: {port: 7074}}
   auth:
     mode: Enforce
     certificates: [{secretName: keda-tls, trustDomain: cluster.local}]
