@@ -1,13 +1,7 @@
-"""Clients of Kafka, AMQP and MQTT across versions: python3 recorded.py write|read KAFKA AMQP MQTT
-
-The last three arguments are ports. `write` leaves data in a released broker, for its recordings.
-`read` expects that data from a later version, on any date. Recordings never change, so `read` may
-only expect what all of them have.
-"""
+"""Clients of Kafka, AMQP and MQTT across versions. `recorded_broker.py` has the arguments."""
 
 import queue
 import socket
-import sys
 from typing import Any
 
 import paho.mqtt.client as mqtt
@@ -16,10 +10,8 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
+from recorded_broker import AMQP_PORT, HOST, KAFKA_PORT, LIMIT_SECONDS, MQTT_PORT, VERB, expect
 
-HOST = "127.0.0.1"
-KAFKA_PORT, AMQP_PORT, MQTT_PORT = map(int, sys.argv[2:5])
-LIMIT_SECONDS = 60
 DAY_SECONDS = 24 * 3600
 
 KAFKA: dict[str, Any] = {"bootstrap.servers": f"{HOST}:{KAFKA_PORT}", "enable.metrics.push": False}
@@ -49,10 +41,6 @@ KEYS = {
     "x-consistent-hash": "1",
 }
 USER_PROPERTIES = [("unit", "celsius"), ("unit", "again")]
-
-
-def expect(found: object, wanted: object) -> None:
-    assert found == wanted, f"{found!r} is not {wanted!r}"
 
 
 def member(protocol: str, group: str) -> Consumer:
@@ -268,5 +256,5 @@ STEPS = {
 }
 
 if __name__ == "__main__":
-    for step in STEPS[sys.argv[1]]:
+    for step in STEPS[VERB]:
         step()

@@ -127,7 +127,7 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Released(options) if options.record => {
             released::record(&house).map(|()| ExitCode::SUCCESS)
         }
-        Command::Released(_) => Ok(released::run(&house)?.exit_code()),
+        Command::Released(options) => Ok(released::run_chosen(&house, &options)?.exit_code()),
         Command::Clients(options) => Ok(clients::run(&house, &options)?.exit_code()),
         Command::Figures(options) => figures::run(&house, &options).map(|()| ExitCode::SUCCESS),
         Command::Bench(options) => bench::run(&house, &options).map(|()| ExitCode::SUCCESS),

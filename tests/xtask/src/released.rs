@@ -5,6 +5,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::slice;
 
 use anyhow::{Context as _, Result, ensure};
 
@@ -14,7 +15,11 @@ use crate::nextest::{self, Group};
 use crate::tally::Tally;
 
 /// All released versions, the latest first.
-const RELEASES: [Release; 3] = [
+const RELEASES: [Release; 4] = [
+    Release {
+        version: "0.4.0",
+        commit: "d0b4ecaad05567cc44c5b33c030e2b605e149c3a",
+    },
     Release {
         version: "0.3.0",
         commit: "edf6ce0c487b9c8c3ed14cf815e4f3f10db8623b",
@@ -41,6 +46,9 @@ pub(crate) struct Options {
     /// Run no tests, and record the data directories of each release that has none yet
     #[arg(long)]
     pub(crate) record: bool,
+    /// Test with this release only, such as 0.4.0
+    #[arg(long, conflicts_with = "record")]
+    version: Option<String>,
 }
 
 /// Runs the tests with each release.
@@ -48,8 +56,23 @@ pub(crate) struct Options {
 /// # Errors
 /// When the clone lacks the commit of a release, or something does not build or start.
 pub(crate) fn run(house: &House) -> Result<Tally> {
+    test_with(house, &RELEASES)
+}
+
+/// Runs the tests with the releases that the options choose.
+///
+/// # Errors
+/// As `run`, and when no release has the version.
+pub(crate) fn run_chosen(house: &House, options: &Options) -> Result<Tally> {
+    match &options.version {
+        Some(version) => test_with(house, slice::from_ref(Release::named(version)?)),
+        None => run(house),
+    }
+}
+
+fn test_with(house: &House, releases: &[Release]) -> Result<Tally> {
     let mut brokers = Vec::new();
-    for release in &RELEASES {
+    for release in releases {
         release.build(house, Wanted::Broker)?;
         brokers.push((release.version, release.place(house).join("millrace")));
     }
@@ -91,18 +114,15 @@ pub(crate) fn record(house: &House) -> Result<()> {
     Ok(())
 }
 
-/// Builds the broker of a released version with the profile `release`, unless the cache has it.
+/// Builds the broker of a released version in the optimised profile, unless the cache has it.
 ///
 /// # Errors
 /// When no release has this version, the clone lacks its commit, or it does not build.
 pub(crate) fn optimised(house: &House, version: &str) -> Result<PathBuf> {
-    let release = RELEASES.iter().find(|it| it.version == version);
-    let release = release.with_context(|| {
-        let known = RELEASES.map(|it| it.version).join(", ");
-        format!("version {version} is not released; these are: {known}")
-    })?;
+    let release = Release::named(version)?;
     release.build(house, Wanted::OptimisedBroker)?;
-    Ok(release.place(house).join("optimised/millrace"))
+    let place = release.place(house).join(house.optimised_profile());
+    Ok(place.join("millrace"))
 }
 
 struct Release {
@@ -120,6 +140,14 @@ enum Wanted {
 }
 
 impl Release {
+    fn named(version: &str) -> Result<&'static Self> {
+        let release = RELEASES.iter().find(|it| it.version == version);
+        release.with_context(|| {
+            let known = RELEASES.map(|it| it.version).join(", ");
+            format!("version {version} is not released; these are: {known}")
+        })
+    }
+
     /// The directory in the cache that keeps the programs of this release.
     fn place(&self, house: &House) -> PathBuf {
         house.cache().join("released").join(self.commit)
@@ -127,8 +155,9 @@ impl Release {
 
     /// Builds the programs, unless the cache has them.
     fn build(&self, house: &House, wanted: Wanted) -> Result<()> {
+        let optimised = house.optimised_profile();
         let (place, profile) = match wanted {
-            Wanted::OptimisedBroker => (self.place(house).join("optimised"), "release"),
+            Wanted::OptimisedBroker => (self.place(house).join(optimised), optimised),
             Wanted::Broker | Wanted::BrokerAndChecksums => (self.place(house), "debug"),
         };
         let programs: &[&str] = match wanted {
@@ -145,7 +174,7 @@ impl Release {
         let target = builds::directory(house.cache(), &source)?;
         let mut build = house.cargo(["build", "--quiet", "--bin", "millrace"]);
         if let Wanted::OptimisedBroker = wanted {
-            build.args(["--release", "--package", "millrace"]);
+            build.args(["--profile", optimised, "--package", "millrace"]);
         } else {
             // The workspace and a test are selected for the same reason as in `House::build`.
             build.args(["--workspace", "--test", "rules"]);

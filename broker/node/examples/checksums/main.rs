@@ -10,8 +10,10 @@ use std::path::Path;
 
 fn main() -> replay::Result<()> {
     let path = std::env::args_os().nth(1);
-    let path = path.ok_or("usage: checksums DATA_DIR")?;
-    for log in replay::read(Path::new(&path))? {
+    let path = path.ok_or("usage: checksums DATA_DIR [--without-checkpoints]")?;
+    let ignores_checkpoints = std::env::args_os().any(|it| it == "--without-checkpoints");
+    for mut log in replay::read(Path::new(&path))? {
+        log.checkpoint.take_if(|_| ignores_checkpoints);
         for line in log.checksums(|_| Ok(()))? {
             println!("{line}");
         }

@@ -20,9 +20,15 @@ use tempfile::TempDir;
 use replay::State;
 
 /// The released versions. A directory that is missing fails the tests.
-const VERSIONS: [&str; 3] = ["0.1.0", "0.2.0", "0.3.0"];
-const NAMES: [&str; 4] = ["journal", "checkpoints", "cluster", "restored"];
-const WITHOUT_BACKUPS: [&str; 2] = ["0.1.0", "0.2.0"];
+const VERSIONS: [&str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
+/// The names of a version's recordings, each with the feature level that brings it.
+const NAMES: [(&str, u32); 5] = [
+    ("journal", 1),
+    ("checkpoints", 1),
+    ("cluster", 1),
+    ("restored", 4),
+    ("emptied", 5),
+];
 
 /// The answers of the released broker just before it was killed; see `recording.rs` of
 /// `millrace-cluster-tests`.
@@ -58,9 +64,16 @@ struct Recording {
 
 impl Recording {
     fn all() -> impl Iterator<Item = Self> {
-        let of = |version| NAMES.map(|name| Self { version, name });
-        let exists = |it: &Self| it.name != "restored" || !WITHOUT_BACKUPS.contains(&it.version);
-        VERSIONS.into_iter().flat_map(of).filter(exists)
+        VERSIONS.into_iter().flat_map(|version| {
+            let level = level_of(version);
+            let names = NAMES.into_iter().filter(move |(_, since)| *since <= level);
+            names.map(move |(name, _)| Self { version, name })
+        })
+    }
+
+    /// True if the node was one of three.
+    fn is_of_cluster(self) -> bool {
+        matches!(self.name, "cluster" | "emptied")
     }
 
     fn file(self, name: &str) -> PathBuf {
@@ -75,8 +88,15 @@ impl Recording {
         copy
     }
 
+    /// `journal` is replayed from its first entry, also where the broker has written a checkpoint
+    /// to free space.
     fn logs(self) -> Vec<replay::Log> {
-        replay::read(self.unpack().path()).unwrap_or_else(|error| panic!("{self:?}: {error}"))
+        let logs = replay::read(self.unpack().path());
+        let mut logs = logs.unwrap_or_else(|error| panic!("{self:?}: {error}"));
+        for log in &mut logs {
+            log.checkpoint.take_if(|_| self.name == "journal");
+        }
+        logs
     }
 
     /// The lines of `checksums.txt`, with one exception. When a full queue is configured, version
@@ -106,6 +126,11 @@ impl Recording {
 
 fn released() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/released")
+}
+
+fn level_of(version: &str) -> u32 {
+    let level = fs::read_to_string(released().join(version).join("level")).unwrap();
+    level.trim().parse().unwrap()
 }
 
 /// Replays all recordings, and names the first entry after which a state is not the released one.
@@ -154,11 +179,14 @@ fn the_replay_may_begin_with_a_checkpoint_after_any_entry() {
 #[test]
 fn recordings_are_what_their_names_say() {
     assert_eq!(fs::read_dir(released()).unwrap().count(), VERSIONS.len());
-    for recording in Recording::all() {
+    for recording in Recording::all().filter(|it| it.name != "emptied") {
         let copy = recording.unpack();
         for log in replay::read(copy.path()).unwrap() {
-            let has_checkpoint = log.checkpoint.is_some();
-            assert_eq!(has_checkpoint, recording.name != "journal", "{recording:?}");
+            let is_as_named = match recording.name {
+                "journal" => log.records.iter().any(|it| it.index.get() == 1),
+                _ => log.checkpoint.is_some(),
+            };
+            assert!(is_as_named, "{recording:?}");
             assert!(log.entries().next().is_some(), "{recording:?}");
         }
         let segments = fs::read_dir(copy.path().join("shards/1/segments"));

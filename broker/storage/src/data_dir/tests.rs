@@ -135,7 +135,7 @@ fn a_later_version_is_refused_with_both_versions() {
     drop(open(&disk, ANY).unwrap());
     let path = data_path().join("identity");
     let original = disk.content(&path).unwrap();
-    disk.corrupt(&path, 12, 7).unwrap();
+    disk.corrupt(&path, 12, 4).unwrap();
     let content = disk.content(&path).unwrap();
     let crc = crc32c::crc32c(&content[12..]) ^ crc32c::crc32c(&original[12..]);
     for (at, mask) in (8..).zip(crc.to_le_bytes()) {
@@ -144,7 +144,7 @@ fn a_later_version_is_refused_with_both_versions() {
     let refused = open(&disk, ANY).err().unwrap();
     assert_eq!(
         refused.to_string(),
-        "/data/identity has format version 5; this program reads up to 4"
+        "/data/identity has format version 6; this program reads up to 5"
     );
 }
 
@@ -155,7 +155,7 @@ fn older_versions_stay_barred_through_restarts_and_changes() {
     let dir = open(&disk, ANY).unwrap();
     assert_eq!(version(), 2);
 
-    for (level, expected) in [(3, 2), (4, 3), (5, 4), (4, 4), (99, 4)] {
+    for (level, expected) in [(3, 2), (4, 3), (5, 4), (4, 4), (6, 5), (99, 5)] {
         dir.bar_older_versions(level).unwrap();
         assert_eq!(version(), expected, "level {level}");
     }
@@ -165,7 +165,7 @@ fn older_versions_stay_barred_through_restarts_and_changes() {
     let dir = open(&disk, ANY).unwrap();
     assert_eq!((dir.node(), dir.data_shards()), (node, 4));
     dir.retire(ShardId::new(1)).unwrap();
-    assert_eq!(version(), 4);
+    assert_eq!(version(), 5);
 }
 
 #[test]
@@ -454,7 +454,7 @@ proptest::proptest! {
     /// A valid checksum does not prove that the content is valid.
     #[test]
     fn whatever_an_identity_says_is_taken_or_refused(
-        version in 1_u32..=4,
+        version in 1_u32..=5,
         cuts in proptest::collection::vec((0_usize..200, proptest::num::u8::ANY), 0..4),
         noise in proptest::collection::vec(proptest::num::u8::ANY, 0..80),
         from_noise in proptest::bool::ANY,

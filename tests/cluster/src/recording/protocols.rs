@@ -1,8 +1,8 @@
-//! What clients of Kafka, AMQP and MQTT leave in a recording, from feature level 4 on.
+//! What clients of other protocols than gRPC leave in a recording, from feature level 4 on.
 
-use std::process::Command;
+use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use millrace_proto::v1::client_sessions_client::ClientSessionsClient;
 use millrace_proto::v1::groups_client::GroupsClient;
 use millrace_proto::v1::live_client::LiveClient;
@@ -11,7 +11,7 @@ use millrace_proto::v1::{
     DescribeGroupResponse, ListClientSessionsRequest, ListGroupsRequest, ListLastValuesRequest,
     WatchedMessage,
 };
-use millrace_test_kit::broker::Node;
+use millrace_test_kit::broker::{Broker, Node};
 use millrace_test_kit::{ports, program};
 use tonic::transport::Channel;
 
@@ -21,6 +21,14 @@ use crate::python::Environment;
 /// The namespace of the clients, and the exchange of those of MQTT.
 const NAMESPACE: &str = "default";
 const EXCHANGE: &str = "topic/default/amq.topic";
+
+/// The scripts in `tests/cluster/python`, each with the feature level that it needs.
+const SCRIPTS: [(u32, Environment, &str); 4] = [
+    (4, Environment::Recorded, "recorded.py"),
+    (5, Environment::Recorded, "recorded_links.py"),
+    (5, Environment::Recorded, "recorded_level_5.py"),
+    (5, Environment::Proton, "recorded_jms.py"),
+];
 
 /// The state of clients that is in no queue or topic.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -76,7 +84,7 @@ impl ClientState {
     }
 }
 
-/// The clients of `python/recorded.py`.
+/// The clients of the scripts `python/recorded*.py`.
 #[derive(Debug)]
 pub struct Clients {
     ports: Vec<String>,
@@ -94,17 +102,25 @@ impl Clients {
             node.set([option, &address.to_string()]);
             ports.push(address.port().to_string());
         }
+        node.set(["--sqs-listen", "127.0.0.1:0"]);
         Ok(Self { ports })
     }
 
-    /// Lets the clients `write` their data, or `read` it.
+    /// Lets the clients `write` the data of a feature level, or `read` it. `binary` is that of the
+    /// broker.
     ///
     /// # Errors
     /// When a client is refused, or misses something.
-    pub async fn run(&self, verb: &str) -> Result<()> {
-        let mut python = Command::new(Environment::Recorded.interpreter().await?);
-        python.arg(cache::source("tests/cluster/python/recorded.py"));
-        python.arg(verb).args(&self.ports);
-        program::succeed(python).await
+    pub async fn run(&self, verb: &str, level: u32, binary: &Path, broker: &Broker) -> Result<()> {
+        let at = broker.addresses();
+        let sqs = at.sqs.context("the port for SQS")?;
+        let ports = [sqs, at.clients, at.control, at.metrics].map(|it| it.port().to_string());
+        for (_, environment, script) in SCRIPTS.into_iter().filter(|it| it.0 <= level) {
+            let mut python = program::command_of(&environment.interpreter().await?, "-B");
+            python.arg(cache::source(&format!("tests/cluster/python/{script}")));
+            python.arg(verb).args(&self.ports).args(&ports).arg(binary);
+            program::succeed(python).await?;
+        }
+        Ok(())
     }
 }

@@ -19,7 +19,8 @@ use tonic::transport::{Channel, Endpoint};
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_serves_what_each_released_version_has_stored() -> Result<()> {
     for recording in recordings(&["journal", "checkpoints"])? {
-        let served = serve(&recording).await;
+        let (node, held) = node_with(&recording)?;
+        let served = serve(node, held).await;
         served.with_context(|| recording.display().to_string())?;
     }
     Ok(())
@@ -35,14 +36,15 @@ async fn the_backup_of_each_released_version_restores_whole() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn python_clients_of_kafka_amqp_and_mqtt_go_on_where_they_were() -> Result<()> {
-    // These protocols and backups came with the same version.
+async fn python_clients_of_each_protocol_go_on_where_they_were() -> Result<()> {
+    // The first of these protocols and backups came with the same version.
     for backup in recordings(&["backup"])? {
         for recording in [backup.with_file_name("checkpoints"), backup] {
             let (mut node, _held) = node_with(&recording)?;
             let clients = Clients::of(&mut node)?;
-            let _broker = node.start().await?;
-            let read = clients.run("read").await;
+            let broker = node.start().await?;
+            let level = level_of(&recording)?;
+            let read = clients.run("read", level, program::path()?, &broker).await;
             read.with_context(|| recording.display().to_string())?;
         }
     }
@@ -50,7 +52,7 @@ async fn python_clients_of_kafka_amqp_and_mqtt_go_on_where_they_were() -> Result
 }
 
 /// The recordings with these names, of all versions that have them.
-fn recordings(names: &[&str]) -> Result<Vec<PathBuf>> {
+pub(crate) fn recordings(names: &[&str]) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for version in fs::read_dir(cache::source("broker/node/golden/released"))? {
         let version = version?.path();
@@ -61,8 +63,14 @@ fn recordings(names: &[&str]) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
+/// The feature level of the version that has made a recording.
+pub(crate) fn level_of(recording: &Path) -> Result<u32> {
+    let text = fs::read_to_string(recording.with_file_name("level"))?;
+    Ok(text.trim().parse()?)
+}
+
 /// A node that opens a recorded data directory, or restores a recorded backup.
-fn node_with(recording: &Path) -> Result<(Node, Held)> {
+pub(crate) fn node_with(recording: &Path) -> Result<(Node, Held)> {
     let mut node = Node::new("")?.with(["--shards", "2"]);
     node.set(["--journal-file-size", "1Mi"]);
     let mut into = node.data_dir();
@@ -119,6 +127,8 @@ fn compare_declarations(now: &HeldObject, before: &HeldObject) {
     let (at, now, before) = (&now.address, &now.description, &before.description);
     assert_eq!(now.declared, before.declared, "{at}");
     assert_eq!(now.exchange_bindings, before.exchange_bindings, "{at}");
+    assert_eq!(now.governed, before.governed, "{at}");
+    assert_eq!(now.link_role, before.link_role, "{at}");
 }
 
 async fn compare_clients(channel: &Channel, held: Held) -> Result<()> {
@@ -142,8 +152,8 @@ fn timeless(mut state: ClientState) -> ClientState {
     state
 }
 
-async fn serve(recording: &Path) -> Result<()> {
-    let (mut node, held) = node_with(recording)?;
+/// Starts a node, and compares what it shows with what lasts of a recording.
+pub(crate) async fn serve(mut node: Node, held: Held) -> Result<()> {
     let broker = node.start().await?;
     let channel = connect(&broker).await?;
 

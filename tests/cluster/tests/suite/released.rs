@@ -15,6 +15,7 @@ use millrace_test_kit::program;
 use tokio::time::timeout;
 
 use crate::given::{self, SOON};
+use crate::recorded;
 
 const QUEUE: &str = "queue/default/orders";
 const TOPIC: &str = "topic/default/events";
@@ -30,6 +31,8 @@ const OPTIONS: [[&str; 2]; 2] = [["--journal-file-size", "1Mi"], ["--memory-limi
 const RECEIVED: &str = "millrace_snapshots_received_total";
 /// The feature level that brings `set-shards`.
 const SET_SHARDS_LEVEL: u32 = 4;
+/// The feature level that brings commits, links and policies.
+const COMMITS_LEVEL: u32 = 5;
 
 /// The released binary and its feature level.
 async fn released() -> Result<(PathBuf, u32)> {
@@ -65,6 +68,11 @@ async fn set_aside(client: &Client, level: u32) -> Result<Vec<Peeked>> {
     let fails = given::take(client, ASIDE).await?;
     let (delay, note) = (Some(HOUR), "later".to_owned());
     given::settle(client, ASIDE, &fails, Settle::Retry { delay, note }).await??;
+    if level >= COMMITS_LEVEL {
+        let mut commit = client.commit();
+        commit.publish(ASIDE, given::message("committed"));
+        ensure!(commit.send().await?.arrived, "the message is on its way");
+    }
     if level >= PATTERNS_LEVEL {
         let (mut urgent, mut delayed) = (given::message("urgent"), given::message("delayed"));
         (urgent.priority, urgent.ttl) = (Some(9), Some(HOUR.try_into()?));
@@ -136,6 +144,24 @@ async fn the_released_broker_starts_again_on_the_disk_of_this_one() -> Result<()
         }
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_released_broker_serves_its_recording_from_the_checkpoints_of_this_one() -> Result<()> {
+    let (released, level) = released().await?;
+    if level < COMMITS_LEVEL {
+        // The test above has the states of these levels.
+        return Ok(());
+    }
+    let mut journals = recorded::recordings(&["journal"])?.into_iter();
+    let journal = journals.find(|it| recorded::level_of(it).is_ok_and(|own| own == level));
+    let (mut node, held) = recorded::node_with(&journal.context("a recording of the version")?)?;
+    versions::hold_level(&mut node, level)?;
+
+    node.start().await?.stop().await?;
+
+    node.set_binary(Some(released));
+    recorded::serve(node, held).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

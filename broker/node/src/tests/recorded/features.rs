@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
-use std::fs;
 
 use millrace_engine::catalogue::{
     BindingStart, Declared, DeclaredBinding, DeclaredDeadLetter, DeclaredLimits, DeclaredQueue,
@@ -30,10 +29,10 @@ use millrace_proto::v1::{self, DeclaredBy, Message};
 use millrace_storage::{JournalRecord, RecordKind};
 use millrace_types::ShardId;
 
-use super::{Held, Recording, VERSIONS, released};
+use super::{Held, Recording, VERSIONS, level_of};
 
 /// Kinds that the recordings of some versions lack, with the reason.
-const LEFT_OUT: [(&[&str], &str); 11] = [
+const LEFT_OUT: [(&[&str], &str); 12] = [
     // The default of a numbered field, which no broker proposes.
     (&VERSIONS, "Command::Manage{change:None,..}"),
     // Defaults of Protobuf, which no broker sends.
@@ -50,6 +49,8 @@ const LEFT_OUT: [(&[&str], &str); 11] = [
     (&["0.1.0"], "RosterCommand::UndrainNode{..}"),
     (&["0.1.0"], "RosterCommand::ForgetNode{..}"),
     (&["0.1.0"], "RosterCommand::SetReplication{..}"),
+    // Version 0.4.0 has the same entry.
+    (&["0.3.0"], "OutboxChange::Arrived{..}"),
 ];
 
 /// Each kind that was looked for, by name.
@@ -104,11 +105,13 @@ macro_rules! settings {
     };
 }
 
+// Behind the macros, which it uses.
+mod level_5;
+
 #[test]
 fn recordings_have_every_feature() {
     for version in VERSIONS {
-        let level = fs::read_to_string(released().join(version).join("level")).unwrap();
-        let level: u32 = level.trim().parse().unwrap();
+        let level = level_of(version);
         let mut kinds = Kinds::default();
         for recording in Recording::all().filter(|it| it.version == version) {
             for log in recording.logs() {
@@ -158,11 +161,15 @@ fn entry(kinds: &mut Kinds, entry: &JournalRecord) {
         (RecordKind::Entry, ShardId::METADATA) => {
             let command = CatalogueEntry::decode(&entry.header).unwrap().command;
             catalogue_command(kinds, &command);
+            level_5::catalogue_command(kinds, &command);
         }
         (RecordKind::Entry, _) => {
-            for (one, _) in Entry::decode_all(&entry.header, entry.body.clone()).unwrap() {
+            let commands = Entry::decode_all(&entry.header, entry.body.clone()).unwrap();
+            for (place, (one, _)) in commands.enumerate() {
+                kinds.note("commands that share an entry", 5, 2, Some(&place));
                 data_command(kinds, &one.command);
                 arguments(kinds, &one.command);
+                level_5::data_command(kinds, &one.command);
             }
         }
         _ => {}
@@ -423,6 +430,9 @@ fn held(kinds: &mut Kinds, held: &Held) {
         let suspects = described.condition.map_or(0, |it| it.suspects);
         kinds.note("suspects", 3, 2, Some(&suspects));
         kinds.note("orphans", 1, 2, Some(&object.is_orphan));
+        kinds.note("governed", 5, 2, Some(&described.governed.is_some()));
+        let role = described.link_role.as_ref().map(v1::LinkRole::kind);
+        kinds.note("mirrors and demoted objects", 5, 3, Some(&role));
         for consumer in &described.consumers {
             kinds.note("consumers.connected", 1, 2, Some(&consumer.connected));
             kinds.note("consumers.waiting", 3, 2, Some(&consumer.waiting));
@@ -437,11 +447,15 @@ fn held(kinds: &mut Kinds, held: &Held) {
                 durability,
                 receive_wait,
                 labels,
+                creator,
+                dead_letter_streams,
                 ..
             } = queue;
             kinds.note("durability", 2, 2, Some(&durability));
             kinds.note("receive_wait", 3, 2, Some(&receive_wait));
             kinds.note("labels", 3, 2, Some(&labels));
+            kinds.note("creator", 5, 2, Some(&creator));
+            kinds.note("dead_letter_streams", 5, 2, Some(&dead_letter_streams));
         }
         for one in &object.queued {
             variants!(kinds, one.state(),

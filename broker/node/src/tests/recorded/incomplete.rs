@@ -111,7 +111,7 @@ fn start_twice(tree: &Tree, held: &Held, left_out: &[&Path]) -> bool {
 #[test]
 fn a_single_node_shows_everything_or_names_what_is_missing_and_changes_nothing() {
     let (journal, contents) = (Path::new("/data/journal"), Path::new("/data/contents"));
-    for recording in Recording::all().filter(|it| it.name != "cluster") {
+    for recording in Recording::all().filter(|it| !it.is_of_cluster()) {
         let tree = read(recording.unpack().path(), Path::new(DATA));
         let held = recording.held();
         // Version 0.1.0 keeps no list of the journal's files, so nothing shows that one is missing.

@@ -23,6 +23,18 @@ use crate::{
 const LATER: Duration = Duration::from_secs(16 * 60);
 /// Of a longer payload in a topic, a recording notes only the CRC-32C.
 const PAYLOAD_BYTES_MAX: usize = 16 << 10;
+/// Payloads that are in no queue at the end of the recordings with links. They wait in delayed
+/// exchanges, and in outboxes; see `recorded_links.py` and `recorded_level_5.py`.
+const ON_THEIR_WAY: [&str; 8] = [
+    "delayed in standby",
+    "delayed in forced",
+    "delayed in returned",
+    "delayed in left",
+    "delayed by a publish",
+    "delayed by a commit",
+    "waits in the outbox of dying",
+    "waits in the outbox of evacuated",
+];
 
 #[test]
 fn a_journal_alone_gives_out_all_that_was_held() {
@@ -44,6 +56,11 @@ fn a_restored_node_with_linked_segments_gives_out_all_that_was_held() {
     serve_all("restored");
 }
 
+#[test]
+fn a_node_on_which_a_lost_shard_has_begun_empty_gives_out_all_that_was_held() {
+    serve_all("emptied");
+}
+
 fn serve_all(name: &str) {
     for recording in Recording::all().filter(|recording| recording.name == name) {
         let (copy, held) = (recording.unpack(), recording.held());
@@ -54,7 +71,7 @@ fn serve_all(name: &str) {
         let clock = host.clone();
         println!("{recording:?}");
         host.run(async move {
-            if recording.name == "cluster" {
+            if recording.is_of_cluster() {
                 let at = broker.wall();
                 let alone = Recovery {
                     at,
@@ -77,12 +94,22 @@ async fn serve(broker: &Broker, host: &TestHost, held: &Held, recording: Recordi
         compare_description(&described, object);
         compare_messages(broker, object).await;
     }
+    let has_links = (held.objects.iter()).any(|it| it.description.link_role.is_some());
+    if has_links {
+        end_links(broker).await;
+    }
     unblock(broker, held).await;
     for object in orphans {
         compare_messages(broker, object).await;
     }
     let delivered = drain(broker, host).await;
     let arrived: BTreeSet<Bytes> = delivered.values().map(|it| decoded(it).payload).collect();
+    for payload in ON_THEIR_WAY.iter().filter(|_| has_links) {
+        let copies = delivered
+            .values()
+            .filter(|it| decoded(it).payload == *payload);
+        assert_eq!(copies.count(), 1, "{payload}");
+    }
     let mut count = 0;
     for object in &held.objects {
         for one in &object.queued {
@@ -121,7 +148,7 @@ async fn compare_topology(broker: &Broker, held: &Held, recording: Recording) {
     let metadata = broker.metadata().await.unwrap();
     assert_eq!(metadata.digest[..], held.topology.digest[..]);
     // A recovery skips revisions.
-    assert!(metadata.revision == held.topology.revision || recording.name == "cluster");
+    assert!(metadata.revision == held.topology.revision || recording.is_of_cluster());
     for before in &held.topology.objects {
         let mut objects = metadata.objects.iter();
         let now = objects.find(|it| it.address == address(&before.address));
@@ -297,6 +324,24 @@ async fn read(broker: &Broker, topic: &Address, partition: u32) -> Vec<StreamMes
             stored_at: Some(timestamp(one.stored_at)),
         }));
     }
+}
+
+/// Lets mirrors and demoted objects serve, as after the loss of the other cluster.
+async fn end_links(broker: &Broker) {
+    for link in broker.link_status("").await.unwrap() {
+        let forced = v1::PromoteLinkRequest {
+            name: link.spec.unwrap().name,
+            mode: v1::promote_link_request::Mode::Forced.into(),
+            dry_run: false,
+        };
+        broker.promote_link(forced).await.unwrap();
+    }
+    let all = v1::LinkSpec {
+        topics: vec!["*/*".into()],
+        queues: vec!["*/*".into()],
+        ..v1::LinkSpec::default()
+    };
+    assert!(broker.reclaim_demoted(all).await.unwrap() > 0);
 }
 
 /// Does what an operator would do to get at all messages: declares orphans and missing dead-letter

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 use crate::cluster::{QUEUE, TOPOLOGY};
 use crate::story::{LIMIT, Story};
-use crate::{clients, level_4, node_of, session};
+use crate::{clients, level_4, level_5, node_of, session};
 
 /// So many large messages fill two journal files.
 const LARGE_MESSAGES: usize = 32;
@@ -56,6 +56,7 @@ pub(crate) async fn record_restored(binary: &Path, level: u32, into: &Path) -> R
     let access = format!("mode: Audit\nusers: [{{name: billing, token: {TOKEN}}}]");
     fs::write(node.file("access.yaml"), access)?;
     node.set(["--auth", &node.file("access.yaml").display().to_string()]);
+    node.set(["--client-objects", &format!("level-{level}=1000")]);
     let broker = node.start().await?;
     let mut story = story.after_restart(&broker, level).await?;
     story.control.resume_cluster().await?;
@@ -66,6 +67,9 @@ pub(crate) async fn record_restored(binary: &Path, level: u32, into: &Path) -> R
     until("the checkpoint after a compaction", LIMIT, has_new).await?;
     level_4::compaction(&mut story, 1).await?;
     story.token = Some(TOKEN);
+    if level >= 5 {
+        level_5::creator(&story).await?;
+    }
     session::hold(&mut story, "grown").await?;
     let held = story.held().await?;
     broker.kill();

@@ -1,5 +1,4 @@
-//! Records one node of three, for the entries that only a cluster has. The node has replaced a lost
-//! one, so its directory begins with snapshots.
+//! Records one node of three, for the entries that only a cluster has.
 
 use std::fs;
 use std::path::Path;
@@ -22,19 +21,37 @@ metadata: {name: orders}
 spec: {}
 ";
 pub(crate) const QUEUE: &str = "queue/default/orders";
+const UNREPLICATED: &str = "---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: scratch}
+spec: {replication: 1}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: QueuePolicy
+metadata: {name: of-a-file}
+spec: {pattern: any, defaults: {limits: {maxMessages: 5}}}
+";
+const SCRATCH: &str = "queue/default/scratch";
 /// The node whose directory is saved.
 const RECORDED: usize = 2;
 /// Before it places a queue, the leader notes the nodes that have been silent for 5 s.
 const ABSENT_AFTER: Duration = Duration::from_secs(8);
 
-pub(crate) async fn record(binary: &Path, level: u32, into: &Path) -> Result<()> {
-    let mut nodes = Nodes::new(3, TOPOLOGY, &OPTIONS).await?;
+async fn start(binary: &Path, topology: &str) -> Result<Nodes> {
+    let mut nodes = Nodes::new(3, topology, &OPTIONS).await?;
     for node in 0..nodes.len() {
         nodes.disk(node).set_binary(Some(binary.to_owned()));
         nodes.disk(node).set(["--zone", &format!("zone-{node}")]);
     }
     nodes.start_all().await?;
     nodes.knows(0, QUEUE).await?;
+    Ok(nodes)
+}
+
+/// The node has replaced a lost one, so its directory begins with snapshots.
+pub(crate) async fn record(binary: &Path, level: u32, into: &Path) -> Result<()> {
+    let mut nodes = start(binary, TOPOLOGY).await?;
     let mut story = Story::new(nodes.broker(0)?, level).await?;
     let publisher = story.client.publisher(QUEUE, PublisherOptions::default());
     publisher.publish(story.message()).await?;
@@ -79,14 +96,40 @@ pub(crate) async fn record(binary: &Path, level: u32, into: &Path) -> Result<()>
         order(async || control.undrain_node(node).await).await?;
     }
     publisher.publish(story.message()).await?;
+    save(nodes, RECORDED, &story, into).await
+}
 
+/// A shard whose only replica was lost has begun empty on the node.
+pub(crate) async fn record_emptied(binary: &Path, level: u32, into: &Path) -> Result<()> {
+    let mut nodes = start(binary, &format!("{TOPOLOGY}{UNREPLICATED}")).await?;
+    nodes.whole().await?;
+    let shard = nodes.shard_of(SCRATCH).await?;
+    let lost = nodes.leader_of(SCRATCH).await?;
+    let recorded = (lost + 1) % nodes.len();
+    let (lost_id, recorded_id) = (id_of(&nodes, lost).await?, id_of(&nodes, recorded).await?);
+    let mut story = Story::new(nodes.broker(recorded)?, level).await?;
+    let publisher = story.client.publisher(SCRATCH, PublisherOptions::default());
+    publisher.publish(story.message()).await?;
+
+    nodes.kill(lost);
+    let control = &story.control;
+    order(async || control.cordon_node(&lost_id).await).await?;
+    order(async || control.begin_empty(&recorded_id, &[shard]).await).await?;
+    publisher.publish(story.message()).await?;
+    save(nodes, recorded, &story, into).await
+}
+
+async fn save(mut nodes: Nodes, node: usize, story: &Story, into: &Path) -> Result<()> {
     let held = until("all shards to answer", LIMIT, async || {
         Ok(story.held().await.ok())
     });
     let held = held.await?;
-    nodes.caught_up(RECORDED).await?;
-    nodes.kill(RECORDED);
-    recording::save(into, &nodes.disk(RECORDED).data_dir(), &held)
+    // Of two nodes, each has every entry that is committed.
+    if (0..nodes.len()).all(|it| nodes.broker(it).is_ok()) {
+        nodes.caught_up(node).await?;
+    }
+    nodes.kill(node);
+    recording::save(into, &nodes.disk(node).data_dir(), &held)
 }
 
 async fn id_of(nodes: &Nodes, node: usize) -> Result<String> {

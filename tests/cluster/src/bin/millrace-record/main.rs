@@ -1,7 +1,7 @@
 //! The program behind `cargo xtask released --record`: lets a released broker use every feature
 //! that it has, and saves its data directories for the tests of later versions.
 //!
-//! A new feature level adds its steps to `journal`. The test `recordings_have_every_feature` of
+//! A new feature level adds its steps to `steps`. The test `recordings_have_every_feature` of
 //! `millrace-node` names what they leave out.
 
 mod backups;
@@ -9,6 +9,7 @@ mod clients;
 mod cluster;
 mod first_levels;
 mod level_4;
+mod level_5;
 mod session;
 mod story;
 mod tasks;
@@ -59,12 +60,20 @@ async fn main() -> Result<()> {
 
 async fn record(args: &Args) -> Result<()> {
     let level = versions::level_of(&args.broker).await?;
+    cluster::record(&args.broker, level, &args.into.join("cluster")).await?;
+    if level >= 4 {
+        backups::record_restored(&args.broker, level, &args.into.join("restored")).await?;
+    }
+    if level >= 5 {
+        cluster::record_emptied(&args.broker, level, &args.into.join("emptied")).await?;
+    }
+
     let mut node = node_of(&args.broker, "")?;
     if level >= 3 {
         node.set(["--sqs-listen", "127.0.0.1:0"]);
     }
 
-    let (broker, story) = journal(&mut node, level).await?;
+    let (broker, story) = journal(&mut node, &args.broker, level).await?;
     let held = story.held().await?;
     broker.kill();
     recording::save(&args.into.join("journal"), &node.data_dir(), &held)?;
@@ -87,10 +96,6 @@ async fn record(args: &Args) -> Result<()> {
     broker.kill();
     recording::save(&args.into.join("checkpoints"), &node.data_dir(), &held)?;
 
-    cluster::record(&args.broker, level, &args.into.join("cluster")).await?;
-    if level >= 4 {
-        backups::record_restored(&args.broker, level, &args.into.join("restored")).await?;
-    }
     for recording in fs::read_dir(&args.into)? {
         write_checksums(&args.checksums, &recording?.path()).await?;
     }
@@ -108,16 +113,13 @@ fn node_of(binary: &Path, topology: &str) -> Result<Node> {
     Ok(node)
 }
 
-/// Uses all features up to a level, and never lets the broker write a checkpoint. The broker begins
-/// one level lower, as after an upgrade, because it writes some entries differently there.
-async fn journal(node: &mut Node, level: u32) -> Result<(Broker, Story)> {
+/// Uses all features up to a level, with so little data that the journal keeps every entry. The
+/// broker begins one level lower, as after an upgrade, because it writes some entries differently
+/// there.
+async fn journal(node: &mut Node, binary: &Path, level: u32) -> Result<(Broker, Story)> {
     let broker = start_at(node, level - 1).await?;
     let mut story = Story::new(&broker, level - 1).await?;
-    first_levels::run(&mut story).await?;
-    if story.level >= 3 {
-        session::level_3(&mut story).await?;
-        tasks::run(&mut story).await?;
-    }
+    steps(&mut story, &broker).await?;
     session::hold(&mut story, "killed").await?;
     broker.kill();
 
@@ -126,21 +128,39 @@ async fn journal(node: &mut Node, level: u32) -> Result<(Broker, Story)> {
         .transpose()?;
     let broker = start_at(node, level).await?;
     let mut story = story.after_restart(&broker, level).await?;
-    first_levels::run(&mut story).await?;
+    steps(&mut story, &broker).await?;
     if level >= 3 {
-        session::level_3(&mut story).await?;
-        tasks::run(&mut story).await?;
         clients::run(&mut story, &broker).await?;
-        tasks::restore(&mut story).await?;
     }
     if let Some(protocols) = protocols {
-        session::level_4(&mut story).await?;
-        level_4::run(&mut story).await?;
-        protocols.run("write").await?;
+        protocols.run("write", level, binary, &broker).await?;
     }
     session::await_lost(&story).await?;
     session::hold(&mut story, "held").await?;
     Ok((broker, story))
+}
+
+/// The steps over gRPC that the broker's present level allows.
+async fn steps(story: &mut Story, broker: &Broker) -> Result<()> {
+    first_levels::run(story).await?;
+    if story.level >= 3 {
+        session::level_3(story).await?;
+        tasks::run(story).await?;
+    }
+    // From level 5 on, a restore skips the offsets of later topics too, so it comes after the
+    // clients of Kafka, in `recorded_links.py`.
+    if matches!(story.level, 3 | 4) {
+        tasks::restore(story).await?;
+    }
+    if story.level >= 4 {
+        session::level_4(story).await?;
+        level_4::run(story).await?;
+    }
+    if story.level >= 5 {
+        session::level_5(story).await?;
+        level_5::run(story, broker).await?;
+    }
+    Ok(())
 }
 
 async fn start_at(node: &mut Node, level: u32) -> Result<Broker> {
@@ -153,6 +173,9 @@ async fn write_checksums(checksums: &Path, recording: &Path) -> Result<()> {
     recording::unpack(recording, copy.path())?;
     let mut command = Command::new(checksums);
     command.arg(copy.path());
+    if recording.ends_with("journal") {
+        command.arg("--without-checkpoints");
+    }
     let said = program::run(command, "").await?;
     ensure!(said.code == Some(0), "no checksums: {}", said.stderr);
     let text = said.lines.join("\n") + "\n";

@@ -12,8 +12,9 @@ use millrace_proto::v1::{
     DescribeResponse, Pong, QueueRules, SettleBatch, Settlement,
 };
 use tokio::time::{Instant, timeout_at};
-use tonic::{Request, Streaming};
+use tonic::Streaming;
 
+use crate::level_5::{SELECTOR, in_region};
 use crate::story::{LATER, LIMIT, SECOND, Story, retry_at_once, settlement, span};
 
 /// The connection of a consumer. Dropping it is what the broker sees of a client that vanishes.
@@ -44,11 +45,7 @@ impl Session {
         };
         let (frames, stream) = unbounded();
         frames.unbounded_send(frame(Frame::Open(open)))?;
-        let mut request = Request::new(stream);
-        if let Some(token) = story.token {
-            let bearer = format!("Bearer {token}").parse()?;
-            request.metadata_mut().insert("authorization", bearer);
-        }
+        let request = story.request(stream)?;
         let mut consumer = ConsumerClient::new(story.channel.clone());
         let mut session = Self {
             address,
@@ -198,6 +195,19 @@ pub(crate) async fn level_4(story: &mut Story) -> Result<()> {
     };
     let second = Session::open(story, queue, 1, resume).await?;
     second.vanish(story).await
+}
+
+/// A consumer with a selector gets a message from the middle of its queue, and vanishes.
+pub(crate) async fn level_5(story: &mut Story) -> Result<()> {
+    let queue = "queue/picked";
+    story.queue(queue, |_| ()).await?;
+    story.publish(queue, ["us", "eu", "us"], in_region).await?;
+    let open = ConsumeOpen {
+        selector: SELECTOR.into(),
+        ..ConsumeOpen::default()
+    };
+    let session = Session::open(story, queue, 1, open).await?;
+    session.vanish(story).await
 }
 
 /// Waits until the sessions of all consumers that are gone have ended.

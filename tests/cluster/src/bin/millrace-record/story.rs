@@ -19,6 +19,7 @@ use millrace_proto::v1::{
 };
 use millrace_test_kit::broker::Broker;
 use millrace_test_kit::wait::until;
+use tonic::Request;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::session::Session;
@@ -38,7 +39,7 @@ pub(crate) struct Story {
     pub(crate) channel: Channel,
     pub(crate) client: Client,
     pub(crate) control: Control,
-    /// The token with which sessions are opened.
+    /// The token of `request`.
     pub(crate) token: Option<&'static str>,
     /// Consumers that stay connected until the broker is killed.
     pub(crate) sessions: Vec<Session>,
@@ -87,6 +88,16 @@ impl Story {
     /// The full address of `queue/NAME` or `topic/NAME`.
     pub(crate) fn address(&self, short: &str) -> String {
         short.replacen('/', &format!("/level-{}/", self.level), 1)
+    }
+
+    /// A request that logs in, if the story has a token.
+    pub(crate) fn request<T>(&self, content: T) -> Result<Request<T>> {
+        let mut request = Request::new(content);
+        if let Some(token) = self.token {
+            let bearer = format!("Bearer {token}").parse()?;
+            request.metadata_mut().insert("authorization", bearer);
+        }
+        Ok(request)
     }
 
     /// Declares or changes a queue as the operator does.
@@ -267,14 +278,14 @@ impl Story {
         self.described(&self.address(short), has_counts).await
     }
 
-    /// Everything that the broker holds, at a time when it writes no entry.
+    /// Everything that the broker holds, at a time when no message moves. The logs go on growing
+    /// while dead letters wait for a full queue, so their ends do not show that.
     pub(crate) async fn held(&self) -> Result<Held> {
-        let ends = async || -> Result<Vec<u64>> {
-            let shards = self.control.shards().await?.shards;
-            Ok(shards.iter().map(|shard| shard.last).collect())
+        let is_same = |(a, b): (&HeldObject, &HeldObject)| {
+            (&a.address, &a.queued, &a.stored) == (&b.address, &b.queued, &b.stored)
         };
         until("the broker to be idle", LIMIT, async || {
-            let before = ends().await?;
+            let before = self.objects().await?;
             let clients = match self.level {
                 4.. => ClientState::fetch(&self.channel).await?,
                 _ => ClientState::default(),
@@ -285,7 +296,9 @@ impl Story {
                 topology: self.topology().await?,
                 at_ms: u64::try_from(UNIX_EPOCH.elapsed()?.as_millis())?,
             };
-            Ok((ends().await? == before).then_some(held))
+            let is_idle =
+                before.len() == held.objects.len() && before.iter().zip(&held.objects).all(is_same);
+            Ok(is_idle.then_some(held))
         })
         .await
     }
