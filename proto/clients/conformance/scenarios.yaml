@@ -17,6 +17,52 @@
   - publish: {address: queue/default/brisk, messages: 100, actions: [Accept, Fail, FailOnce, Release, Reject]}
   within: 20s
 
+- name: endings
+  about: >-
+    A handler that leaves its commit unsent, ignores its refusal, or ends without returning has failed. The
+    failure counts, and the worker's only slot is free again.
+  except:
+    go: not yet
+    node: not yet
+    java: not yet
+  steps:
+  - work: {address: queue/default/work}
+  - publish: {address: queue/default/work, messages: 20, actions: [Unsent, Swallow, Abort, Accept]}
+  - total: {word: settled, count: 35, within: 30s}
+  within: 20s
+
+- name: busy-worker
+  about: A worker with a long job takes no second one, so a new worker gets it at once.
+  except:
+    go: not yet
+    node: not yet
+    java: not yet
+  steps:
+  - publish: {address: queue/default/work, messages: 1, actions: [Slow]}
+  - publish: {driver: two, address: queue/default/work, messages: 1, actions: [Slow]}
+  - total: {word: stored, count: 2, within: 20s}
+  - work: {address: queue/default/work}
+  - total: {word: handed, count: 1, within: 10s}
+  - work: {driver: two, address: queue/default/work}
+  - total: {word: handed, driver: two, count: 1, within: 5s}
+  within: 20s
+
+- name: jobs-turn-long
+  about: A worker that has requested many short jobs gets long ones. It returns those that it cannot begin.
+  except:
+    go: not yet
+    node: not yet
+    java: not yet
+  steps:
+  - work: {address: queue/default/work}
+  - send: {driver: two, address: queue/default/work, messages: 300}
+  - total: {word: settled, count: 300, within: 30s}
+  - send: {driver: two, address: queue/default/work, messages: 2, actions: [Slow]}
+  - total: {word: handed, count: 301, within: 10s}
+  - work: {driver: two, address: queue/default/work}
+  - total: {word: handed, driver: two, count: 1, within: 5s}
+  within: 20s
+
 - name: leader-killed
   about: Messages are published and handled again soon after the leader was killed, each stored once.
   nodes: 3
@@ -299,6 +345,22 @@
   - total: {word: gaveUp, count: 1, within: 20s}
   - readGroup: {address: topic/default/events, attemptsMax: 2}
   - total: {word: read, count: 40, within: 20s}
+  - atMost: {word: gaveUp, count: 1}
+  within: 10s
+
+- name: group-endings
+  about: The handlers of `endings` fail in a group, too. That counts, and the cursor does not pass their messages.
+  except:
+    go: not yet
+    node: not yet
+    java: not yet
+  steps:
+  - send: {address: topic/default/events, messages: 12, actions: [Unsent, Swallow, Abort, Accept]}
+  - total: {word: flushed, count: 1, within: 20s}
+  - readGroup: {address: topic/default/events, attemptsMax: 1}
+  - total: {word: gaveUp, count: 1, within: 20s}
+  - readGroup: {address: topic/default/events, attemptsMax: 2}
+  - total: {word: read, count: 12, within: 30s}
   - atMost: {word: gaveUp, count: 1}
   within: 10s
 

@@ -285,9 +285,12 @@ async fn work(
     mut stopped: watch::Receiver<bool>,
 ) {
     let handler = |delivery: Arc<Delivery>| {
-        let (address, released) = (address.clone(), released.clone());
+        let (client, address, released) = (client.clone(), address.clone(), released.clone());
         async move {
-            handle(&address, &delivery, &released).await;
+            if let Some(action) = handle(&address, &delivery, &released).await {
+                assert_ne!(action, Action::Abort, "as its number says");
+                fail_to_commit(action, client.commit().accept(&delivery)).await;
+            }
             Ok(())
         }
     };
@@ -311,7 +314,7 @@ async fn consume(
             delivery = consumer.next() => delivery,
         };
         match delivery {
-            Some(Ok(delivery)) => handle(&address, &delivery, &released).await,
+            Some(Ok(delivery)) => _ = handle(&address, &delivery, &released).await,
             Some(Err(error)) => return failed(&address, &error),
             None => return,
         }
@@ -319,8 +322,9 @@ async fn consume(
     consumer.close().await;
 }
 
-/// Handles a message as the table in the README says, by the message's number.
-async fn handle(address: &str, delivery: &Delivery, released: &Released) {
+/// Handles a message as the table in the README says, by the message's number. Returns the action
+/// if the message is left to the worker to settle.
+async fn handle(address: &str, delivery: &Delivery, released: &Released) -> Option<Action> {
     let (number, offset) = (number(&delivery.message.payload), delivery.offset);
     let mut handed = json!({
         "event": "handed", "address": address, "number": number, "offset": offset,
@@ -336,7 +340,12 @@ async fn handle(address: &str, delivery: &Delivery, released: &Released) {
     let mut settle = Settle::Accept;
     match action.unwrap_or(Action::Accept) {
         Action::Reject => settle = Settle::Reject { note: note() },
-        Action::FailOnce if delivery.attempts > 0 => {}
+        Action::FailOnce | Action::Unsent | Action::Swallow | Action::Abort
+            if delivery.attempts > 0 => {}
+        Action::Unsent | Action::Swallow | Action::Abort => {
+            say_settled(address, offset, "retry");
+            return action;
+        }
         Action::Fail | Action::FailOnce => {
             let (delay, note) = (None, note());
             settle = Settle::Retry { delay, note };
@@ -361,7 +370,7 @@ async fn handle(address: &str, delivery: &Delivery, released: &Released) {
         Settle::Release { .. } => "release",
         _ => "accept",
     };
-    say(&json!({"event": "settled", "address": address, "offset": offset, "ending": ending}));
+    say_settled(address, offset, ending);
     // As in `Client::work`, the next message does not wait for the broker's confirmation.
     let settling = delivery.settle(settle);
     let lost = json!({"event": "lost", "address": address, "offset": offset});
@@ -371,6 +380,19 @@ async fn handle(address: &str, delivery: &Delivery, released: &Released) {
             say(&lost);
         }
     });
+    None
+}
+
+fn say_settled(address: &str, offset: u64, ending: &str) {
+    say(&json!({"event": "settled", "address": address, "offset": offset, "ending": ending}));
+}
+
+/// Leaves a commit unsent, or ignores its refusal.
+async fn fail_to_commit(action: Action, commit: &mut Commit<'_>) {
+    if action == Action::Swallow {
+        let refused = commit.publish("queue/default/missing", Message::default());
+        drop(refused.send().await);
+    }
 }
 
 /// The answer to a request: its own payload.
@@ -396,10 +418,18 @@ async fn read_group(
 ) {
     let handler = |event: Arc<StoredMessage>| {
         let (address, released) = (member.address.clone(), released.clone());
+        let client = client.clone();
         async move {
             match number(&event.message.payload).map(|it| (it, Action::of(it))) {
                 Some((number, Action::FailOnce)) if released.is_new(number) => {
                     return Err("as its number says".into());
+                }
+                Some((number, action @ (Action::Unsent | Action::Swallow | Action::Abort)))
+                    if released.is_new(number) =>
+                {
+                    assert_ne!(action, Action::Abort, "as its number says");
+                    fail_to_commit(action, client.commit().advance(&event)).await;
+                    return Ok(());
                 }
                 Some((_, Action::Linger)) => tokio::time::sleep(LINGER).await, // polls: the work
                 _ => {}

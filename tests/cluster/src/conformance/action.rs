@@ -27,8 +27,14 @@ pub enum Action {
     Kill = 6,
     /// Works for a second.
     Linger = 7,
-    /// Accepts at once, as for all numbers above.
+    /// Accepts at once, as for the remainders from 12 on.
     Accept = 8,
+    /// The first time, gives the message to a commit that is never sent, and returns.
+    Unsent = 9,
+    /// The first time, ignores the refusal of its commit, and returns.
+    Swallow = 10,
+    /// The first time, ends neither by returning nor with an ordinary error.
+    Abort = 11,
 }
 
 impl Action {
@@ -44,6 +50,9 @@ impl Action {
             5 => Self::Block,
             6 => Self::Kill,
             7 => Self::Linger,
+            9 => Self::Unsent,
+            10 => Self::Swallow,
+            11 => Self::Abort,
             _ => Self::Accept,
         }
     }
