@@ -3,7 +3,7 @@
 
 use millrace_cluster::{Stop, draining, topology};
 use millrace_grpc::status;
-use millrace_node::Broker;
+use millrace_node::{Broker, Metadata, Problem};
 use millrace_proto::v1;
 use millrace_proto::v1::cluster_server::Cluster;
 use millrace_types::{NodeId, Refusal};
@@ -18,6 +18,28 @@ pub(crate) struct ClusterService {
     pub(crate) stop: Stop,
 }
 
+impl ClusterService {
+    /// Tells the operator which objects take no publishes here because of a link.
+    fn add_link_roles(&self, metadata: &mut Metadata) {
+        let view = self.broker.catalogue().borrow().clone();
+        let Ok(topology) = view.topology() else {
+            return;
+        };
+        for object in &mut metadata.objects {
+            let Some(role) = topology.role(&object.address) else {
+                continue;
+            };
+            let (reason, what) = match (role.mirror(), &role.demoted) {
+                (Some(source), _) => ("Standby", format!("copy of {}", source.cluster)),
+                (None, Some(demoted)) => ("HandedOver", format!("handed over to {}", demoted.to)),
+                (None, None) => continue,
+            };
+            let (reason, message) = (reason.to_owned(), format!("{what}; read-only here"));
+            object.problems.push(Problem { reason, message });
+        }
+    }
+}
+
 #[tonic::async_trait]
 impl Cluster for ClusterService {
     async fn metadata(
@@ -25,7 +47,8 @@ impl Cluster for ClusterService {
         request: Request<v1::MetadataRequest>,
     ) -> Result<Response<v1::MetadataResponse>, Status> {
         let page = metadata::Page::try_from(request.into_inner()).map_err(status)?;
-        let metadata = self.broker.metadata().await.map_err(status)?;
+        let mut metadata = self.broker.metadata().await.map_err(status)?;
+        self.add_link_roles(&mut metadata);
         Ok(Response::new(page.of(metadata)))
     }
 

@@ -54,6 +54,9 @@ fn drill(world: &mut World) -> Result<Verdict> {
                 shown.is_empty() || said.trim() == shown.trim(),
                 "not {shown:?}"
             );
+            if line.contains("=Promoted") && line.ends_with("/from-east") {
+                wait_reason(world, "queue.millrace.dev/orders", "Ready", "HandedOver")?;
+            }
         }
     }
     Ok(Verdict::Holds)
