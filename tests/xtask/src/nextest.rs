@@ -207,8 +207,6 @@ impl Group {
             // These install what they need, or start several unoptimised brokers under load.
             Self::Released | Self::SqsClients | Self::KafkaClients | Self::Benchmarks => 1,
             Self::Page | Self::MqttClients | Self::JmsClients | Self::Backup | Self::Link => 1,
-            // Many of these wait for registries, and none depends on time.
-            Self::Languages => cores + cores / 2,
             _ => cores,
         }
     }

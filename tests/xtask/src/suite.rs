@@ -97,13 +97,13 @@ pub(crate) fn run(house: &House, options: &Options) -> Result<ExitCode> {
             ensure!(areas.is_empty(), "--stale chooses the areas; name none");
             long::run_stale(house, Duration::from_mins(minutes.into()), &report)?;
         }
-        (None, None, _) => Run::plan(house, options, &report)?.run()?,
+        (None, None, _) => Plan::make(house, options, &report)?.run()?,
     }
     Ok(report.finish())
 }
 
-/// A run of the parts.
-struct Run<'a> {
+/// The parts that a run has to do.
+struct Plan<'a> {
     house: &'a House,
     report: &'a Report<'a>,
     /// The selected parts, each with its checks that have to run.
@@ -112,8 +112,8 @@ struct Run<'a> {
     suite: OnceLock<Result<TestPrograms>>,
 }
 
-impl<'a> Run<'a> {
-    fn plan(house: &'a House, options: &Options, report: &'a Report<'a>) -> Result<Self> {
+impl<'a> Plan<'a> {
+    fn make(house: &'a House, options: &Options, report: &'a Report<'a>) -> Result<Self> {
         let (inputs, passed) = (Inputs::open(house)?, Passed::open(house));
         let is_selected = |part: &&Part| options.only.is_empty() || options.only.contains(part);
         let mut parts = Vec::new();

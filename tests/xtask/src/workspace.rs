@@ -140,8 +140,8 @@ mod tests {
     #[test]
     fn no_other_library_is_selected_with_the_tests_of_a_package() {
         let package = |name: &str, targets: &[(&str, &str, bool)]| {
-            let target = |(kind, name, test): &(&str, &str, bool)| json!({ "kind": [kind], "name": name, "test": test });
-            let targets: Vec<_> = targets.iter().map(target).collect();
+            let target = |(kind, it, test)| json!({ "kind": [kind], "name": it, "test": test });
+            let targets: Vec<_> = targets.iter().copied().map(target).collect();
             json!({ "name": name, "manifest_path": "", "dependencies": [], "targets": targets })
         };
         let packages = [
