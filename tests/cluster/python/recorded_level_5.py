@@ -111,9 +111,10 @@ def read_transactions() -> None:
 
 def write_policies() -> None:
     millrace("declare queue/governed-before")
-    with tempfile.NamedTemporaryFile("w") as file:
-        print(POLICY, file=file, flush=True)
-        millrace(f"policy apply {file.name}")
+    for policy in [POLICY.replace("1h", "2h"), POLICY]:
+        with tempfile.NamedTemporaryFile("w") as file:
+            print(policy, file=file, flush=True)
+            millrace(f"policy apply {file.name}")
     millrace("declare queue/governed-after")
 
 

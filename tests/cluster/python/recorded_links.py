@@ -7,6 +7,7 @@ namespace ends in another state:
     forced     was promoted here by force, and its link is deleted
     returned   was handed over to the other broker, and has come back
     left       is handed over
+    reclaimed  was handed over, and serves here again without the other broker's consent
 """
 
 import json
@@ -87,6 +88,10 @@ def write_details(other: CommandLine, kafka_port: int) -> None:
         "publish queue/failing --key b --message retried",
         "consume queue/failing --count 1 --retry",
         "pause queue/failing",
+        "declare queue/failing-often",
+        "publish queue/failing-often --message twice",
+        *["consume queue/failing-often --count 1 --retry"] * 2,
+        "declare topic/trimmed --partitions 1 --retention 0s",
         "declare topic/latest --partitions 1 --set compaction.maxLag=1s"
         " --set compaction.tombstones=1s",
         "declare topic/replaced --partitions 1",
@@ -94,11 +99,15 @@ def write_details(other: CommandLine, kafka_port: int) -> None:
     ]:
         other(f"{line} -n standby")
     settings = {"bootstrap.servers": f"{OTHER_HOST}:{kafka_port}", "enable.metrics.push": False}
-    producer = Producer(settings | {"linger.ms": 1000})
+    producer = Producer(settings | {"linger.ms": 1000, "compression.type": "gzip"})
+    producer.list_topics("trimmed", LIMIT_SECONDS)
     producer.list_topics("latest", LIMIT_SECONDS)
     for key, value in [("a", "old"), ("b", "gone"), ("a", "new"), ("b", None), ("c", "last")]:
         producer.produce("latest", value, key)
+    for _ in range(20):
+        producer.produce("trimmed", "packed " * 20)
     expect(producer.flush(LIMIT_SECONDS), 0)
+    other("trim topic/standby/trimmed --partition 0 --before 5")
     read = "read topic/standby/latest --from earliest --format raw"
     until("the compaction", lambda: other(read).splitlines() == ["new", "last"])
     other("restore")
@@ -141,6 +150,11 @@ def write() -> None:
             fill(millrace, namespace)
             link(millrace, other, namespace)
             other(f"link promote {namespace}")
+        millrace("declare queue/reclaimed/work")
+        other(f"link create reclaimed --source {millrace.server} --queues reclaimed/*")
+        other.await_output("list -n reclaimed", "work")
+        other("link promote reclaimed")
+        millrace("link reclaim --queues reclaimed/*")
         link(other, millrace, "returned")
         millrace("link promote returned")
 

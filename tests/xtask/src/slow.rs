@@ -36,6 +36,8 @@ pub(crate) const EXHAUSTIVE: &str = "\
         | test(::ten_thousand_bindings_are_made_one_by_one_)) \
     | package(millrace-node) & ( \
         test(::a_receiver_that_crashes_anywhere_) \
+        | test(::a_single_node_shows_everything_or_names_what_is_missing_) \
+        | test(::the_replay_may_begin_with_a_checkpoint_after_any_entry) \
         | test(/cluster::links::(a_promotion_can|garbled|rounds_go_on)/) \
         | test(::letters_for_a_stored_topic_that_is_away_) \
         | test(::clients_that_do_not_read_stay_within_a_budget_) \

@@ -88,13 +88,16 @@ impl Recording {
         copy
     }
 
-    /// `journal` is replayed from its first entry, also where the broker has written a checkpoint
-    /// to free space.
+    /// True if the logs are replayed from their first entries, even where they have a checkpoint.
+    fn has_every_entry(self) -> bool {
+        matches!(self.name, "journal" | "emptied")
+    }
+
     fn logs(self) -> Vec<replay::Log> {
         let logs = replay::read(self.unpack().path());
         let mut logs = logs.unwrap_or_else(|error| panic!("{self:?}: {error}"));
         for log in &mut logs {
-            log.checkpoint.take_if(|_| self.name == "journal");
+            log.checkpoint.take_if(|_| self.has_every_entry());
         }
         logs
     }
@@ -179,12 +182,13 @@ fn the_replay_may_begin_with_a_checkpoint_after_any_entry() {
 #[test]
 fn recordings_are_what_their_names_say() {
     assert_eq!(fs::read_dir(released()).unwrap().count(), VERSIONS.len());
-    for recording in Recording::all().filter(|it| it.name != "emptied") {
+    for recording in Recording::all() {
         let copy = recording.unpack();
-        for log in replay::read(copy.path()).unwrap() {
-            let is_as_named = match recording.name {
-                "journal" => log.records.iter().any(|it| it.index.get() == 1),
-                _ => log.checkpoint.is_some(),
+        for log in recording.logs() {
+            let is_as_named = match recording.has_every_entry() {
+                // The logs of a cluster begin behind index 1.
+                true => log.entries().any(|it| it.index.get() <= 2),
+                false => log.checkpoint.is_some(),
             };
             assert!(is_as_named, "{recording:?}");
             assert!(log.entries().next().is_some(), "{recording:?}");

@@ -32,7 +32,7 @@ use millrace_types::ShardId;
 use super::{Held, Recording, VERSIONS, level_of};
 
 /// Kinds that the recordings of some versions lack, with the reason.
-const LEFT_OUT: [(&[&str], &str); 12] = [
+const LEFT_OUT: [(&[&str], &str); 13] = [
     // The default of a numbered field, which no broker proposes.
     (&VERSIONS, "Command::Manage{change:None,..}"),
     // Defaults of Protobuf, which no broker sends.
@@ -49,8 +49,9 @@ const LEFT_OUT: [(&[&str], &str); 12] = [
     (&["0.1.0"], "RosterCommand::UndrainNode{..}"),
     (&["0.1.0"], "RosterCommand::ForgetNode{..}"),
     (&["0.1.0"], "RosterCommand::SetReplication{..}"),
-    // Version 0.4.0 has the same entry.
+    // The recordings of the other of these two versions have the same entry.
     (&["0.3.0"], "OutboxChange::Arrived{..}"),
+    (&["0.4.0"], "Command::DetachSession{..}"),
 ];
 
 /// Each kind that was looked for, by name.

@@ -173,7 +173,7 @@ async fn write_checksums(checksums: &Path, recording: &Path) -> Result<()> {
     recording::unpack(recording, copy.path())?;
     let mut command = Command::new(checksums);
     command.arg(copy.path());
-    if recording.ends_with("journal") {
+    if recording.ends_with("journal") || recording.ends_with("emptied") {
         command.arg("--without-checkpoints");
     }
     let said = program::run(command, "").await?;
