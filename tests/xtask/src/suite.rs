@@ -27,7 +27,7 @@ use crate::{compile, kube, processes, sim, slow, verify};
 /// The suite that runs on Kubernetes.
 const STORY: &str = "short";
 
-const TIME: &str = "With empty caches, all parts take about 50 minutes on two cores, half of it to \
+const TIME: &str = "With empty caches, all parts take up to an hour on two cores, half of it to \
                     compile.\n`cargo xtask test --package NAME FILTER` runs single tests.";
 
 /// Options of `cargo xtask test`.
@@ -45,7 +45,12 @@ pub(crate) struct Options {
     long: Option<Vec<Area>>,
     /// With --long: spend about this time on the areas that have gone longest without a pass, and
     /// list the state of all. 0 only lists
-    #[arg(long, value_name = "MINUTES", requires = "long")]
+    #[arg(
+        long,
+        value_name = "MINUTES",
+        requires = "long",
+        conflicts_with = "all"
+    )]
     stale: Option<u32>,
     /// Build and run only the tests of this package, such as `node` or `millrace-kafka`
     #[arg(short, long, value_name = "NAME", conflicts_with_all = ["all", "only", "long"])]
