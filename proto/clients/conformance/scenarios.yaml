@@ -21,10 +21,6 @@
   about: >-
     A handler that leaves its commit unsent, ignores its refusal, or ends without returning has failed. The
     failure counts, and the worker's only slot is free again.
-  except:
-    go: not yet
-    node: not yet
-    java: not yet
   steps:
   - work: {address: queue/default/work}
   - publish: {address: queue/default/work, messages: 20, actions: [Unsent, Swallow, Abort, Accept]}
@@ -33,10 +29,6 @@
 
 - name: busy-worker
   about: A worker with a long job takes no second one, so a new worker gets it at once.
-  except:
-    go: not yet
-    node: not yet
-    java: not yet
   steps:
   - publish: {address: queue/default/work, messages: 1, actions: [Slow]}
   - publish: {driver: two, address: queue/default/work, messages: 1, actions: [Slow]}
@@ -49,10 +41,6 @@
 
 - name: jobs-turn-long
   about: A worker that has requested many short jobs gets long ones. It returns those that it cannot begin.
-  except:
-    go: not yet
-    node: not yet
-    java: not yet
   steps:
   - work: {address: queue/default/work}
   - send: {driver: two, address: queue/default/work, messages: 300}
@@ -350,10 +338,6 @@
 
 - name: group-endings
   about: The handlers of `endings` fail in a group, too. That counts, and the cursor does not pass their messages.
-  except:
-    go: not yet
-    node: not yet
-    java: not yet
   steps:
   - send: {address: topic/default/events, messages: 12, actions: [Unsent, Swallow, Abort, Accept]}
   - total: {word: flushed, count: 1, within: 20s}
