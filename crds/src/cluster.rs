@@ -48,7 +48,7 @@ pub use shared_subscriptions::{
 };
 pub use status::{
     BrokerClusterStatus, DefaultImageStatus, FounderStatus, FoundingStatus, NodeStatus,
-    OperationStatus, TopologyStatus,
+    OperationStatus, SpreadingStatus, TopologyStatus,
 };
 pub use storage::{AutoExpand, ClaimRetention, Keeping, Storage};
 pub use tenancy::{
@@ -203,6 +203,12 @@ pub struct BrokerClusterSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 9), inner(length(max = 16), regex(pattern = NODE_ID_PATTERN)))]
     pub replace_nodes: Vec<String>,
+    /// Gives a broker a new volume elsewhere once its own is pinned to a Node that has been deleted
+    /// for this long, while every shard has a majority without it. A volume that can be attached
+    /// to another Node is kept. A duration, 1m to 720h. Default: only `replaceNodes` replaces one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = between("1m", "720h"))]
+    pub replace_lost_after: Option<Span>,
     /// Orders to go on from what the disks have, after a majority was lost for good or restored
     /// from copies. Carried out once, and refused while enough brokers are left. The message of the
     /// condition `Ready` has the value. Default: the cluster waits.
@@ -393,6 +399,7 @@ impl Default for BrokerClusterSpec {
             shutdown: Shutdown::default(),
             update: Update::default(),
             replace_nodes: Vec::new(),
+            replace_lost_after: None,
             recover: None,
             restore: None,
             reconcile: Reconcile::default(),

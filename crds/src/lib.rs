@@ -48,8 +48,9 @@ pub use cluster::{
     LabelOperator, Listeners, NamespaceQuota, NamespaceSelector, NetworkMode, NetworkRules,
     NodeCertificates, NodeStatus, ORPHANS_NAMED_MAX, Observability, OperationStatus, OrphanStatus,
     OrphansStatus, Pod, QuotaLimits, Quotas, Reconcile, Recover, RecoveryStatus, Resources,
-    Scheduling, SecretRef, ServiceType, Shutdown, Spread, Storage, Tenancy, Tls, Toleration,
-    TolerationEffect, TolerationOperator, TopologyStatus, Update, UpdateStrategy, Window,
+    Scheduling, SecretRef, ServiceType, Shutdown, Spread, SpreadingStatus, Storage, Tenancy, Tls,
+    Toleration, TolerationEffect, TolerationOperator, TopologyStatus, Update, UpdateStrategy,
+    Window,
 };
 pub use cluster::{
     BrokerOverride, IfMissing, Listener, ListenerStatus, Mesh, OperatorNamespace, Restore,

@@ -135,6 +135,32 @@ pub struct BrokerClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 9), inner(length(max = 64)))]
     pub replaced_nodes: Vec<String>,
+    /// The StorageClass that the StatefulSet last had; empty for the default class.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub storage_class_name: Option<String>,
+    /// Time since which the removal or replacement of a broker is blocked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocked_since: Option<Time>,
+    /// Present while brokers share a machine after one was added, removed or replaced. The operator
+    /// moves one as soon as there is a better machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spreading: Option<SpreadingStatus>,
+}
+
+/// The move of a broker away from a shared machine.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SpreadingStatus {
+    /// Time at which the move became due, or began.
+    pub since: Time,
+    /// Number of pairs of brokers that shared a machine then. If a move does not lower it, no other
+    /// follows.
+    pub pairs: i32,
+    /// Uid of the pod that restarts, or of the PVC that is replaced. Absent until the move begins.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub uid: Option<String>,
 }
 
 /// The last image that a cluster had without `spec.image`.
@@ -296,6 +322,9 @@ impl Default for BrokerClusterStatus {
             restore: None,
             pending: Vec::new(),
             replaced_nodes: Vec::new(),
+            storage_class_name: None,
+            blocked_since: None,
+            spreading: None,
         }
     }
 }

@@ -5,6 +5,7 @@ metadata:
 spec:
   reconcile: DryRun
   replaceNodes: [0123456789abcdef]
+  replaceLostAfter: 15m
   recover: { from: in-windows-0, confirm: 0123456789abcdef }
   update:
     strategy: OnDelete
