@@ -2,12 +2,13 @@
 # One image, both binaries: /millrace (the entry point) and /millrace-operator.
 #
 #   docker build -t millrace:0.5.0 .                                       compiles
+#   docker build --build-arg PROFILE=dev -t millrace:0.5.0 .               compiles sooner: a debug build, to try it
 #   docker buildx build --platform linux/amd64,linux/arm64 …               for both, compiled on this machine's own
 #   docker build --build-arg PREBUILT=dist -t millrace:0.5.0 .             packs dist/millrace and dist/millrace-operator,
 #                                                                          static binaries for the platform asked for, and
 #                                                                          dist/LICENSES.txt (cargo xtask licences)
 #
-# Where there is no Docker, `cargo xtask kube` packs the same binaries by tests/kube/testbed/mkimage, with the
+# Where there is no Docker, `cargo xtask image` packs the same binaries by tests/kube/testbed/mkimage, with the
 # ENV and USER of the last stage here.
 ARG PREBUILT=
 ARG SOURCE=${PREBUILT:+prebuilt}
@@ -19,39 +20,38 @@ COPY --chmod=755 ${PREBUILT}/millrace ${PREBUILT}/millrace-operator ${PREBUILT}/
 FROM --platform=$BUILDPLATFORM rust:1.95.0-bookworm AS compiled
 ARG TARGETARCH
 WORKDIR /src
-RUN <<'RUN'
-set -eu
-case $TARGETARCH in
-  amd64) gnu=x86_64-linux-gnu cross=x86-64-linux-gnu libc=amd64 rust=x86_64-unknown-linux-gnu;;
-  arm64) gnu=aarch64-linux-gnu cross=aarch64-linux-gnu libc=arm64 rust=aarch64-unknown-linux-gnu;;
-  *) echo "no build for $TARGETARCH" >&2; exit 1;;
-esac
-if [ "$(dpkg --print-architecture)" != "$TARGETARCH" ]; then
-  apt-get update -qq
-  apt-get install -y -qq --no-install-recommends "gcc-$cross" "libc6-dev-$libc-cross" >/dev/null
-  rm -rf /var/lib/apt/lists/*
-fi
-variable=$(echo "$rust" | tr a-z- A-Z_)
-cat >/etc/build.env <<ENV
-export CARGO_BUILD_TARGET=$rust CARGO_TARGET_${variable}_LINKER=$gnu-gcc
-export CC_$(echo "$rust" | tr - _)=$gnu-gcc AR_$(echo "$rust" | tr - _)=$gnu-ar
-ENV
-RUN
+# No here-documents in this file: Debian's buildah does not read them.
+RUN set -eu; \
+    case $TARGETARCH in \
+      amd64) gnu=x86_64-linux-gnu cross=x86-64-linux-gnu rust=x86_64-unknown-linux-gnu;; \
+      arm64) gnu=aarch64-linux-gnu cross=aarch64-linux-gnu rust=aarch64-unknown-linux-gnu;; \
+      *) echo "no build for $TARGETARCH" >&2; exit 1;; \
+    esac; \
+    if [ "$(dpkg --print-architecture)" != "$TARGETARCH" ]; then \
+      apt-get update -qq; \
+      apt-get install -y -qq --no-install-recommends "gcc-$cross" "libc6-dev-$TARGETARCH-cross" >/dev/null; \
+      rm -rf /var/lib/apt/lists/*; \
+    fi; \
+    upper=$(echo "$rust" | tr a-z- A-Z_) lower=$(echo "$rust" | tr - _); \
+    echo "export CARGO_BUILD_TARGET=$rust CARGO_TARGET_${upper}_LINKER=$gnu-gcc CC_$lower=$gnu-gcc AR_$lower=$gnu-ar" >/etc/build.env
 COPY rust-toolchain.toml ./
 RUN . /etc/build.env && rustup target add "$CARGO_BUILD_TARGET"
 COPY . .
-# .cargo/config.toml links glibc statically: what it makes runs in an empty image.
+ARG PROFILE=dist
+# xtask runs here, whatever the image is built for. .cargo/config.toml links glibc statically: what it makes runs in
+# an empty image.
 RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
-    --mount=type=cache,target=/src/target,id=millrace-target-$TARGETARCH <<'RUN'
-set -eu
-mkdir /out
-# Runs here, whatever it is built for.
-target=$(. /etc/build.env && echo "$CARGO_BUILD_TARGET")
-cargo run --locked --quiet --package millrace-xtask -- licences --target "$target" /out/LICENSES.txt
-. /etc/build.env
-cargo build --locked --profile dist --package millrace --package millrace-operator
-cp target/"$CARGO_BUILD_TARGET"/dist/millrace target/"$CARGO_BUILD_TARGET"/dist/millrace-operator /out/
-RUN
+    --mount=type=cache,target=/src/target,id=millrace-target-$TARGETARCH \
+    set -eu; \
+    mkdir /out; \
+    export CARGO_INCREMENTAL=0; \
+    target=$(. /etc/build.env && echo "$CARGO_BUILD_TARGET"); \
+    cargo run --locked --quiet --package millrace-xtask -- licences --target "$target" /out/LICENSES.txt; \
+    . /etc/build.env; \
+    cargo build --locked --profile "$PROFILE" --config profile.dev.strip=true --package millrace --package millrace-operator; \
+    built=target/$target/$PROFILE; \
+    [ "$PROFILE" != dev ] || built=target/$target/debug; \
+    cp "$built/millrace" "$built/millrace-operator" /out/
 
 FROM scratch AS compiled-binaries
 COPY --from=compiled /out/ /

@@ -70,7 +70,7 @@ def run(terminal: Terminal, command: Command) -> None:
 def play(commands: list[Command], broker: Path) -> None:
     typed = "\n".join(f"{command.marks.get('given', '')}\n{command.text}" for command in commands)
     with tempfile.TemporaryDirectory(prefix="manual-", ignore_cleanup_errors=True) as scratch:
-        terminal = Terminal(Path(scratch), broker)
+        terminal = Terminal.isolated(Path(scratch), broker)
         try:
             terminal.succeed(f". '{HERE}/fixtures.sh'")
             if not SERVES.search(typed) and not re.search(r"\bbrokers?_\w+", typed):

@@ -1,4 +1,4 @@
-"""A shell in a directory and a network of its own, in which one block is typed."""
+"""A shell in which blocks are typed, usually in a directory and a network of its own."""
 
 import os
 import shutil
@@ -16,11 +16,24 @@ LIMIT_SECONDS = 120
 
 
 class Terminal:
-    """All processes of the shell end with `close`, because they share a PID namespace."""
-
-    def __init__(self, scratch: Path, broker: Path) -> None:
+    def __init__(
+        self, scratch: Path, directory: Path, environment: dict[str, str], *wrapper: Path
+    ) -> None:
         self.scratch = scratch
         self.count = 0
+        self.shell = subprocess.Popen(
+            [*wrapper, "bash", "-o", "pipefail"],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            cwd=directory,
+            env=environment,
+            text=True,
+        )
+
+    @classmethod
+    def isolated(cls, scratch: Path, broker: Path) -> "Terminal":
+        """All processes of the shell end with `close`, because they share a PID namespace."""
         home = scratch / "home"
         for path in COPIED:
             shutil.copytree(ROOT / path, home / path)
@@ -40,15 +53,7 @@ class Terminal:
             "AWS_EC2_METADATA_DISABLED": "true",
             "KAFKA_JARS": os.environ.get("KAFKA_JARS", ""),
         }
-        self.shell = subprocess.Popen(
-            [HERE.parent / "rabbitmq/isolate", "bash", "-o", "pipefail"],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-            cwd=home,
-            env=environment,
-            text=True,
-        )
+        return cls(scratch, home, environment, HERE.parent / "rabbitmq/isolate")
 
     def run(self, text: str) -> tuple[int, Path]:
         """Returns the exit code, and the file with stdout and stderr, which a job may add to."""

@@ -256,9 +256,22 @@ fn add_images(house: &House, name: &str, suite: &mut Command) -> Result<()> {
     Ok(())
 }
 
+/// Packs the binaries of the directory `built`, and returns the path of the archive in `place`.
+///
+/// # Errors
+/// When a binary is missing, or the archive cannot be written.
+pub(crate) fn pack(house: &House, built: &Path, place: PathBuf) -> Result<PathBuf> {
+    let image = Image {
+        place,
+        binaries: ["millrace", "millrace-operator"].map(|name| (name, built.join(name))),
+        ..Image::of(house, built.join("millrace"))?
+    };
+    image.archive(house, IMAGE, "millrace.tar")
+}
+
 /// Both binaries, packed like the last stage of the Dockerfile, but without Docker.
 struct Image {
-    /// Directory of the archives. It is beside the broker, so clones and profiles do not share it.
+    /// Directory of the archives. Clones and profiles do not share it.
     place: PathBuf,
     /// Each binary with its name in the image.
     binaries: [(&'static str, PathBuf); 2],

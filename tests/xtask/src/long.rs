@@ -46,6 +46,8 @@ pub(crate) enum Area {
     KubeKeda,
     /// Kubernetes: how long people wait for the first message, a restart, more brokers
     KubeMeasure,
+    /// Kubernetes: `demo --kubernetes` and the tutorial, with stand-ins for kind and minikube
+    KubeDemo,
     /// Each released version with this one: on one disk, in one cluster, upgraded under load
     Versions,
     /// Every conformance scenario with each of the five clients
@@ -167,6 +169,7 @@ impl Area {
             Self::KubeInstall => kube_install(house, report),
             Self::KubeKeda => kube_suites(house, report, &["keda"]),
             Self::KubeMeasure => kube_suites(house, report, &["measure"]),
+            Self::KubeDemo => demo::test_on_kubernetes(house, report),
             Self::Versions => _ = report.run("versions", &[Need::Go], || released::run(house)),
             Self::Clients => {
                 for (language, needs) in clients::LANGUAGES {

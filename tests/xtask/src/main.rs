@@ -56,8 +56,10 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Demonstrate the main features on this machine, without Kubernetes
+    /// Demonstrate the main features on this machine; with --kubernetes, in a cluster of its own
     Demo(demo::Options),
+    /// Pack an image to try Millrace with, without Docker: a debug build with gRPC and the web UI
+    Image(demo::ImageOptions),
     /// Run the checks that every change has to pass; with --long, those that take longer
     Test(suite::Options),
     /// Check format, lints, generated files and the rules of the project; changes nothing
@@ -114,6 +116,7 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let house = House::open(arguments.profile)?;
     match arguments.command {
         Command::Demo(options) => demo::run(&house, &options).map(|()| ExitCode::SUCCESS),
+        Command::Image(options) => demo::image(&house, &options).map(|()| ExitCode::SUCCESS),
         Command::Test(options) => suite::run(&house, &options),
         Command::Verify => Ok(verify::run(&house)),
         Command::Fix => fix::run(&house).map(|()| ExitCode::SUCCESS),

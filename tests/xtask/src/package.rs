@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 
+pub(crate) use self::binaries::accept;
 use crate::house::{House, output, succeed};
 use crate::machine::Machine;
 use crate::needs::Need;
@@ -113,7 +114,7 @@ fn make(house: &House, prebuilt: Option<&Path>, out: &Path) -> Result<()> {
         None => binaries::build(house)?,
     };
     for name in binaries::NAMES {
-        binaries::accept(&built, name, &packing.version)?;
+        accept(&built, name, &packing.version)?;
     }
     copy(&house.root().join("LICENSE"), &out.join("LICENSE"))?;
     licences::write(house, house.triple(), &out.join(LICENCES))?;

@@ -26,7 +26,7 @@ pub(super) fn build(house: &House) -> Result<PathBuf> {
 }
 
 /// Refuses a program that needs shared libraries, or that has another name or version.
-pub(super) fn accept(directory: &Path, name: &str, version: &str) -> Result<()> {
+pub(crate) fn accept(directory: &Path, name: &str, version: &str) -> Result<()> {
     let path = directory.join(name);
     let shown = path.display();
     let mut head = Vec::new();
