@@ -98,8 +98,9 @@ pub struct LinkSource {
     #[schemars(length(max = 255))]
     #[x_kube(validation = form(SOURCE_FORM, "must be https://HOST:PORT or http://HOST:PORT"))]
     pub url: String,
-    /// Secret in this namespace with the login, `token` or `tls.crt` and `tls.key`, and with the
-    /// source's CA in `ca.crt`. Changes need no restart. Default: no login, and the system's CAs.
+    /// Secret in this namespace with the source's CA in `ca.crt`, and with a login: an access key
+    /// in `username` and `password`, or `token`, or `tls.crt` and `tls.key`. Changes need no
+    /// restart. Default: no login, and the system's CAs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = SUBDOMAIN_PATTERN))]
     pub secret_name: Option<String>,

@@ -181,9 +181,15 @@ async fn prepare(
         let secret = secrets.get_opt(name).await?;
         let mut data = secret.and_then(|it| it.data).unwrap_or_default();
         data.retain(|key, _| LinkCredentials::FILES.contains(&key.as_str()));
+        // As in the broker, an access key counts only without another login. Older brokers would
+        // refuse its files.
+        if data.contains_key("token") || data.contains_key("tls.crt") {
+            data.retain(|key, _| key != "username" && key != "password");
+        }
         files.extend(data.into_iter().map(|(key, value)| (key, value.0.into())));
         if files.is_empty() {
-            let message = format!("there is no Secret {name} with a key token, tls.crt or ca.crt");
+            let message =
+                format!("there is no Secret {name} with a key password, token, tls.crt or ca.crt");
             return Err(Hindrance::new(reasons::SECRET_UNUSABLE, message));
         }
     }

@@ -92,8 +92,10 @@ impl fmt::Display for LinkRole {
 }
 
 impl LinkCredentials {
-    /// Names of the files: token, CA, and the client's certificate and key.
-    pub const FILES: [&str; 4] = ["token", "ca.crt", "tls.crt", "tls.key"];
+    /// Names of the files: token, CA, the client's certificate and key, and an access key.
+    pub const FILES: [&str; 6] = [
+        "token", "ca.crt", "tls.crt", "tls.key", "username", "password",
+    ];
 }
 
 impl Debug for LinkCredentials {

@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use millrace_proto::v1::LinkCredentials;
 use millrace_types::{ErrorCode, Refusal};
@@ -121,7 +123,7 @@ pub(crate) fn explain(source: &str, status: &Status) -> String {
     let said: String = status.message().chars().take(500).collect();
     match (status.code(), status.source()) {
         (Code::Unauthenticated, _) => {
-            format!("the source {source} refuses the link's token or certificate: {said}")
+            format!("the source {source} refuses the link's login: {said}")
         }
         (Code::Unimplemented, _) => {
             format!("{source} is not the gRPC port of a broker of version 0.4.0 or later: {said}")
@@ -141,7 +143,7 @@ pub(crate) fn explain(source: &str, status: &Status) -> String {
 }
 
 fn endpoint(directory: &Path, url: String) -> Result<(Endpoint, SourceToken), String> {
-    let [token, ca, certificate, key] = LinkCredentials::FILES.map(|name| {
+    let [token, ca, certificate, key, username, password] = LinkCredentials::FILES.map(|name| {
         let path = directory.join(name);
         match read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -149,12 +151,21 @@ fn endpoint(directory: &Path, url: String) -> Result<(Endpoint, SourceToken), St
             Ok(content) => Ok(Some(content)),
         }
     });
-    let token = SourceToken(token?.as_deref().map(bearer).transpose()?);
     let identity = match (certificate?, key?) {
         (Some(certificate), Some(key)) => Some(Identity::from_pem(certificate, key)),
         (None, None) => None,
         _ => return Err("the link has only one of tls.crt and tls.key".to_owned()),
     };
+    let token = SourceToken(match (token?, username?, password?) {
+        (Some(token), ..) => Some(authorization("Bearer", line(&token, "token")?)?),
+        (None, ..) if identity.is_some() => None,
+        (None, None, None) => None,
+        (None, Some(name), Some(password)) => {
+            let login = [line(&name, "username")?, line(&password, "password")?].join(":");
+            Some(authorization("Basic", &STANDARD.encode(login))?)
+        }
+        _ => return Err("the link has only one of username and password".to_owned()),
+    });
     let is_tls = url.starts_with("https://");
     let endpoint = Endpoint::from_shared(url)
         .map_err(|error| cause(&error))?
@@ -196,14 +207,19 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-fn bearer(file: &[u8]) -> Result<AsciiMetadataValue, String> {
-    let token = file
-        .strip_prefix("\u{feff}".as_bytes())
-        .unwrap_or(file)
-        .trim_ascii();
-    let value = AsciiMetadataValue::try_from([&b"Bearer "[..], token].concat()).ok();
-    let value = value.filter(|_| !token.is_empty());
-    let mut value = value.ok_or("the link's token is not one line of text")?;
+/// The content of a file with one line, as editors save it.
+fn line<'a>(file: &'a [u8], name: &str) -> Result<&'a str, String> {
+    let text = std::str::from_utf8(file).unwrap_or_default();
+    let text = text.trim_start_matches('\u{feff}').trim_ascii();
+    match text.is_empty() || text.contains(char::is_control) {
+        true => Err(format!("the link's {name} is not one line of text")),
+        false => Ok(text),
+    }
+}
+
+fn authorization(scheme: &str, secret: &str) -> Result<AsciiMetadataValue, String> {
+    let value = AsciiMetadataValue::try_from(format!("{scheme} {secret}").into_bytes());
+    let mut value = value.map_err(|_| "the link's token is not one line of text")?;
     value.set_sensitive(true);
     Ok(value)
 }

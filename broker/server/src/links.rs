@@ -106,7 +106,7 @@ impl Links for LinksService {
         let (given, dialer) = (request.into_inner(), self.dialer.clone());
         check_name(&given.name)?;
         let is_known = |name: &String| v1::LinkCredentials::FILES.contains(&name.as_str());
-        let rule = "can only be token, ca.crt, tls.crt and tls.key";
+        let rule = "can only be token, ca.crt, tls.crt, tls.key, username and password";
         require(given.files.keys().all(is_known), "files", rule)?;
         let stored = spawn_blocking(move || dialer.store(&given.name, &given.files)).await;
         stored

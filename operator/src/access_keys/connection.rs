@@ -112,6 +112,7 @@ impl ConnectionDetails<'_> {
                 set("AWS_ENDPOINT_URL_SQS", &uri);
                 ("sqs", uri)
             }
+            "grpc" => ("grpc", format!("http{secure}://{address}")),
             other => (other, format!("http{login}")),
         };
         set("type", type_);

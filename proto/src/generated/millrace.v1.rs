@@ -1485,7 +1485,8 @@ pub struct ReclaimResponse {
 pub struct LinkCredentials {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// By the names `token`, `ca.crt`, `tls.crt` and `tls.key`. Files that are left out are removed.
+    /// By the names `token`, `ca.crt`, `tls.crt`, `tls.key`, `username` and `password`. Files that are
+    /// left out are removed.
     #[prost(map = "string, bytes", tag = "2")]
     pub files: ::std::collections::HashMap<
         ::prost::alloc::string::String,

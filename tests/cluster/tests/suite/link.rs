@@ -272,14 +272,19 @@ async fn a_wrong_address_ca_token_or_pattern_is_named_and_changes_nothing() -> R
             certificate()?.cert.pem(),
             "not in the link's ca.crt",
         ),
-        ("ca.crt", own.cert.pem(), "token or certificate"),
+        ("ca.crt", own.cert.pem(), "the link's login"),
+        ("username", "west\r\n".to_owned(), "only one of username"),
+        ("password", "wrong-secret".to_owned(), "the link's login"),
         ("token", "two-secret\nlines".to_owned(), "one line"),
-        ("token", "wrong-secret".to_owned(), "token or certificate"),
+        ("token", "wrong-secret".to_owned(), "the link's login"),
     ] {
         fs::write(files.join(name), content)?;
         refuses(&west, &right, why).await?;
     }
     fs::write(files.join("token"), "right-secret\n")?;
+    assert_has(&says(&west, &format!("{right} --dry-run")).await?, QUEUE);
+    fs::remove_file(files.join("token"))?;
+    fs::write(files.join("password"), "\u{feff}right-secret\n")?;
     assert_has(&says(&west, &format!("{right} --dry-run")).await?, QUEUE);
     given::publish(&west.client()?, "queue/default/small", "own").await?;
     refuses(&west, &right, "queue/default/small").await?;

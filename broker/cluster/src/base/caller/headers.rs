@@ -9,6 +9,8 @@
 
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use millrace_access::{Mode, Principal, Proof};
 use tonic::Request;
@@ -36,7 +38,21 @@ const TRACE_STATE: &str = "tracestate";
 /// Reads the caller of a call that arrived at the client port.
 #[must_use]
 pub fn of_client(headers: &HeaderMap) -> Caller {
-    read(headers, AUTHORIZATION)
+    let caller = read(headers, AUTHORIZATION);
+    let login = basic_login(headers);
+    match login.as_deref().and_then(|it| it.split_once(':')) {
+        Some((name, password)) => caller.with_password(name, password.as_bytes()),
+        None => caller,
+    }
+}
+
+/// `NAME:PASSWORD` in an `authorization` header with the scheme `Basic`.
+fn basic_login(headers: &HeaderMap) -> Option<String> {
+    let encoded = headers
+        .get(AUTHORIZATION)?
+        .as_bytes()
+        .strip_prefix(b"Basic ")?;
+    String::from_utf8(STANDARD.decode(encoded).ok()?).ok()
 }
 
 /// Reads the caller of a call that arrived at the peer port, whose sender has shown the cluster's

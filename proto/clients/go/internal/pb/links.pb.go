@@ -1112,7 +1112,8 @@ func (x *ReclaimResponse) GetObjects() uint64 {
 type LinkCredentials struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// By the names `token`, `ca.crt`, `tls.crt` and `tls.key`. Files that are left out are removed.
+	// By the names `token`, `ca.crt`, `tls.crt`, `tls.key`, `username` and `password`. Files that are
+	// left out are removed.
 	Files         map[string][]byte `protobuf:"bytes,2,rep,name=files,proto3" json:"files,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
