@@ -114,8 +114,9 @@ pub(crate) struct Args {
     /// File with the token that the control port asks for. Read again when it changes
     #[arg(long, value_name = "FILE", env = "MILLRACE_CONTROL_TOKEN_FILE")]
     control_token_file: Option<PathBuf>,
-    /// Directory with the files by which links log in at their sources: LINK/token, or LINK/tls.crt
-    /// and LINK/tls.key, and LINK/ca.crt [default: link-credentials in the data directory]
+    /// Directory with the files by which links log in at their sources. LINK/ has ca.crt, and
+    /// token, or username and password, or tls.crt and tls.key [default: link-credentials in the
+    /// data directory]
     #[arg(long, value_name = "DIR", env = "MILLRACE_LINK_CREDENTIALS")]
     link_credentials: Option<PathBuf>,
     /// YAML file that says who may do what. Without it, every client may do everything. Read again
@@ -412,6 +413,7 @@ fn config(args: Args) -> Config {
         clients: ListenerConfig {
             listen: args.listen,
             advertise: None,
+            certificate: None,
             settings: args.listeners.grpc,
         },
         tls: tls.map(|(certificate, key)| TlsFiles { certificate, key }),

@@ -4,6 +4,8 @@
     reason = "the derive repeats the types inside functions"
 )]
 
+use std::collections::BTreeMap;
+
 use kube::core::Rule;
 use kube::{CustomResource, KubeSchema};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -187,6 +189,15 @@ pub struct BrokerClusterSpec {
     /// Additions to the pods, such as labels, volumes and environment variables.
     #[serde(default)]
     pub pod: Pod,
+    /// Labels of all objects that the operator makes for this cluster, also of pods, PVCs and
+    /// Secrets. The brokers restart when they change. At most 32.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "labels")]
+    pub labels: BTreeMap<String, String>,
+    /// Whether the brokers have a PodDisruptionBudget. Without one, draining several nodes at once
+    /// can stop a majority. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disruption_budget: Option<bool>,
     /// The Service that clients connect to.
     #[serde(default)]
     pub service: ClientService,
@@ -282,6 +293,12 @@ pub struct Amounts {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = bytes_from("0"))]
     pub memory: Option<Size>,
+    /// Bytes of the node's own disk, for logs and `/tmp`, as a quantity (`1Gi`). Messages are not
+    /// stored there.
+    #[serde(default, rename = "ephemeral-storage")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = bytes_from("0"))]
+    pub ephemeral_storage: Option<Size>,
 }
 
 /// Settings of the broker itself.
@@ -395,6 +412,8 @@ impl Default for BrokerClusterSpec {
             auth: Auth::default(),
             scheduling: Scheduling::default(),
             pod: Pod::default(),
+            labels: BTreeMap::new(),
+            disruption_budget: None,
             service: ClientService::default(),
             shutdown: Shutdown::default(),
             update: Update::default(),

@@ -194,6 +194,10 @@ pub enum ListenerOption {
     Namespace,
     /// A [`TlsMode`].
     Tls,
+    /// The file with a certificate for this listener alone.
+    TlsCertificate,
+    /// The file with the private key of that certificate.
+    TlsKey,
     /// Upper bound for open connections.
     MaxConnections,
     /// The address ranges that speak the PROXY protocol, separated by commas.
@@ -267,6 +271,8 @@ impl ListenerKind {
             ListenerOption::Advertise => "advertise",
             ListenerOption::Namespace => "namespace",
             ListenerOption::Tls => "tls",
+            ListenerOption::TlsCertificate => "tls-certificate",
+            ListenerOption::TlsKey => "tls-key",
             ListenerOption::MaxConnections => "max-connections",
             ListenerOption::ProxyProtocolFrom => "proxy-protocol-from",
             ListenerOption::CreateTopics => "create-topics",

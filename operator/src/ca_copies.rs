@@ -59,10 +59,12 @@ pub(crate) async fn reconcile(
         return Ok(Action::requeue(EVERY));
     };
     let mark = format!("{}/{}", key.namespace, key.name);
+    let mut all_labels = labels::without_own(&cluster.spec.labels, &key);
+    all_labels.insert(labels::CA_COPY.to_owned(), "true".to_owned());
     let copy = ConfigMap {
         metadata: ObjectMeta {
             name: Some(key.authorities_copy()),
-            labels: Some([(labels::CA_COPY.to_owned(), "true".to_owned())].into()),
+            labels: Some(all_labels.clone()),
             annotations: Some([(labels::CA_OF.to_owned(), mark.clone())].into()),
             ..ObjectMeta::default()
         },
@@ -79,7 +81,8 @@ pub(crate) async fn reconcile(
         let is_due = match existing.get(&namespace) {
             None => users.as_ref().is_none_or(|it| it.contains(&namespace)),
             Some(there) => {
-                there.annotations().get(labels::CA_OF) == Some(&mark) && there.data != copy.data
+                there.annotations().get(labels::CA_OF) == Some(&mark)
+                    && (there.data != copy.data || !labels::has_all(&there.metadata, &all_labels))
             }
         };
         if is_due {

@@ -58,7 +58,7 @@ pub const METADATA_HASH: &str = "millrace.dev/metadata-hash";
 pub const CA_OF: &str = "millrace.dev/ca-of";
 /// Label of these copies, by which the operator and `kubectl millrace` list them.
 pub const CA_COPY: &str = "millrace.dev/ca-copy";
-/// Label of the Service of a single broker: the name of its listener.
+/// Label of the Service of a single listener or broker: the name of the listener.
 pub const LISTENER: &str = "millrace.dev/listener";
 /// Annotation of broker pods: the zone of their machine, which may be empty. The broker reads it as
 /// a file.
@@ -134,6 +134,13 @@ pub fn without_own(given: &BTreeMap<String, String>, key: &ClusterKey) -> BTreeM
     let (mut given, own) = (given.clone(), common(key));
     given.retain(|name, _| !name.starts_with("millrace.dev/") && !own.contains_key(name));
     given
+}
+
+/// True if an object has all of these labels.
+#[must_use]
+pub fn has_all(meta: &ObjectMeta, wanted: &BTreeMap<String, String>) -> bool {
+    let label = |key| meta.labels.as_ref()?.get(key);
+    wanted.iter().all(|(key, value)| label(key) == Some(value))
 }
 
 /// Label selector for the objects of all clusters, for watches.

@@ -105,6 +105,12 @@ impl ClusterKey {
         format!("{}-nodes", self.name)
     }
 
+    /// Name of the Service that has only one listener.
+    #[must_use]
+    pub fn listener_service(&self, listener: &str) -> String {
+        format!("{}-{listener}", self.name)
+    }
+
     /// Name of the Service of a single broker for a protocol.
     #[must_use]
     pub fn broker_service(&self, ordinal: u32, protocol: &str) -> String {

@@ -80,7 +80,7 @@ pub const OPERATOR: &[Rule] = &[
         group: "policy",
         resources: &["poddisruptionbudgets"],
         names: NONE,
-        verbs: &["get", "list", "watch", "create", "patch"],
+        verbs: &["get", "list", "watch", "create", "patch", "delete"],
         reason: "one broker at a time",
     },
     Rule {

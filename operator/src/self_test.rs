@@ -284,6 +284,7 @@ fn amounts(cpu: &str, memory: &str) -> Amounts {
     Amounts {
         cpu: Some(Cpu::new(cpu)),
         memory: Some(Size::new(memory)),
+        ephemeral_storage: None,
     }
 }
 

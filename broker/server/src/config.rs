@@ -155,6 +155,8 @@ pub struct ListenerConfig {
     /// Address at which clients reach the port, `HOST:PORT`; `None` stands for `listen`, or for its
     /// port at the host of [`Peering::advertise`].
     pub advertise: Option<String>,
+    /// The certificate of this port; `None` stands for [`Config::tls`].
+    pub certificate: Option<TlsFiles>,
     /// The protocol, and how its clients are treated.
     pub settings: ListenerSettings,
 }
@@ -166,6 +168,7 @@ impl ListenerConfig {
         Self {
             listen: SocketAddr::from(([127, 0, 0, 1], 0)),
             advertise: None,
+            certificate: None,
             settings: ListenerSettings::of(kind),
         }
     }

@@ -66,14 +66,16 @@ pub(crate) struct Metrics {
     access: Access,
     /// Knows the quotas and the traffic of clients; empty until the broker runs.
     services: Arc<OnceLock<Services>>,
-    /// The file with the certificate of the ports for clients, if they have one of their own.
-    certificate: Option<PathBuf>,
+    /// The files with the certificates that were given for the ports of clients.
+    certificates: Vec<PathBuf>,
     /// The queues that had counters in the last scrape.
     counted: Arc<Mutex<HashSet<Address>>>,
 }
 
 impl Metrics {
     pub(crate) fn new(state: StateCell, mesh: Mesh, access: Access, config: &Config) -> Self {
+        let own = config.listeners.iter().flat_map(|it| &it.certificate);
+        let given = own.chain(&config.tls);
         Self {
             state,
             mesh,
@@ -81,7 +83,7 @@ impl Metrics {
             access,
             services: Arc::default(),
             counted: Arc::default(),
-            certificate: config.tls.as_ref().map(|it| it.certificate.clone()),
+            certificates: given.map(|it| it.certificate.clone()).collect(),
         }
     }
 
@@ -126,8 +128,8 @@ impl Metrics {
             Some(broker) => LiveMetrics::of(broker).await,
             None => LiveMetrics::default(),
         };
-        let certificate = self.certificate.clone();
-        let process = spawn_blocking(move || ProcessFigures::read(certificate.as_deref()));
+        let certificates = self.certificates.clone();
+        let process = spawn_blocking(move || ProcessFigures::read(&certificates));
         let process = process.await.unwrap_or_default();
         let scrape = Scrape {
             state: self.state.now(),

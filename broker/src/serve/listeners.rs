@@ -13,7 +13,7 @@ use millrace_crds::listeners::{
 };
 use millrace_server::config::{
     CONNECTIONS_DEFAULT, ListenerConfig, ListenerSettings, MqttSettings, PageSettings,
-    SessionLimits, VirtualHosts, host_mapping, memory_limit_default,
+    SessionLimits, TlsFiles, VirtualHosts, host_mapping, memory_limit_default,
 };
 
 use super::{descriptors, dev};
@@ -43,6 +43,7 @@ impl clap::Args for ListenerOptions {
     fn augment_args(command: Command) -> Command {
         let others = LISTENERS.iter().flat_map(|kind| {
             let own = addresses(kind).into_iter().chain(namespace(kind));
+            let own = own.chain(certificate(kind));
             let own = own.chain(limits(kind)).chain(create_topics(kind));
             own.chain(create_queues(kind))
                 .chain(page_options(kind))
@@ -62,9 +63,12 @@ impl clap::Args for ListenerOptions {
 impl clap::FromArgMatches for ListenerOptions {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let others = LISTENERS.iter().filter_map(|kind| {
+            let certificate = given(matches, kind, ListenerOption::TlsCertificate);
+            let files = certificate.zip(given(matches, kind, ListenerOption::TlsKey));
             Some(ListenerConfig {
                 listen: listen(matches, kind)?,
                 advertise: given(matches, kind, ListenerOption::Advertise),
+                certificate: files.map(|(certificate, key)| TlsFiles { certificate, key }),
                 settings: settings(matches, kind),
             })
         });
@@ -89,13 +93,24 @@ fn addresses(kind: &ListenerKind) -> [Arg; 2] {
     [
         option(kind, ListenerOption::Listen, "ADDR")
             .value_parser(value_parser!(SocketAddr))
-            .help(format!(
-                "Address and port for clients of {clients}. Uses the same certificate as --listen"
-            )),
+            .help(format!("Address and port for clients of {clients}")),
         option(kind, ListenerOption::Advertise, "HOST:PORT").help(format!(
             "Address at which clients of {clients} reach this node [default: --{listen}, or its \
              port at the host of --peer-advertise]"
         )),
+    ]
+}
+
+fn certificate(kind: &ListenerKind) -> [Arg; 2] {
+    let file = |which| option(kind, which, "FILE").value_parser(value_parser!(PathBuf));
+    let certificate = file(ListenerOption::TlsCertificate);
+    let key = file(ListenerOption::TlsKey).requires(certificate.get_id());
+    [
+        certificate.requires(key.get_id()).help(format!(
+            "Certificate for clients of {}, in PEM [default: --tls-certificate]",
+            kind.clients
+        )),
+        key.help("Private key of that certificate, in PEM"),
     ]
 }
 
@@ -438,11 +453,16 @@ mod tests {
     fn each_row_of_the_table_has_its_options() {
         for kind in LISTENERS.iter().filter(|kind| !kind.is_for_page()) {
             let line = "--X-listen=[::]:1 --X-advertise=a:2 --X-namespace=shop --X-tls=required \
+                        --X-tls-certificate=cert --X-tls-key=key \
                         --X-max-connections=7 --grpc-max-connections=4096";
             let options = parse(&line.replace('X', kind.name)).unwrap();
             let expected = ListenerConfig {
                 listen: "[::]:1".parse().unwrap(),
                 advertise: Some("a:2".to_owned()),
+                certificate: Some(TlsFiles {
+                    certificate: "cert".into(),
+                    key: "key".into(),
+                }),
                 settings: ListenerSettings {
                     namespace: "shop".to_owned(),
                     tls: TlsMode::Required,

@@ -49,6 +49,11 @@ pub struct Listener {
     /// is `Enforce`. The brokers restart when it changes. Default: that of the listener.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsMode>,
+    /// Secret of type `kubernetes.io/tls` with the certificate that all clients of this listener
+    /// see. The brokers restart when the name changes. Default: the certificate of `spec.tls`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = SUBDOMAIN_PATTERN))]
+    pub tls_secret_name: Option<String>,
     /// Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
     /// as many as the memory of a broker allows, at least 4096.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -68,17 +73,18 @@ pub struct Listener {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub create_queues: Option<bool>,
     /// DNS name or IP address at which clients reach the Service, such as that of its load
-    /// balancer, or `localhost` for a forwarded port. The certificates of the brokers get it. The
-    /// brokers restart when it changes.
+    /// balancer, or `localhost` for a forwarded port. Status, generated Secrets and the brokers'
+    /// certificates get it. For Kafka, the brokers restart when it changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = HOST_PATTERN))]
     pub advertised_host: Option<String>,
-    /// Port at which clients reach `advertisedHost`. The brokers restart when it changes. 1 to
-    /// 65535. Default: `port`.
+    /// Port at which clients reach `advertisedHost`. For Kafka, the brokers restart when it
+    /// changes. 1 to 65535. Default: `port`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
     pub advertised_port: Option<u16>,
-    /// The Service that each broker gets, `POD-kafka`. Can be changed at any time.
+    /// A Service with only this listener, `NAME-LISTENER`; `spec.service` then has it only while
+    /// its type is ClusterIP. With `kafkanodes`, each broker gets one, `POD-kafka`. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<ClientService>,
     /// Settings of single brokers. Can be changed at any time, without a restart. At most 9.
@@ -249,12 +255,13 @@ impl JsonSchema for Listeners {
 fn narrowed(mut schema: Value, kind: &ListenerKind) -> Value {
     let is_single = kind.addressing == Addressing::Single;
     let has_services = kind.addressing == Addressing::EachService;
+    let has_any_address = kind.addressing == Addressing::AnyNode && !kind.is_for_page();
     if let Some(fields) = schema["properties"].as_object_mut() {
         fields.retain(|name, _| match name.as_str() {
             "createTopics" => kind.is_for_kafka(),
             "createQueues" | "virtualHosts" => kind.is_for_amqp(),
-            "advertisedHost" | "advertisedPort" => is_single,
-            "service" | "brokers" => has_services,
+            "advertisedHost" | "advertisedPort" => is_single || has_any_address,
+            "brokers" => has_services,
             "payloads" | "hosts" | "anonymous" | "schemaRegistry" => kind.is_for_page(),
             "topic" | "allowedOrigins" | "maxSessionExpiry" | "maxInboxMessages"
             | "maxInboxBytes" | "maxSubscriptions" => kind.is_for_mqtt(),
@@ -268,9 +275,9 @@ fn narrowed(mut schema: Value, kind: &ListenerKind) -> Value {
     if has_services {
         schema["required"] = ["port", "service"].as_slice().into();
         schema["properties"]["service"]["required"] = ["type"].as_slice().into();
-        if let Some(fields) = schema["properties"]["service"]["properties"].as_object_mut() {
-            fields.retain(|name, _| name != "appProtocol");
-        }
+    }
+    if let Some(fields) = schema["properties"]["service"]["properties"].as_object_mut() {
+        fields.retain(|name, _| name != "appProtocol" && (name != "nodePorts" || !has_services));
     }
     schema
 }

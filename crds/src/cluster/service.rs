@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use kube::KubeSchema;
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use super::{QUALIFIED_PATTERN, annotations, labels, shapes};
@@ -44,6 +44,11 @@ pub struct ClientService {
     /// connect can read and write all queues and topics. Default: ClusterIP.
     #[serde(default, rename = "type")]
     pub type_: ServiceType,
+    /// Node ports by the names of the Service's ports, such as `grpc: 30070` or `mqtt-tls: 30883`.
+    /// Has no effect with type ClusterIP. Default: Kubernetes chooses them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "node_ports")]
+    pub node_ports: BTreeMap<String, u16>,
     /// Annotations of the Service; load balancers of many clouds are configured by them. At most
     /// 32.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -88,6 +93,14 @@ pub struct ClientService {
     pub traffic_distribution: Option<String>,
 }
 
+fn node_ports(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({
+        "type": "object",
+        "additionalProperties": { "type": "integer", "minimum": 1, "maximum": 65535 },
+        "maxProperties": 32,
+    })
+}
+
 /// How connections from outside of the Kubernetes cluster reach a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum TrafficPolicy {
@@ -103,7 +116,7 @@ pub enum ServiceType {
     /// From the pods and nodes of the Kubernetes cluster.
     #[default]
     ClusterIP,
-    /// Also through the address of any node, on a port that Kubernetes chooses.
+    /// Also through the address of any node, on the ports of `nodePorts`.
     NodePort,
     /// Also through a load balancer that the cloud provides.
     LoadBalancer,

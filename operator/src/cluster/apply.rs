@@ -136,7 +136,7 @@ async fn carry_out(
             return objects::write(ctx, desired, observed, step).await;
         }
         Step::CreateAuthority
-        | Step::AmendAuthority(_)
+        | Step::AmendSecret(..)
         | Step::DeleteAuthority { .. }
         | Step::Certify { .. }
         | Step::RequireEncryption { .. } => {

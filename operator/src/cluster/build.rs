@@ -43,12 +43,12 @@ pub fn objects_while(desired: &Desired, evictions: Evictions) -> Vec<Object> {
         Object::new(Kind::ConfigMap, &config::config_map(desired)),
         Object::new(Kind::Service, &services::nodes(desired)),
         Object::new(Kind::Service, &services::client(desired)),
-        Object::new(
-            Kind::PodDisruptionBudget,
-            &budget::budget(desired, evictions),
-        ),
     ];
-    let each = services::of_brokers(desired).into_iter();
+    if desired.has_budget {
+        let budget = budget::budget(desired, evictions);
+        objects.push(Object::new(Kind::PodDisruptionBudget, &budget));
+    }
+    let each = services::of_listeners(desired).chain(services::of_brokers(desired));
     objects.extend(each.map(|service| Object::new(Kind::Service, &service)));
     if desired.network.mode == NetworkMode::Managed {
         objects.push(Object::new(Kind::NetworkPolicy, &network::policy(desired)));
@@ -80,10 +80,12 @@ pub fn trusted_authorities(desired: &Desired, authorities: &[Certificate]) -> Ob
 
 /// Metadata of an owned object: name, common labels and the owner reference.
 fn meta(desired: &Desired, name: String) -> ObjectMeta {
+    let mut all_labels = desired.labels.clone();
+    all_labels.extend(labels::common(&desired.key));
     ObjectMeta {
         name: Some(name),
         namespace: Some(desired.key.namespace.clone()),
-        labels: Some(labels::common(&desired.key)),
+        labels: Some(all_labels),
         owner_references: Some(vec![desired.owner.clone()]),
         ..ObjectMeta::default()
     }

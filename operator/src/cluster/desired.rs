@@ -136,6 +136,10 @@ pub struct Desired {
     pub spread: Spread,
     /// PriorityClass of the pods; `None` selects the default of the Kubernetes cluster.
     pub priority_class: Option<String>,
+    /// Additional labels of all objects; those of pods and claims include them.
+    pub labels: BTreeMap<String, String>,
+    /// Whether the brokers have a PodDisruptionBudget.
+    pub has_budget: bool,
     /// Additions to the pods, which the schema has checked.
     pub pod: millrace_crds::Pod,
     /// Additional affinity rules of the pods.

@@ -93,6 +93,8 @@ pub struct Observed {
     pub objects: BTreeMap<(Kind, String), Value>,
     /// State of the Secret with the control port's token.
     pub token: TokenState,
+    /// Names of the cluster's own Secrets that lack one of the labels of the spec.
+    pub unlabelled_secrets: Vec<String>,
     /// Broker pods, sorted by name.
     pub pods: Vec<Pod>,
     /// The machines of the pods by name, as far as the plan needs them and the operator may read.

@@ -36,7 +36,7 @@ pub(super) fn checked(listeners: &Listeners) -> Result<Listeners, String> {
         }
         let is_host = |host: &String| !host.contains(':') || host.parse::<Ipv6Addr>().is_ok();
         let host = listener.advertised_host.as_ref();
-        if kind.addressing == Addressing::Single && !host.is_some_and(is_host) {
+        if !host.map_or(kind.addressing != Addressing::Single, is_host) {
             let name = kind.name;
             return Err(format!(
                 "{name} needs advertisedHost: a DNS name or an IP address"
@@ -73,12 +73,56 @@ pub(super) fn check_proxies(spec: &BrokerClusterSpec) -> Result<(), String> {
     wrong.map_or(Ok(()), |it| Err(format!("{it} is no address range")))
 }
 
-/// `HOST:PORT` of a listener behind one address; `None` for others.
-pub(super) fn single_address(kind: &ListenerKind, listener: &Listener) -> Option<String> {
-    let host = listener.advertised_host.as_ref();
-    let host = host.filter(|_| kind.addressing == Addressing::Single)?;
+/// Checks that each node port names a port of its Service, which the schema cannot.
+///
+/// # Errors
+/// A text that names the Service and its ports.
+pub(super) fn check_node_ports(spec: &BrokerClusterSpec) -> Result<(), String> {
+    let rows = || spec.listeners.0.iter();
+    let names = |(kind, it): &ListenerRow| Vec::from_iter(service_ports(kind, it).map(|it| it.0));
+    let shared = rows().filter(|it| outside::is_in_common_service(&spec.service, it));
+    let mut common = vec![names::CLIENT_PORT_NAME.to_owned()];
+    common.extend(shared.flat_map(names));
+    let own = rows().filter_map(|row| {
+        let field = format!("listeners.{}.service", row.0.name);
+        Some((field, outside::own_service(row)?, names(row)))
+    });
+    for (field, service, ports) in own.chain([("service".to_owned(), &spec.service, common)]) {
+        if let Some(name) = service.node_ports.keys().find(|it| !ports.contains(it)) {
+            let ports = ports.join(", ");
+            return Err(format!("spec.{field} has no port {name:?}, only {ports}"));
+        }
+    }
+    Ok(())
+}
+
+/// Names and numbers of a listener's ports in a Service.
+pub(super) fn service_ports(
+    kind: &ListenerKind,
+    listener: &Listener,
+) -> impl Iterator<Item = (String, u16)> + use<> {
+    let tls = listener
+        .tls_port
+        .map(|it| (format!("{}-tls", kind.name), it));
+    std::iter::once((kind.name.to_owned(), listener.port)).chain(tls)
+}
+
+/// The proxies of a listener: its own, or else those of a Service that leads to it.
+pub(super) fn proxy_ranges<'a>(desired: &'a Desired, row: &'a ListenerRow) -> &'a [String] {
+    let (kind, listener) = row;
+    let is_shared = kind.addressing != Addressing::EachService
+        && outside::is_in_common_service(&desired.service, row);
+    let services = listener.service.iter();
+    let services = services.chain(is_shared.then_some(&desired.service));
+    let ranges = services.map(|it| &it.proxy_protocol_from);
+    let mut ranges = std::iter::once(&listener.proxy_protocol_from).chain(ranges);
+    ranges.find(|it| !it.is_empty()).map_or(&[], Vec::as_slice)
+}
+
+/// `HOST:PORT` of a listener that names its address.
+pub(super) fn advertised_address(listener: &Listener) -> Option<String> {
+    let host = listener.advertised_host.clone()?;
     let port = listener.advertised_port.unwrap_or(listener.port);
-    let host = host.clone();
     Some(OutsideAddress { host, port }.to_string())
 }
 
@@ -99,11 +143,15 @@ pub(super) fn statuses(desired: &Desired, observed: &Observed) -> Vec<ListenerSt
         let known: Vec<String> = known.map(|address| address.to_string()).collect();
         (!known.is_empty()).then(|| known.join(","))
     };
+    let host = |row: &ListenerRow| match outside::is_in_common_service(&desired.service, row) {
+        true => desired.key.client_host(),
+        false => outside::service_names(desired, row).swap_remove(0),
+    };
     let status = |declared @ (kind, listener): &ListenerRow| ListenerStatus {
         name: kind.name.to_owned(),
-        endpoint: single_address(kind, listener)
+        endpoint: advertised_address(listener)
             .or_else(|| of_brokers(declared))
-            .unwrap_or_else(|| format!("{}:{}", desired.key.client_host(), listener.port)),
+            .unwrap_or_else(|| format!("{}:{}", host(declared), listener.port)),
         tls_required: requires_tls(desired, declared),
     };
     desired.listeners.0.iter().map(status).collect()
@@ -141,30 +189,32 @@ fn pending(desired: &Desired, observed: &Observed) -> Option<Warning> {
 /// The first field that some brokers are too old for.
 fn missing(desired: &Desired, observed: &Observed) -> Option<Warning> {
     let nodes = &observed.view.as_ref()?.nodes;
-    desired.listeners.0.iter().find_map(|(kind, listener)| {
-        let service = listener.service.as_ref().unwrap_or(&desired.service);
-        let mut proxies = listener
-            .proxy_protocol_from
-            .iter()
-            .chain(&service.proxy_protocol_from);
-        let fields = [
-            Some(("", kind.since)),
-            proxies.next().map(|_| (".proxyProtocolFrom", "0.4.0")),
-            listener.tls.map(|_| (".tls", SETTINGS_SINCE)),
-            listener
-                .max_connections
-                .map(|_| (".maxConnections", SETTINGS_SINCE)),
-        ];
-        fields.into_iter().flatten().find_map(|(field, since)| {
-            let old = nodes.values().filter(|it| is_before(&it.version, since));
-            let (name, old) = (kind.name, old.count());
-            let message = format!(
-                "spec.listeners.{name}{field} has no effect on {old} brokers: it needs version \
+    desired
+        .listeners
+        .0
+        .iter()
+        .find_map(|row @ (kind, listener)| {
+            let proxy = proxy_ranges(desired, row).first();
+            let certificate = listener.tls_secret_name.as_ref();
+            let fields = [
+                Some(("", kind.since)),
+                proxy.map(|_| (".proxyProtocolFrom", "0.4.0")),
+                certificate.map(|_| (".tlsSecretName", "0.5.0")),
+                listener.tls.map(|_| (".tls", SETTINGS_SINCE)),
+                listener
+                    .max_connections
+                    .map(|_| (".maxConnections", SETTINGS_SINCE)),
+            ];
+            fields.into_iter().flatten().find_map(|(field, since)| {
+                let old = nodes.values().filter(|it| is_before(&it.version, since));
+                let (name, old) = (kind.name, old.count());
+                let message = format!(
+                    "spec.listeners.{name}{field} has no effect on {old} brokers: it needs version \
                  {since}; upgrade spec.image"
-            );
-            (old > 0).then_some((reasons::LISTENER_MISSING, message))
+                );
+                (old > 0).then_some((reasons::LISTENER_MISSING, message))
+            })
         })
-    })
 }
 
 /// Warns of brokers that are too old to require TLS for gRPC.
@@ -196,7 +246,9 @@ fn of_certificates(desired: &Desired) -> Option<Warning> {
     let is_forwarded = |(kind, it): &ListenerRow| {
         kind.is_for_page() && it.hosts.is_empty() && it.tls != Some(TlsMode::Required)
     };
-    let needs_certificate = |it: &&ListenerRow| requires_tls(desired, it) && !is_forwarded(it);
+    let needs_certificate = |it: &&ListenerRow| {
+        requires_tls(desired, it) && !is_forwarded(it) && it.1.tls_secret_name.is_none()
+    };
     let name = listeners.find(needs_certificate)?.0.name;
     let message = format!(
         "spec.listeners.{name} requires TLS, and the operator gives the brokers no certificate: \
@@ -227,7 +279,7 @@ fn of_policy(desired: &Desired) -> Option<Warning> {
 fn of_source_addresses(desired: &Desired) -> Option<Warning> {
     let network = &desired.network;
     let has_ranges = network.clients.iter().any(|peer| peer.ip_block.is_some());
-    let of_brokers = outside::listeners(desired).filter_map(|(kind, listener)| {
+    let own = desired.listeners.0.iter().filter_map(|(kind, listener)| {
         Some((
             format!("listeners.{}.service", kind.name),
             listener.service.as_ref()?,
@@ -235,7 +287,7 @@ fn of_source_addresses(desired: &Desired) -> Option<Warning> {
     });
     let mut services = [("service".to_owned(), &desired.service)]
         .into_iter()
-        .chain(of_brokers);
+        .chain(own);
     let (field, _) = services.find(|(_, it)| {
         it.type_ != ServiceType::ClusterIP && it.external_traffic_policy.is_none()
     })?;

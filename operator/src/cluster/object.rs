@@ -5,7 +5,7 @@
 //! the operator sets. Fields that other writers set, or that the API server filled in, are ignored.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{ConfigMap, Service, ServiceAccount};
+use k8s_openapi::api::core::v1::{ConfigMap, Secret, Service, ServiceAccount};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::ApiResource;
@@ -13,6 +13,7 @@ use millrace_crds::Quantity;
 use serde::Serialize;
 use serde_json::Value;
 
+use super::desired::Desired;
 use crate::{hash, labels};
 
 /// Kinds of the objects that the operator applies.
@@ -245,6 +246,15 @@ pub fn holder(observed: &Value, cluster_name: &str, owner_uid: &str) -> Holder {
         None if meta["labels"][labels::CLUSTER] == cluster_name => Holder::Us,
         None => Holder::Other,
     }
+}
+
+/// The name of a Secret that is the cluster's own and lacks a label of the spec. Secrets are
+/// created once and never applied, so they get later labels by a patch.
+pub(super) fn unlabelled(secret: &Secret, desired: &Desired) -> Option<String> {
+    let meta = serde_json::json!({ "metadata": secret.metadata });
+    let is_ours = holder(&meta, &desired.key.name, &desired.owner.uid) == Holder::Us;
+    let name = secret.metadata.name.clone();
+    name.filter(|_| is_ours && !labels::has_all(&secret.metadata, &desired.labels))
 }
 
 /// Whether `observed` contains all of `wanted`. In lists, each wanted item must match an observed

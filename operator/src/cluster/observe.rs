@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Secret, Service};
-use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{DynamicObject, ListParams};
 use kube::{Api, Client};
@@ -17,7 +16,7 @@ use super::certificates;
 use super::dereference::claims;
 use super::desired::Desired;
 use super::facts::{Observed, Pod, Said, TokenState};
-use super::object::{Holder, Kind, holder};
+use super::object::{Holder, Kind, holder, unlabelled};
 use super::plan::{question, requires_token_tls};
 use super::pod_events::explain;
 use crate::brokers::{Brokers, Unanswered, addresses, first, identities};
@@ -53,17 +52,20 @@ pub(crate) async fn observe(
         let there = serde_json::to_value(service).map_err(kube::Error::SerdeError)?;
         objects.insert((Kind::Service, name), there);
     }
-    if desired.network.mode == NetworkMode::None
-        && let Some(policy) = left_policy(client, &desired.key).await?
-    {
-        let place = (Kind::NetworkPolicy, desired.key.network_policy());
-        objects.insert(place, policy);
+    let has_policy = desired.network.mode != NetworkMode::None;
+    let policy = (!has_policy).then(|| (Kind::NetworkPolicy, desired.key.network_policy()));
+    let budget = (!desired.has_budget).then(|| (Kind::PodDisruptionBudget, desired.key.budget()));
+    for place in policy.into_iter().chain(budget) {
+        if let Some(there) = unwanted(client, &desired.key, &place).await? {
+            objects.insert(place, there);
+        }
     }
     let secret = secret(client, &desired.key).await?;
     let mut observed = Observed {
         now: Timestamp::now(),
         objects,
         token: token_state(secret.as_ref(), desired),
+        unlabelled_secrets: Vec::from_iter(secret.as_ref().and_then(|it| unlabelled(it, desired))),
         pods: pods(client, &desired.key).await?,
         claims: claims(client, &desired.key, desired.replicas).await?,
         status,
@@ -79,7 +81,7 @@ pub(crate) async fn observe(
     Ok(observed)
 }
 
-/// The Services of single brokers, also of those that `spec.replicas` does not count any more.
+/// The Services of single listeners and brokers, also those that the spec does not ask for now.
 async fn broker_services(client: &Client, key: &ClusterKey) -> kube::Result<Vec<Service>> {
     let api: Api<Service> = Api::namespaced(client.clone(), &key.namespace);
     let selector = format!("{},{}", labels::selector_text(key), labels::LISTENER);
@@ -89,11 +91,16 @@ async fn broker_services(client: &Client, key: &ClusterKey) -> kube::Result<Vec<
     }
 }
 
-/// The NetworkPolicy of a cluster that should have none. An operator that may not read it has made
-/// none: its Role is older than itself.
-async fn left_policy(client: &Client, key: &ClusterKey) -> kube::Result<Option<Value>> {
-    let api: Api<NetworkPolicy> = Api::namespaced(client.clone(), &key.namespace);
-    let there = match api.get_opt(&key.network_policy()).await {
+/// An object that the cluster should not have. An operator that may not read it has made none: its
+/// Role is older than itself.
+async fn unwanted(
+    client: &Client,
+    key: &ClusterKey,
+    (kind, name): &(Kind, String),
+) -> kube::Result<Option<Value>> {
+    let api: Api<DynamicObject> =
+        Api::namespaced_with(client.clone(), &key.namespace, &kind.api_resource());
+    let there = match api.get_opt(name).await {
         Err(kube::Error::Api(status)) if status.is_forbidden() => None,
         other => other?,
     };

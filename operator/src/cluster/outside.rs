@@ -1,8 +1,8 @@
-//! Decides at which address clients outside reach each broker, for listeners with a Service for
-//! each pod. Pure.
+//! Decides through which Service, and at which address, clients reach a listener or broker. Pure.
 
 use millrace_crds::listeners::{Addressing, ListenerKind};
-use millrace_crds::{BrokerOverride, Listener, ServiceType};
+use millrace_crds::{BrokerOverride, ClientService, Listener, ServiceType};
+use serde_json::Value;
 
 use super::desired::Desired;
 use super::facts::Observed;
@@ -33,6 +33,33 @@ pub(super) fn listeners(desired: &Desired) -> impl Iterator<Item = &ListenerRow>
     all.filter(|(kind, _)| kind.addressing == Addressing::EachService)
 }
 
+/// The settings of a listener's own Service for all brokers.
+pub(super) fn own_service((kind, listener): &ListenerRow) -> Option<&ClientService> {
+    let service = listener.service.as_ref();
+    service.filter(|_| kind.addressing != Addressing::EachService)
+}
+
+/// A listener with its own Service is published outside by no other. Clients inside keep their
+/// address as long as that is possible.
+pub(super) fn is_in_common_service(common: &ClientService, row: &ListenerRow) -> bool {
+    common.type_ == ServiceType::ClusterIP || own_service(row).is_none()
+}
+
+/// The DNS names of a listener's own Service, the shorter one first.
+pub(super) fn service_names(desired: &Desired, row: &ListenerRow) -> Vec<String> {
+    let name = desired.key.listener_service(row.0.name);
+    let short = format!("{name}.{}.svc", desired.key.namespace);
+    let domain = desired.platform.domain.as_deref();
+    let full = format!("{short}.{}", domain.unwrap_or("cluster.local"));
+    own_service(row).map_or_else(Vec::new, |_| vec![short, full])
+}
+
+fn balancer_host(service: &Value) -> Option<String> {
+    let ingress = &service["status"]["loadBalancer"]["ingress"][0];
+    let host = ingress["hostname"].as_str().or(ingress["ip"].as_str());
+    host.map(str::to_ascii_lowercase)
+}
+
 /// The settings of a single broker; the defaults if the listener has none for it.
 pub(super) fn overridden(listener: &Listener, ordinal: u32) -> BrokerOverride {
     let own = listener.brokers.iter().find(|it| it.ordinal == ordinal);
@@ -46,6 +73,9 @@ pub(super) fn address(
     (kind, listener): &ListenerRow,
     ordinal: u32,
 ) -> Option<OutsideAddress> {
+    if kind.addressing != Addressing::EachService {
+        return None;
+    }
     let name = desired.key.broker_service(ordinal, kind.protocol);
     let service = observed.objects.get(&(Kind::Service, name.clone()))?;
     let (host, port) = match listener.service.as_ref()?.type_ {
@@ -53,11 +83,7 @@ pub(super) fn address(
             let host = format!("{name}.{}.svc", desired.key.namespace);
             (Some(host), Some(listener.port))
         }
-        ServiceType::LoadBalancer => {
-            let ingress = &service["status"]["loadBalancer"]["ingress"][0];
-            let host = ingress["hostname"].as_str().or(ingress["ip"].as_str());
-            (host.map(str::to_owned), Some(listener.port))
-        }
+        ServiceType::LoadBalancer => (balancer_host(service), Some(listener.port)),
         ServiceType::NodePort => {
             let port = service["spec"]["ports"][0]["nodePort"].as_u64();
             let port = port.and_then(|port| u16::try_from(port).ok());
@@ -84,5 +110,10 @@ pub(super) fn further_hosts(desired: &Desired, observed: &Observed, pod: &str) -
     let own = |listener| Some(address(desired, observed, listener, ordinal?)?.host);
     let mut hosts = desired.further_hosts(pod);
     hosts.extend(listeners(desired).filter_map(own));
+    for row in &desired.listeners.0 {
+        hosts.extend(service_names(desired, row));
+        let place = (Kind::Service, desired.key.listener_service(row.0.name));
+        hosts.extend(observed.objects.get(&place).and_then(balancer_host));
+    }
     hosts
 }

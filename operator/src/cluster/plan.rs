@@ -96,8 +96,8 @@ pub enum Step {
     },
     /// Sends a merge patch to the claim with this name.
     AmendClaim(String, Value),
-    /// Sends a merge patch to the Secret with the cluster's CA.
-    AmendAuthority(Value),
+    /// Sends a merge patch to the Secret with this name.
+    AmendSecret(String, Value),
     /// Requests a larger volume, or takes such a request back.
     Resize {
         /// Reason of the event.

@@ -42,6 +42,8 @@ const MEMORY_BYTES_DEFAULT: u64 = 1 << 30;
 /// Default CPU request of a broker: without one, a busy machine would delay its heartbeats.
 const CPU_REQUEST_DEFAULT: &str = "100m";
 
+type Labels = BTreeMap<String, String>;
+
 /// Why a cluster cannot be reconciled until a user changes something.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Invalid {
@@ -88,8 +90,10 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
     let admission = admission(cluster, (&key, &references), running);
     check_quotas(spec)?;
     super::listeners::check_proxies(spec).map_err(|it| field("proxyProtocolFrom", it))?;
+    super::listeners::check_node_ports(spec).map_err(|it| field("nodePorts", it))?;
     let access = access_file(&key, spec, &admission, &references);
     let cluster_id = identity(cluster, &references)?;
+    let labels = common_labels(spec, &key)?;
     Ok(Desired {
         generation: cluster.metadata.generation.unwrap_or_default(),
         owner,
@@ -102,7 +106,7 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
         replication: spec.config.replication,
         shards: shards(cluster, &references),
         shards_asked: spec.config.shards,
-        disk: disk(&spec.storage, &key)?,
+        disk: disk(&spec.storage, &key, &labels)?,
         resources: resources(&with_defaults(&spec.resources, running)?)?,
         settings: settings(spec, &references)?,
         live_settings: live_settings(spec, &key.namespace, &references, access),
@@ -124,7 +128,9 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
         network: spec.network_policy.clone(),
         operator_namespace: status.and_then(operator_namespace),
         priority_class: spec.scheduling.priority_class_name.clone(),
-        pod: pod(spec),
+        pod: pod(spec, &labels),
+        labels,
+        has_budget: spec.disruption_budget != Some(false),
         affinity: spec.scheduling.affinity.clone().unwrap_or_default(),
         topology_spread: spec.scheduling.topology_spread_constraints.clone(),
         service: spec.service.clone(),
@@ -216,8 +222,20 @@ fn identity(cluster: &BrokerCluster, references: &References) -> Result<ClusterI
     }
 }
 
-fn pod(spec: &BrokerClusterSpec) -> millrace_crds::Pod {
+fn common_labels(spec: &BrokerClusterSpec, key: &ClusterKey) -> Result<Labels, Invalid> {
+    let mut keys = spec.labels.keys();
+    match keys.find(|it| !millrace_crds::is_qualified(it)) {
+        Some(wrong) => Err(field(
+            "spec.labels",
+            format!("{wrong:?} is no key of a label"),
+        )),
+        None => Ok(labels::without_own(&spec.labels, key)),
+    }
+}
+
+fn pod(spec: &BrokerClusterSpec, common: &Labels) -> millrace_crds::Pod {
     let mut pod = spec.pod.clone();
+    pod.labels = common.clone().into_iter().chain(pod.labels).collect();
     let restart = spec.update.restart_at.clone();
     pod.annotations
         .extend(restart.map(|it| (labels::RESTART_AT.to_owned(), it)));
@@ -270,13 +288,15 @@ fn settings(
     Ok(settings)
 }
 
-fn disk(storage: &Storage, key: &ClusterKey) -> Result<Disk, Invalid> {
+fn disk(storage: &Storage, key: &ClusterKey, common: &Labels) -> Result<Disk, Invalid> {
     // The schema cannot check keys, and with a wrong one Kubernetes would create no further claim.
     let mut keys = storage.labels.keys().chain(storage.annotations.keys());
     if let Some(wrong) = keys.find(|it| !millrace_crds::is_qualified(it)) {
         let problem = format!("{wrong:?} is no key of a label or annotation");
         return Err(field("spec.storage", problem));
     }
+    let mut all_labels = common.clone();
+    all_labels.extend(labels::without_own(&storage.labels, key));
     let expansion = storage.auto_expand.as_ref().map(expansion);
     Ok(Disk {
         bytes: bytes("spec.storage.size", &storage.size)?,
@@ -285,7 +305,7 @@ fn disk(storage: &Storage, key: &ClusterKey) -> Result<Disk, Invalid> {
         expansion: expansion.transpose()?,
         when_deleted: storage.retention.when_deleted,
         when_scaled: storage.retention.when_scaled,
-        labels: labels::without_own(&storage.labels, key),
+        labels: all_labels,
         annotations: labels::without_own(&storage.annotations, key),
         attributes_class: storage.volume_attributes_class_name.clone(),
     })
@@ -385,6 +405,10 @@ fn amounts(
     }
     if let Some(memory) = &amounts.memory {
         map.insert("memory".to_owned(), size(path, memory)?);
+    }
+    if let Some(local) = &amounts.ephemeral_storage {
+        let name = "ephemeral-storage";
+        map.insert(name.to_owned(), size(name, local)?);
     }
     Ok((!map.is_empty()).then_some(map))
 }

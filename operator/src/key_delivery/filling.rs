@@ -3,10 +3,13 @@
 //! Promises: only a Secret that would be accepted with a password of its author is written, so
 //! asking gives no right. A Secret that cannot be written holds up no other.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt as _};
-use millrace_crds::{BrokerCluster, NodeCertificates};
+use millrace_crds::listeners::{GRPC, ListenerKind};
+use millrace_crds::{BrokerCluster, ListenerStatus, NodeCertificates};
 use serde_json::Value;
 
 use crate::access_keys::connection::ConnectionDetails;
@@ -34,24 +37,28 @@ pub(super) async fn fill(
     if asking.is_empty() {
         return Ok(false);
     }
-    let (ca, mut writes) = (ca(ctx, cluster).await?, 0);
+    let (mut cas, mut writes) = (BTreeMap::new(), 0);
     let all = verdicts.len() + asking.len();
     for (secret, key) in asking
         .into_iter()
         .filter_map(|(it, key)| Some((it, key.ok()?)))
     {
         let name = &secret.annotations()[GENERATE];
-        let mut kinds = cluster.spec.listeners.0.iter().map(|(kind, _)| kind);
+        let declared = cluster.spec.listeners.0.iter().map(|(kind, _)| *kind);
+        let mut kinds = declared.chain([&GRPC]);
         let Some(kind) = kinds.find(|it| it.name == name && !it.is_for_page()) else {
-            let why = format!("{GENERATE} must name one of its spec.listeners, other than ui");
+            let why = format!("{GENERATE} must be grpc, or one of its spec.listeners except ui");
             verdicts.push((secret, Err(Unusable::Unfilled(why))));
             continue;
         };
-        let mut listeners = cluster.status.iter().flat_map(|it| &it.listeners);
-        let Some(listener) = listeners.find(|it| it.name == *name) else {
+        let Some(listener) = &listener_status(cluster, kind) else {
             continue;
         };
-        let Some(ca) = ca.as_deref().or((!listener.tls_required).then_some("")) else {
+        if !cas.contains_key(kind.name) {
+            cas.insert(kind.name, ca(ctx, cluster, kind).await?);
+        }
+        let ca = cas[kind.name].as_deref();
+        let Some(ca) = ca.or((!listener.tls_required).then_some("")) else {
             continue;
         };
         let mut random = [0; PASSWORD_BYTES];
@@ -72,6 +79,21 @@ pub(super) async fn fill(
         }
     }
     Ok(verdicts.len() < all)
+}
+
+/// `None` until the status has the listener. Clients of gRPC are told to use TLS wherever they can.
+fn listener_status(cluster: &BrokerCluster, kind: &ListenerKind) -> Option<ListenerStatus> {
+    if *kind != GRPC {
+        let mut listeners = cluster.status.as_ref()?.listeners.iter();
+        return listeners.find(|it| it.name == kind.name).cloned();
+    }
+    let key = ClusterKey::new(cluster.namespace()?, cluster.name_any());
+    let tls = cluster.spec.tls.clone().unwrap_or_default();
+    Some(ListenerStatus {
+        name: kind.name.to_owned(),
+        endpoint: format!("{}:{}", key.client_host(), kind.port),
+        tls_required: tls.secret_name.is_some() || tls.nodes != Some(NodeCertificates::None),
+    })
 }
 
 /// Returns why the API server refuses the patch, if it does.
@@ -96,10 +118,16 @@ async fn write(ctx: &Context, secret: &Secret, patch: &Value) -> kube::Result<Op
 }
 
 /// The certificates by which clients verify the brokers; `None` while the cluster's own CA is due.
-async fn ca(ctx: &Context, cluster: &BrokerCluster) -> kube::Result<Option<String>> {
+async fn ca(
+    ctx: &Context,
+    cluster: &BrokerCluster,
+    kind: &ListenerKind,
+) -> kube::Result<Option<String>> {
     let key = ClusterKey::new(cluster.namespace().unwrap_or_default(), cluster.name_any());
     let tls = cluster.spec.tls.clone().unwrap_or_default();
-    let text = if let Some(name) = &tls.secret_name {
+    let declared = cluster.spec.listeners.0.iter().find(|(it, _)| *it == kind);
+    let own = declared.and_then(|(_, listener)| listener.tls_secret_name.as_ref());
+    let text = if let Some(name) = own.or(tls.secret_name.as_ref()) {
         let api: Api<Secret> = Api::namespaced(ctx.client.clone(), &key.namespace);
         let data = api.get_opt(name).await?.and_then(|it| it.data);
         let pem = data.map(|mut it| it.remove(AUTHORITIES_KEY).unwrap_or_default());

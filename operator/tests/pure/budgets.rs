@@ -63,3 +63,15 @@ fn with_fewer_than_three_brokers_each_may_go_as_ever() {
         assert_eq!(plan(&desired, &observed), Plan::default());
     }
 }
+
+#[test]
+fn a_budget_that_is_switched_off_is_deleted() {
+    let spec = json!({ "replicas": 3, "disruptionBudget": false });
+    let desired = validated(&with_spec(spec), claimless());
+
+    let steps = plan(&desired, &converged(&of(3))).steps;
+
+    let budget = Kind::PodDisruptionBudget;
+    assert!(matches!(steps[..], [Step::Delete { kind, .. }] if kind == budget));
+    assert_eq!(plan(&desired, &converged(&desired)).steps, []);
+}

@@ -90,6 +90,61 @@ fn status_of(desired: &Desired, version: &str) -> BrokerClusterStatus {
 }
 
 #[test]
+fn a_listener_with_its_own_service_is_published_by_no_other() {
+    let service = json!({ "type": "LoadBalancer", "nodePorts": { "mqtt-tls": 30883 } });
+    let listeners = json!({
+        "amqp": { "port": 5672 },
+        "mqtt": { "port": 1883, "tlsPort": 8883, "service": service },
+    });
+    for (common, shared, endpoint) in [
+        (
+            "ClusterIP",
+            "grpc amqp mqtt mqtt-tls",
+            "orders.shop.svc:1883",
+        ),
+        ("NodePort", "grpc amqp", "orders-mqtt.shop.svc:1883"),
+    ] {
+        let spec = json!({ "listeners": listeners, "service": { "type": common } });
+        let desired = validated(&with_spec(spec), claimless());
+        let names = |service| ports(&desired, service).into_iter().map(|it| it.0);
+        assert_eq!(Vec::from_iter(names("orders")).join(" "), shared);
+        assert!(names("orders-mqtt").eq(["mqtt", "mqtt-tls"]));
+        assert_eq!(status_of(&desired, "0.5.0").listeners[1].endpoint, endpoint);
+        let own = objects(&desired)
+            .into_iter()
+            .find(|it| it.name == "orders-mqtt");
+        let own = &own.unwrap().body["spec"]["ports"];
+        assert!(own[0]["nodePort"].is_null() && own[1]["nodePort"] == 30883);
+    }
+    let hash = |mqtt: Value| template_hash(&listening(json!({ "mqtt": mqtt })));
+    let published = json!({ "port": 1, "service": {}, "advertisedHost": "mqtt.example" });
+    assert_eq!(hash(json!({ "port": 1 })), hash(published));
+}
+
+#[test]
+fn a_node_port_has_to_name_a_port_of_its_service() {
+    let service = json!({ "type": "NodePort", "nodePorts": { "mqtt": 30883 } });
+    let spec = json!({ "service": service, "listeners": { "mqtt": { "port": 1, "service": {} } } });
+    let refused = crate::support::try_validated(&with_spec(spec), claimless()).unwrap_err();
+    let text = r#"nodePorts: spec.service has no port "mqtt", only grpc"#;
+    assert_eq!(refused.to_string(), text);
+}
+
+#[test]
+fn a_listener_gets_its_own_certificate_from_brokers_that_can_show_it() {
+    let desired = listening(json!({ "mqtt": { "port": 1, "tlsSecretName": "public" } }));
+
+    let file = variable(&desired, "MILLRACE_MQTT_TLS_KEY").unwrap();
+    assert_eq!(file, "/etc/millrace/tls-mqtt/tls.key");
+    let set = objects(&desired).pop().unwrap().body.to_string();
+    assert!(set.contains(r#""mountPath":"/etc/millrace/tls-mqtt""#));
+    assert!(set.contains(r#""secretName":"public""#));
+    assert_eq!(warning_of(&desired, "0.5.0"), None);
+    let warning = warning_of(&desired, "0.4.0");
+    assert_eq!(warning.as_deref(), Some(reasons::LISTENER_MISSING));
+}
+
+#[test]
 fn the_page_answers_under_the_name_of_its_service_and_the_listed_ones() {
     let ui = json!({ "port": 80, "payloads": false, "hosts": ["a.example"], "anonymous": "Full" });
     let spec = json!({ "listeners": { "ui": ui } });

@@ -74,6 +74,29 @@ fn a_service_has_a_class_only_as_a_load_balancer_and_keeps_the_operators_labels(
 }
 
 #[test]
+fn every_object_gets_the_labels_of_the_cluster_but_keeps_the_operators() {
+    let desired = desired(json!({
+        "labels": { "team": "shop", labels::CLUSTER: "forged" },
+        "networkPolicy": { "mode": "Managed" },
+        "listeners": { "mqtt": { "port": 1, "service": {} } },
+    }));
+    let built = millrace_operator::cluster::build::objects(&desired);
+    let set = &built.last().unwrap().body["spec"];
+    let templates = [&set["template"], &set["volumeClaimTemplates"][0]];
+    for object in built.iter().map(|it| &it.body).chain(templates) {
+        let found = &object["metadata"]["labels"];
+        assert!(found["team"] == "shop" && found[labels::CLUSTER] == "orders");
+    }
+
+    let mut observed = converged(&desired);
+    observed.claims[0].labels.clone_from(&desired.labels);
+    observed.unlabelled_secrets = vec!["orders-control".to_owned()];
+    let patch = json!({ "metadata": { "labels": { "team": "shop" } } });
+    let expected = Step::AmendSecret("orders-control".to_owned(), patch);
+    assert_eq!(plan(&desired, &observed).steps, [expected]);
+}
+
+#[test]
 fn an_existing_claim_gets_the_guards_against_pruning_and_what_the_spec_adds() {
     let desired = desired(json!({ "storage": {
         "labels": { "team": "shop" },

@@ -266,7 +266,7 @@ pub(crate) fn words(plan: &Plan) -> Vec<String> {
         }
         Step::Remake { object, .. } => format!("remake {} {}", object.kind.name(), object.name),
         Step::AmendClaim(claim, _) => format!("amend {claim}"),
-        Step::AmendAuthority(_) => "amend authority".to_owned(),
+        Step::AmendSecret(name, _) => format!("amend {name}"),
         Step::Adopt { claim, .. } => format!("adopt {claim}"),
         Step::Bootstrap { pod, .. } => format!("bootstrap {pod}"),
         Step::Record(Record::Recovering { .. }) => "record recovering".to_owned(),

@@ -21,6 +21,7 @@ mod lifecycle;
 mod link;
 mod many;
 mod measure;
+mod outside;
 mod page;
 mod plugin;
 mod policy;
@@ -109,5 +110,5 @@ pub(crate) const RESTORE: &[&[Case]] = &[restore::CASES];
 /// Backups to a bucket, and their restore.
 pub(crate) const BACKUP: &[&[Case]] = &[backup::CASES];
 
-/// Two clusters, of which one copies the other.
-pub(crate) const LINK: &[&[Case]] = &[link::CASES];
+/// Two clusters, of which one copies the other, and is then reached from outside.
+pub(crate) const LINK: &[&[Case]] = &[link::CASES, outside::CASES];

@@ -64,7 +64,8 @@ impl Listeners {
             let mut settings = listener.settings.clone();
             let own = (!address.ip().is_unspecified()).then(|| address.to_string());
             settings.advertised = listener.advertise.clone().or(own);
-            let tls = Tls::open(config.tls.clone(), node, (settings.kind.alpn, access))?;
+            let files = listener.certificate.as_ref().or(config.tls.as_ref());
+            let tls = Tls::open(files.cloned(), node, (settings.kind.alpn, access))?;
             let port = BoundPort {
                 socket,
                 settings,

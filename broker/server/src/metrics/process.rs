@@ -3,7 +3,7 @@
 
 use std::fmt;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
@@ -57,7 +57,7 @@ const PROCESS: [Metric<ProcessFigures>; 10] = [
     ),
     gauge(
         "millrace_listener_certificate_expires_seconds",
-        "Time until the certificate that was given for the ports of clients expires",
+        "Time until the first certificate that was given for a port of clients expires",
         |p| p.certificate_seconds,
     ),
 ];
@@ -79,12 +79,13 @@ pub(super) struct ProcessFigures {
 
 impl ProcessFigures {
     /// Blocks for a time that grows with the number of connections.
-    pub(super) fn read(certificate: Option<&Path>) -> Self {
-        let chain = certificate.and_then(|path| crate::tls::certificates(path).ok());
-        let expires_at = chain.and_then(|it| millrace_peers::expires_at(it.first()?).ok());
+    pub(super) fn read(certificates: &[PathBuf]) -> Self {
+        let ends = certificates.iter().filter_map(|path| {
+            millrace_peers::expires_at(crate::tls::certificates(path).ok()?.first()?).ok()
+        });
         Self {
             available_bytes: crate::memory::available().and_then(count),
-            certificate_seconds: expires_at.map(seconds_until),
+            certificate_seconds: ends.min().map(seconds_until),
             ..Self::in_proc(Path::new("/proc"))
         }
     }
@@ -174,8 +175,8 @@ mod tests {
         let key = rcgen::KeyPair::generate().unwrap();
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, params.self_signed(&key).unwrap().pem()).unwrap();
-        let left = ProcessFigures::read(Some(file.path())).certificate_seconds;
+        let left = ProcessFigures::read(&[file.path().to_owned()]).certificate_seconds;
         assert!(left.unwrap() < -7e8, "{left:?}");
-        assert_eq!(ProcessFigures::read(None).certificate_seconds, None);
+        assert_eq!(ProcessFigures::read(&[]).certificate_seconds, None);
     }
 }

@@ -3,7 +3,7 @@
 
 use millrace_front::{ListenerKind, TlsMode};
 use millrace_proto::v1;
-use millrace_server::config::{Config, ListenerConfig};
+use millrace_server::config::{Config, ListenerConfig, TlsFiles};
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -124,6 +124,37 @@ async fn a_listener_that_requires_tls_serves_only_clients_that_use_it() {
     let mut answer = [0; 3];
     within(encrypted.read_exact(&mut answer)).await.unwrap();
     assert_eq!(&answer, b"OK\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_listener_shows_its_own_certificate_and_the_others_the_common_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let issue = |name: &str, year| {
+        let (ca, key) = (authority(), rcgen::KeyPair::generate().unwrap());
+        let mut params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+        params.not_after = rcgen::date_time_ymd(year, 1, 1);
+        let files = TlsFiles {
+            certificate: directory.path().join(format!("{name}.crt")),
+            key: directory.path().join(format!("{name}.key")),
+        };
+        let certificate = params.signed_by(&key, &ca).unwrap();
+        std::fs::write(&files.certificate, certificate.pem()).unwrap();
+        std::fs::write(&files.key, key.serialize_pem()).unwrap();
+        (ca, files)
+    };
+    let ((own_ca, own), (common_ca, common)) = (issue("own", 2100), issue("common", 3000));
+    let node = Node::with(|config| {
+        with_lines(config);
+        config.tls = Some(common.clone());
+        config.listeners.last_mut().unwrap().certificate = Some(own.clone());
+    })
+    .await;
+
+    let addresses = node.running().addresses();
+    open(addresses.listeners["line"], &own_ca, (None, b"line/1")).await;
+    open(addresses.clients, &common_ca, (None, b"h2")).await;
+    let left = metric(&node, "listener_certificate_expires_seconds").await;
+    assert!(left < 100.0 * 365.0 * 86_400.0, "{left}");
 }
 
 #[tokio::test]

@@ -1,13 +1,14 @@
 //! The ports for protocols other than gRPC, from their rows in the table of listeners. A cluster
 //! gets only what it asks for, so that a new row restarts no broker.
 
-use k8s_openapi::api::core::v1::{ContainerPort, EnvVar, ServicePort};
+use k8s_openapi::api::core::v1::{ContainerPort, EnvVar, PodSpec, ServicePort};
 use millrace_crds::Listener;
 use millrace_crds::listeners::{Addressing, GRPC, ListenerKind, ListenerOption};
 
 use super::{pod, services};
 use crate::cluster::desired::Desired;
-use crate::cluster::listeners::single_address;
+use crate::cluster::listeners::{advertised_address, proxy_ranges, service_ports};
+use crate::cluster::outside::{self, ListenerRow};
 
 /// Environment variables of a broker for its ports. Variables rather than arguments, because a
 /// broker image older than this operator ignores unknown variables.
@@ -18,13 +19,8 @@ pub(super) fn variables(desired: &Desired) -> Vec<EnvVar> {
         variables.push(pod::variable(&name, mode.word().to_owned()));
     }
     variables.extend(proxies(&GRPC, &desired.service.proxy_protocol_from));
-    for (kind, listener) in &desired.listeners.0 {
-        let service = match kind.addressing {
-            Addressing::EachService => listener.service.as_ref(),
-            _ => Some(&desired.service),
-        };
-        let own = proxies(kind, &listener.proxy_protocol_from);
-        variables.extend(own.or_else(|| proxies(kind, &service?.proxy_protocol_from)));
+    for row @ (kind, listener) in &desired.listeners.0 {
+        variables.extend(proxies(kind, proxy_ranges(desired, row)));
         let connections = listener.max_connections.map(|most| most.to_string());
         let advertised = match kind.addressing {
             Addressing::AnyNode | Addressing::EachService => None,
@@ -33,12 +29,12 @@ pub(super) fn variables(desired: &Desired) -> Vec<EnvVar> {
                 let host = desired.key.pod_host(&pod::own_name());
                 Some(format!("{host}:{}", kind.port))
             }
-            Addressing::Single => single_address(kind, listener),
+            Addressing::Single => advertised_address(listener),
         };
         let create_topics = listener.create_topics.map(|it| it.to_string());
         let create_queues = listener.create_queues.map(|it| it.to_string());
         let anonymous = listener.anonymous.map(|it| it.word().to_owned());
-        let hosts = kind.is_for_page().then(|| page_hosts(desired, listener));
+        let hosts = kind.is_for_page().then(|| page_hosts(desired, row));
         let origins = Some(listener.allowed_origins.join(",")).filter(|it| !it.is_empty());
         for (option, value) in [
             (
@@ -103,12 +99,13 @@ fn sessions_and_hosts(listener: &Listener) -> [(ListenerOption, Option<String>);
 
 /// The names under which the web page answers. `NAME.NAMESPACE` is left out, because it can be a
 /// public domain, such as `main.shop`, whose owner could point it at a forwarded port.
-fn page_hosts(desired: &Desired, listener: &Listener) -> String {
+fn page_hosts(desired: &Desired, row: &ListenerRow) -> String {
     let service = desired.key.client_host();
     let domain = desired.platform.domain.as_deref();
     let full = format!("{service}.{}", domain.unwrap_or("cluster.local"));
     let mut hosts = vec![service, full];
-    hosts.extend(listener.hosts.iter().cloned());
+    hosts.extend(outside::service_names(desired, row));
+    hosts.extend(row.1.hosts.iter().cloned());
     hosts.join(",")
 }
 
@@ -121,17 +118,39 @@ pub(super) fn of_pod(desired: &Desired) -> Vec<ContainerPort> {
         .collect()
 }
 
-/// Ports of the Service that clients connect to.
-pub(super) fn of_service(desired: &Desired) -> Vec<ServicePort> {
-    let mut ports = Vec::new();
+/// Ports of a listener in a Service that clients connect to.
+pub(super) fn of_service((kind, listener): &ListenerRow) -> Vec<ServicePort> {
+    let ports = service_ports(kind, listener).map(|(name, number)| ServicePort {
+        name: Some(name),
+        ..services::port(kind.name, number)
+    });
+    ports.collect()
+}
+
+/// Mounts the Secrets with the certificates of single listeners.
+pub(super) fn add_certificates(spec: &mut PodSpec, desired: &Desired) {
     for (kind, listener) in &desired.listeners.0 {
-        ports.push(services::port(kind.name, listener.port));
-        ports.extend(listener.tls_port.map(|number| ServicePort {
-            name: Some(format!("{}-tls", kind.name)),
-            ..services::port(kind.name, number)
-        }));
+        let (Some(secret), Some(broker)) = (&listener.tls_secret_name, spec.containers.first_mut())
+        else {
+            continue;
+        };
+        let volume = format!("millrace-tls-{}", kind.name);
+        let path = format!("/etc/millrace/tls-{}", kind.name);
+        let files = [
+            ("tls.crt", ListenerOption::TlsCertificate),
+            ("tls.key", ListenerOption::TlsKey),
+        ];
+        let variables = broker.env.get_or_insert_default();
+        for (file, option) in files {
+            let name = kind.variable(option);
+            variables.retain(|variable| variable.name != name);
+            variables.push(pod::variable(&name, format!("{path}/{file}")));
+        }
+        let mounts = broker.volume_mounts.get_or_insert_default();
+        mounts.push(pod::mount(&volume, &path, Some(true)));
+        let volume = pod::secret(&volume, secret.clone(), &files.map(|(file, _)| file));
+        spec.volumes.get_or_insert_default().push(volume);
     }
-    ports
 }
 
 /// Ports of the headless Service for protocols other than gRPC. They have the same numbers as in

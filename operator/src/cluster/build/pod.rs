@@ -125,7 +125,9 @@ fn unhashed(desired: &Desired) -> PodTemplateSpec {
             ..PodSpec::default()
         }),
     };
-    super::schema_registry::add_to(template.spec.get_or_insert_default(), desired);
+    let spec = template.spec.get_or_insert_default();
+    super::schema_registry::add_to(spec, desired);
+    listeners::add_certificates(spec, desired);
     template
 }
 
@@ -516,7 +518,7 @@ fn field(path: &str) -> ObjectFieldSelector {
     }
 }
 
-fn mount(name: &str, path: &str, read_only: Option<bool>) -> VolumeMount {
+pub(super) fn mount(name: &str, path: &str, read_only: Option<bool>) -> VolumeMount {
     VolumeMount {
         name: name.to_owned(),
         mount_path: path.to_owned(),

@@ -1,7 +1,7 @@
 //! What broker pods get for the schema registry of the web UI. Its Secret is optional, so that a
 //! missing one stops no broker.
 
-use k8s_openapi::api::core::v1::{PodSpec, VolumeMount};
+use k8s_openapi::api::core::v1::PodSpec;
 use millrace_crds::listeners::ListenerOption;
 
 use super::pod;
@@ -30,11 +30,6 @@ pub(super) fn add_to(spec: &mut PodSpec, desired: &Desired) {
         volume.secret.get_or_insert_default().optional = Some(true);
         spec.volumes.get_or_insert_default().push(volume);
         let mounts = broker.volume_mounts.get_or_insert_default();
-        mounts.push(VolumeMount {
-            name: VOLUME.to_owned(),
-            mount_path: PATH.to_owned(),
-            read_only: Some(true),
-            ..VolumeMount::default()
-        });
+        mounts.push(pod::mount(VOLUME, PATH, Some(true)));
     }
 }

@@ -1,5 +1,5 @@
-//! The Services of a cluster: one for clients, a headless one for the nodes, and for some listeners
-//! one for each broker.
+//! The Services of a cluster: one for clients, a headless one for the nodes, and those of single
+//! listeners and brokers.
 
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -15,13 +15,27 @@ use crate::{labels, names};
 /// brokers.
 pub(super) fn client(desired: &Desired) -> Service {
     let mut ports = vec![grpc_port(desired)];
-    ports.extend(listeners::of_service(desired));
+    let shared = desired.listeners.0.iter();
+    let shared = shared.filter(|it| outside::is_in_common_service(&desired.service, it));
+    ports.extend(shared.flat_map(listeners::of_service));
     exposed(
         desired,
         desired.key.client_service(),
         &desired.service,
         ports,
     )
+}
+
+/// The Services that have one listener each.
+pub(super) fn of_listeners(desired: &Desired) -> impl Iterator<Item = Service> {
+    desired.listeners.0.iter().filter_map(|row| {
+        let (name, settings) = (row.0.name, outside::own_service(row)?);
+        let ports = listeners::of_service(row);
+        let mut service = exposed(desired, desired.key.listener_service(name), settings, ports);
+        let own_labels = service.metadata.labels.get_or_insert_default();
+        own_labels.insert(labels::LISTENER.to_owned(), name.to_owned());
+        Some(service)
+    })
 }
 
 /// The Services that lead to one broker each. They also lead to one that is not ready, because
@@ -31,13 +45,9 @@ pub(super) fn of_brokers(desired: &Desired) -> Vec<Service> {
         let own = outside::overridden(listener, ordinal);
         let mut settings = listener.service.clone().unwrap_or_default();
         settings.annotations.extend(own.annotations);
-        let node_port = own
-            .node_port
-            .filter(|_| settings.type_ != ServiceType::ClusterIP);
-        let port = ServicePort {
-            node_port: node_port.map(i32::from),
-            ..port(kind.name, listener.port)
-        };
+        let node_port = own.node_port.map(|number| (kind.name.to_owned(), number));
+        settings.node_ports = node_port.into_iter().collect();
+        let port = port(kind.name, listener.port);
         let name = desired.key.broker_service(ordinal, kind.protocol);
         let mut service = exposed(desired, name, &settings, vec![port]);
         let own_labels = service.metadata.labels.get_or_insert_default();
@@ -57,7 +67,7 @@ fn exposed(
     desired: &Desired,
     name: String,
     service: &ClientService,
-    ports: Vec<ServicePort>,
+    mut ports: Vec<ServicePort>,
 ) -> Service {
     let type_ = match service.type_ {
         // The default of Kubernetes.
@@ -65,7 +75,11 @@ fn exposed(
         ServiceType::NodePort => Some("NodePort".to_owned()),
         ServiceType::LoadBalancer => Some("LoadBalancer".to_owned()),
     };
-    // The API server refuses the field for type ClusterIP.
+    // The API server refuses these fields for type ClusterIP.
+    for port in ports.iter_mut().filter(|_| type_.is_some()) {
+        let number = port.name.as_ref().and_then(|it| service.node_ports.get(it));
+        port.node_port = number.copied().map(i32::from);
+    }
     let traffic = service.external_traffic_policy.filter(|_| type_.is_some());
     let external_traffic_policy = traffic.map(|policy| match policy {
         TrafficPolicy::Cluster => "Cluster".to_owned(),
@@ -73,7 +87,8 @@ fn exposed(
     });
     let ranges = &service.load_balancer_source_ranges;
     let class = service.load_balancer_class.clone();
-    let mut all_labels = labels::without_own(&service.labels, &desired.key);
+    let mut all_labels = desired.labels.clone();
+    all_labels.extend(labels::without_own(&service.labels, &desired.key));
     all_labels.extend(labels::common(&desired.key));
     Service {
         metadata: ObjectMeta {

@@ -32,9 +32,8 @@ pub(in crate::cluster) async fn apply(
 ) -> kube::Result<()> {
     match step {
         Step::CreateAuthority => create(ctx, desired, PostParams::default()).await,
-        Step::AmendAuthority(patch) => {
-            let name = desired.key.authority_secret();
-            annotate::<Secret>(&ctx.client, &desired.key, &name, patch).await
+        Step::AmendSecret(name, patch) => {
+            annotate::<Secret>(&ctx.client, &desired.key, name, patch).await
         }
         Step::DeleteAuthority { uid } => {
             let rehearsal = PostParams {

@@ -13,7 +13,7 @@ use crate::brokers::Brokers;
 use crate::cluster::build::Token;
 use crate::cluster::desired::Desired;
 use crate::cluster::facts::Observed;
-use crate::cluster::object::{Holder, Kind, holder};
+use crate::cluster::object::{Holder, Kind, holder, unlabelled};
 use crate::cluster::plan::encryption_required;
 use crate::{labels, names};
 
@@ -47,6 +47,9 @@ pub(in crate::cluster) async fn observe(
     let known = &mut observed.certificates;
     if let Some(secret) = &secret {
         known.missing_guards = labels::missing_prune_guards(&secret.metadata);
+        observed
+            .unlabelled_secrets
+            .extend(unlabelled(secret, desired));
     }
     known.authority = secret.map_or(AuthorityState::Missing, |it| state(&it, desired));
     known.trusted = pem.map_or_else(Vec::new, |pem| Certificate::all_in(pem));

@@ -1,5 +1,5 @@
-//! Adds to existing claims what `spec.storage` asks for, and guards them and the CA's Secret
-//! against pruning. Pure.
+//! Adds to existing claims and Secrets what the spec asks for, and guards the claims and the CA's
+//! Secret against pruning. Pure.
 //!
 //! The guards are not in the claim template: after a rollback, a released operator could not apply
 //! such a StatefulSet. Nor is the VolumeAttributesClass, which an older API server drops there.
@@ -20,7 +20,11 @@ pub(super) fn amendments(desired: &Desired, observed: &Observed, plan: &Plan) ->
     if matches!(known.authority, AuthorityState::Present { .. }) && !known.missing_guards.is_empty()
     {
         let patch = json!({ "metadata": { "annotations": known.missing_guards } });
-        steps.push(Step::AmendAuthority(patch));
+        steps.push(Step::AmendSecret(desired.key.authority_secret(), patch));
+    }
+    for name in &observed.unlabelled_secrets {
+        let patch = json!({ "metadata": { "labels": desired.labels } });
+        steps.push(Step::AmendSecret(name.clone(), patch));
     }
     let id = Some(desired.cluster_id.as_str());
     let ours = observed

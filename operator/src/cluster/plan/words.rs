@@ -16,7 +16,7 @@ impl Step {
             Self::Resize { claim, message, .. } => format!("resize PVC {claim} {message}"),
             Self::Adopt { claim, .. } => format!("annotate PVC {claim}"),
             Self::AmendClaim(claim, _) => format!("patch PVC {claim}"),
-            Self::AmendAuthority(_) => "annotate the Secret of the CA".to_owned(),
+            Self::AmendSecret(name, _) => format!("amend Secret {name}"),
             Self::Release { claim, .. } => format!("take the node off PVC {claim}"),
             Self::DeleteClaim { claim, .. } => format!("delete PVC {claim}"),
             Self::Bootstrap { pod, .. } => format!("tell pod {pod} to found the cluster"),
@@ -60,7 +60,7 @@ impl Step {
             Self::TellVolume { .. }
                 | Self::Annotate { .. }
                 | Self::AmendClaim(..)
-                | Self::AmendAuthority(_)
+                | Self::AmendSecret(..)
                 | Self::Refresh { .. }
                 | Self::Certify { .. }
                 | Self::RequireEncryption { .. }

@@ -106,6 +106,31 @@ async fn a_secret_gets_what_the_clients_of_its_protocol_need() {
 }
 
 #[tokio::test]
+async fn a_secret_for_grpc_needs_no_listener_and_has_what_a_link_reads() {
+    let mut it = Request::new("grpc");
+
+    assert_eq!(it.settle().await, 2);
+
+    assert_eq!(it.text("uri"), "https://main.shop.svc:7070");
+    assert_eq!(it.text("username"), "shop.app");
+    assert!(it.text("ca.crt").contains("CERTIFICATE"));
+}
+
+#[tokio::test]
+async fn a_secret_gets_the_ca_of_its_listeners_own_certificate() {
+    let mut it = Request::new("mqtt");
+    it.cluster.cluster["spec"]["listeners"]["mqtt"]["tlsSecretName"] = json!("own");
+    let pem = Authority::new(Timestamp::now()).unwrap().certificate.pem();
+    let own = json!({ "metadata": {}, "data": { "ca.crt": STANDARD.encode(&pem) } });
+    let api = &it.cluster.api;
+    api.has("/api/v1/namespaces/shop/secrets/own", own);
+
+    it.settle().await;
+
+    assert_eq!(it.text("ca.crt"), pem);
+}
+
+#[tokio::test]
 async fn a_password_stays_until_a_rotation_and_counts_until_the_second() {
     let mut it = Request::new("amqp");
     it.stored["data"]["password"] = json!(STANDARD.encode(PASSWORD));
