@@ -389,6 +389,11 @@ pub struct DeadLetter {
     #[schemars(length(max = 255))]
     #[x_kube(validation = Rule::new("size(bytes(self)) <= 255").message("at most 255 bytes"))]
     pub subject: Option<String>,
+    /// For a queue with `maxMessages` or `maxBytes`, while `topicRef` does not exist: whether the
+    /// oldest dead letters are dropped once 20000 or 64Mi wait, so that they never make the queue
+    /// refuse publishes. Default: true, but false for a queue from before feature level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drop_if_missing: Option<bool>,
     /// Limits of the queue's own dead-letter queue; not allowed with `queueRef`. While that queue
     /// is full, dead letters stay in the queue in which they failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]

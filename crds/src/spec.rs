@@ -144,6 +144,7 @@ pub fn topic(wire: &v1::TopicSpec) -> TopicSpec {
             age: span(retention.age),
             bytes: size(retention.bytes),
             messages: count(retention.messages),
+            pass_open_transactions: retention.pass_open_transactions,
         },
         compaction: wire.compaction.map(|wire| Compaction {
             tombstones: span(wire.tombstones),
@@ -283,6 +284,7 @@ fn dead_letter(wire: &queue_spec::DeadLetter) -> DeadLetter {
     };
     DeadLetter {
         drop: wire.drop.then_some(true),
+        drop_if_missing: wire.drop_if_missing,
         queue_ref: (!wire.queue.is_empty()).then(|| QueueRef {
             name: name(&wire.queue),
         }),

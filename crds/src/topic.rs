@@ -214,6 +214,11 @@ pub struct Retention {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub messages: Option<i64>,
+    /// Whether retention also removes the messages of open transactions, and those behind them, as
+    /// in Kafka. It never does while a queue is bound or a link reads. Default: true, but false for
+    /// a topic from before feature level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pass_open_transactions: Option<bool>,
 }
 
 /// Limits of a topic.

@@ -360,16 +360,15 @@ pub(crate) fn dead_letter(
     dead_letter: &DeadLetter,
     identity: &Identity<'_>,
 ) -> Result<queue_spec::DeadLetter, CompileError> {
-    let queue = dead_letter.queue_ref.as_ref();
+    let address = |queue: &crate::QueueRef| identity.address(AddressKind::Queue, &queue.name);
     let limits = dead_letter.limits.clone().unwrap_or_default();
     Ok(queue_spec::DeadLetter {
         topic: identity.topic(dead_letter.topic_ref.as_ref()),
         subject: dead_letter.subject.clone(),
         by_subject: dead_letter.by_subject.unwrap_or_default(),
         drop: dead_letter.drop.unwrap_or_default(),
-        queue: queue.map_or_else(String::new, |queue| {
-            identity.address(AddressKind::Queue, &queue.name)
-        }),
+        drop_if_missing: dead_letter.drop_if_missing,
+        queue: (dead_letter.queue_ref.as_ref()).map_or_else(String::new, address),
         limits: Some(v1::QueueLimits {
             max_messages: count("spec.deadLetter.limits.maxMessages", limits.max_messages)?,
             max_bytes: bytes("spec.deadLetter.limits.maxBytes", limits.max_bytes.as_ref())?,
@@ -383,6 +382,7 @@ fn retention(retention: &Retention) -> Result<topic_spec::Retention, CompileErro
         age: duration("spec.retention.age", retention.age.as_ref())?,
         bytes: bytes("spec.retention.bytes", retention.bytes.as_ref())?,
         messages: count("spec.retention.messages", retention.messages)?,
+        pass_open_transactions: retention.pass_open_transactions,
     })
 }
 

@@ -44,6 +44,9 @@ struct TopicChanges {
     /// Keep at most this many messages in each partition; 0: no limit
     #[arg(long, value_name = "N")]
     retention_messages: Option<u64>,
+    /// Whether retention passes open transactions where no queue or link waits, as in Kafka
+    #[arg(long, value_name = "BOOL")]
+    pass_open_transactions: Option<bool>,
     /// Largest message, up to 16Mi
     #[arg(long, value_name = "SIZE", value_parser = size)]
     max_message_bytes: Option<u64>,
@@ -82,6 +85,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         retention_age: changes.retention.map(span),
         retention_bytes: changes.retention_bytes,
         retention_messages: changes.retention_messages,
+        pass_open_transactions: changes.pass_open_transactions,
         max_message_bytes: changes.max_message_bytes,
         partitioner: changes.partitioner.map(KeyHash::wire),
         labels: changes.label,

@@ -9,8 +9,9 @@ use crate::connection::{Connection, ControlPort};
 use crate::exit::{EXIT_CODES, Failure};
 use crate::{
     backup, bind, change, connections, consume, dead_letters, declare, delete, describe, export,
-    groups, last_values, link, list, manage, nodes, overview, peek, policy, publish, quotas, read,
-    redrive, request, restore, resume, route, search, sessions, transactions, trim, ui, watch,
+    groups, last_values, link, list, manage, nodes, outboxes, overview, peek, policy, publish,
+    quotas, read, redrive, request, restore, resume, route, search, sessions, transactions, trim,
+    ui, watch,
 };
 
 /// One of these commands, with its options.
@@ -79,6 +80,8 @@ enum ClusterVerb {
     /// List and describe consumer groups, reset their committed offsets, or delete them
     #[command(after_help = EXIT_CODES)]
     Groups(groups::Args),
+    /// List the dead letters that deleted queues still have to pass on, or discard them
+    Outboxes(outboxes::Args),
     /// List open transactions with what they hold up, or abort one
     #[command(after_help = EXIT_CODES)]
     Transactions(transactions::Args),
@@ -300,6 +303,7 @@ impl ClusterCommand {
             ClusterVerb::Overview(args) => overview::run(args).await,
             ClusterVerb::List(args) => list::run(args).await,
             ClusterVerb::Groups(args) => groups::run(args).await,
+            ClusterVerb::Outboxes(args) => outboxes::run(args).await,
             ClusterVerb::Transactions(args) => transactions::run(args).await,
             ClusterVerb::Policy(args) => policy::run(args).await,
             ClusterVerb::Sessions(args) => sessions::run(args).await,
@@ -366,6 +370,7 @@ impl ClusterCommand {
             }
             ClusterVerb::List(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Groups(args) => clients(&mut args.connection, &mut args.namespace),
+            ClusterVerb::Outboxes(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Transactions(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Policy(args) => clients(&mut args.connection, &mut args.namespace),
             ClusterVerb::Sessions(args) => clients(&mut args.connection, &mut args.namespace),

@@ -27,6 +27,7 @@ mod link;
 mod list;
 mod manage;
 mod nodes;
+mod outboxes;
 mod output;
 mod overview;
 mod peek;

@@ -29,6 +29,8 @@ pub(crate) const GROUPS: u32 = 4;
 pub(crate) const SELECTORS: u32 = 5;
 /// Feature level from which on a consumer can withdraw its credit.
 pub(crate) const DRAINS: u32 = 5;
+/// Feature level from which on a deleted queue keeps its outbox.
+pub(crate) const OUTBOXES: u32 = 6;
 /// Feature level from which on brokers coordinate transactions.
 pub(crate) const TRANSACTIONS: u32 = 5;
 /// Feature level from which on brokers give verdicts.

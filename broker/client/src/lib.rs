@@ -41,6 +41,7 @@ mod manage;
 mod message;
 mod monitor;
 mod name_lookup;
+mod outboxes;
 mod policies;
 mod proxy;
 mod publisher;

@@ -8,6 +8,7 @@ pub(crate) mod health;
 pub(crate) mod link_source;
 mod links;
 pub(crate) mod manage;
+mod outboxes;
 pub(crate) mod overview;
 pub(crate) mod redrive;
 pub(crate) mod refused_topics;

@@ -353,6 +353,8 @@ pub struct Catalogue {
     /// Removed logs with the topology revision that removed them. Each is kept until its shard has
     /// removed it too.
     removed: BTreeMap<(ShardId, LogId), u64>,
+    /// Where the dead letters of those logs go.
+    outboxes: BTreeMap<LogId, crate::OutboxTarget>,
     index: TopologyIndex,
     specs: Pool<DeclaredSpec>,
 }

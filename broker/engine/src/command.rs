@@ -20,10 +20,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    Address, BACKUP_LEVEL, COMPACTION_LEVEL, Count, DedupKey, EXCHANGES_LEVEL, Expression,
-    GROUPS_LEVEL, LIVE_LEVEL, LogId, Offset, PATTERNS_LEVEL, RESTORE_LEVEL, RULES_LEVEL,
-    SELECTORS_LEVEL, SESSION_LEASE_LEVEL, STREAMS_LEVEL, SessionId, Stamp, TRANSACTIONS_LEVEL,
-    Wall,
+    Address, BACKUP_LEVEL, COMPACTION_LEVEL, Count, DELETED_OUTBOX_LEVEL, DedupKey,
+    EXCHANGES_LEVEL, Expression, GROUPS_LEVEL, LIVE_LEVEL, LogId, Offset, PATTERNS_LEVEL,
+    RESTORE_LEVEL, RULES_LEVEL, SELECTORS_LEVEL, SESSION_LEASE_LEVEL, STREAMS_LEVEL, SessionId,
+    Stamp, TRANSACTIONS_LEVEL, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -132,6 +132,9 @@ pub enum Command {
         log: LogId,
         /// Topology revision that removed the resource.
         revision: u64,
+        /// With a target, the dead letters of a queue stay until they have left.
+        #[serde(skip)]
+        outbox: Option<Box<crate::OutboxTarget>>,
     },
     /// Records that this shard has applied every topology change up to a revision.
     Configured {
@@ -488,6 +491,7 @@ pub enum Command {
 numbered! { enum Command {
     ConfigureQueue { 1: spec, 600: role since LINKS_LEVEL },
     ConfigurePartition { 1: spec, 600: role since LINKS_LEVEL },
+    Remove { 860: outbox since DELETED_OUTBOX_LEVEL },
     Publish { 1: batch },
     Transfer { 1: batch },
     AcceptDead { 1: batch },
@@ -523,13 +527,6 @@ numbered! { enum Command {
         Mirror { 600: mirror since LINKS_LEVEL },
 } }
 with_fields!(Command);
-
-impl From<OutboxChange> for Command {
-    fn from(change: OutboxChange) -> Self {
-        let outbox_change = Some(Box::new(change));
-        Self::Outbox { outbox_change }
-    }
-}
 
 impl Command {
     /// The field that needs the highest feature level; `None` if every broker knows all fields.

@@ -57,15 +57,15 @@ pub use guard::{ClockGuard, Skip};
 pub use held::{HELD_LOG, HeldBodies};
 pub use limits::{
     ACQUIRE_MESSAGES_MAX, CONFIGURE_BYTES_MAX, DEDUP_IDS_MAX, DEDUP_IDS_OF_SHARD_MAX,
-    DELIVERIES_MAX, DETACHED_MAX, KEY_BATCH_MAX, LEAVING_BYTES_MAX, LEAVING_MAX,
-    ORDERED_BATCHES_MAX, ORDERED_IDLE_MS_MAX, ORDERED_PRODUCERS_MAX, PRODUCER_BATCHES_MAX,
-    RETRY_DELAY_MS_MAX, SENT_MAX, SESSION_TTL_MS_MAX, SESSIONS_MAX, SETTLEMENTS_MAX, SOURCES_MAX,
-    SUPERSEDED_MAX,
+    DELETED_QUEUES_MAX, DELIVERIES_MAX, DETACHED_MAX, KEY_BATCH_MAX, LEAVING_BYTES_MAX,
+    LEAVING_MAX, ORDERED_BATCHES_MAX, ORDERED_IDLE_MS_MAX, ORDERED_PRODUCERS_MAX,
+    PRODUCER_BATCHES_MAX, RETRY_DELAY_MS_MAX, SENT_MAX, SESSION_TTL_MS_MAX, SESSIONS_MAX,
+    SETTLEMENTS_MAX, SOURCES_MAX, SUPERSEDED_MAX,
 };
 pub use partition::{CompactionWork, Milestones, Partition, Pass, ProducedSpan, Uncounted};
 pub use partitioner::Partitioner;
 pub use policy::{FailurePolicy, Gone};
-pub use queue::{Queue, QueueWork, ScanStep, SelectorScan, Way};
+pub use queue::{DeletedQueue, OutboxTarget, Queue, QueueWork, ScanStep, SelectorScan, Way};
 pub use refusal::{QUEUE_FULL_RETRY_MS, abandoned, priority_in_order};
 pub use removed::{Exit, ExitCounts};
 pub use restored::{Expired, HoldStage, RENUMBER_LEVEL, Restored};

@@ -6,6 +6,8 @@
 //! |---|---|---|
 //! | messages, delays, outbox of a queue | declared `messages` and `bytes` | `QUEUE_FULL` |
 //! | outbox of a full queue that displaces | `LEAVING_MAX`, `LEAVING_BYTES_MAX` | `QUEUE_FULL` |
+//! | outbox of a limited queue whose exchange is missing | the same | the oldest letter goes |
+//! | deleted queues with a missing target | `DELETED_QUEUES_MAX` | no more are kept |
 //! | leases of a queue | declared `in_flight_max` | deliveries stop |
 //! | leases of a session | its window, at most `IN_FLIGHT_MAX` | deliveries to the session stop |
 //! | sessions of a queue | `SESSIONS_MAX` | `LIMIT_REACHED` |
@@ -98,6 +100,9 @@ pub(crate) const RETRIED_MAX: usize = 10_000;
 pub const LEAVING_MAX: u64 = 20_000;
 /// Bytes of such messages at which a full queue stops displacing.
 pub const LEAVING_BYTES_MAX: u64 = 64 << 20;
+/// Number of deleted queues in a shard from which on another one keeps no dead letters for a target
+/// that is missing. Temporary queues under a policy with a wrong name would otherwise add up.
+pub const DELETED_QUEUES_MAX: usize = 1_000;
 /// Number of messages up to which a queue without a limit of bytes keeps single sizes, at 4 bytes
 /// each. In a longer queue, the errors of averages cancel out.
 pub(crate) const SIZES_KEPT_MAX: u64 = 1_000_000;

@@ -207,8 +207,8 @@ impl Partition {
         }
         let more = u64::from(millrace_types::mutant!(TrimOffByOne) && first < self.end);
         let first = first.plus(more);
-        if first > self.stable_end() {
-            let (topic, partition, end) = (&self.topic, self.partition, self.stable_end());
+        if first > self.trimmable_end() {
+            let (topic, partition, end) = (&self.topic, self.partition, self.trimmable_end());
             return Outcome::Refused(refusal::invalid(format!(
                 "partition {partition} of {topic} ends at {end} and cannot be trimmed to {first}"
             )));
@@ -223,6 +223,13 @@ impl Partition {
             changes.bodies.push(BodyChange::Discard { log, offsets });
         }
         Outcome::Done
+    }
+
+    fn trimmable_end(&self) -> Offset {
+        match self.spec.passes_transactions {
+            Some(true) => self.end,
+            Some(false) | None => self.stable_end(),
+        }
     }
 
     /// Checks a state read from disk and computes the fields that are not stored. Fails if the
@@ -419,14 +426,24 @@ impl Partition {
     /// The same as `trim_point`, with every bound of the retention multiplied by `factor`.
     #[must_use]
     pub fn trim_point_within(&self, factor: u64, wall: Wall) -> Option<Offset> {
+        self.trim_point_below(self.stable_end(), factor, wall)
+    }
+
+    /// The same as `trim_point`, for a partition whose messages nobody waits for: it passes open
+    /// transactions if the topic allows that.
+    #[must_use]
+    pub fn trim_point_unread(&self, wall: Wall) -> Option<Offset> {
+        self.trim_point_below(self.trimmable_end(), 1, wall)
+    }
+
+    /// `end` is the last stable offset or the end. Only messages below it count.
+    fn trim_point_below(&self, end: Offset, factor: u64, wall: Wall) -> Option<Offset> {
         if self.frozen {
             return None;
         }
         let times = |max: Option<u64>| max.map(|max| max.saturating_mul(factor));
         let by_count = times(self.spec.messages_max).map(|max| {
-            let excess = self
-                .count(self.first..self.stable_end())
-                .saturating_sub(max);
+            let excess = self.count(self.first..end).saturating_sub(max);
             match self.compacted.removed {
                 0 => self.skips.advance(self.first, excess),
                 _ => self.spans.advance(excess).unwrap_or(self.end),
@@ -434,13 +451,13 @@ impl Partition {
         });
         let age_ms_max = self.spec.age_ms_max.filter(|_| self.kept_expired() == 0);
         let by_age = times(age_ms_max).map(|age| self.first_within(age, wall));
-        let by_bytes = times(self.spec.bytes_max).map(|max| self.first_of_last(max));
+        let by_bytes = times(self.spec.bytes_max).map(|max| self.first_of_last(max, end));
         // A trim of the source waits for bound queues however far they are behind.
         let by_source = self.source_first().filter(|_| factor == 1);
         let points = [by_count, by_age, by_bytes, by_source]
             .into_iter()
             .flatten();
-        let point = points.max().min(Some(self.stable_end()));
+        let point = points.max().min(Some(end));
         let point = point.filter(|point| *point > self.first)?;
         match self.compacted.removed {
             0 => Some(point),
@@ -457,10 +474,10 @@ impl Partition {
             .map_or(self.end, |(first, _)| first)
     }
 
-    /// Offset from which on the messages have at most `bytes_max` bytes together.
-    fn first_of_last(&self, bytes_max: u64) -> Offset {
-        let stable = self.spans.bytes().saturating_sub(self.unstable_bytes());
-        let mut excess = stable.saturating_sub(bytes_max);
+    /// Offset from which on the messages below `end` have at most `bytes_max` bytes together.
+    fn first_of_last(&self, bytes_max: u64, end: Offset) -> Offset {
+        let counted = self.spans.bytes().saturating_sub(self.bytes_from(end));
+        let mut excess = counted.saturating_sub(bytes_max);
         for (first, span) in self.spans.iter() {
             if excess < span.bytes && span.has_gaps() {
                 return first;

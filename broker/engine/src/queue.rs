@@ -16,6 +16,7 @@ mod browsing;
 mod calendar;
 mod calls;
 mod consume;
+mod deleted;
 mod ending;
 mod failure;
 mod first;
@@ -75,6 +76,7 @@ pub(crate) use append::Move;
 pub(crate) use arrivals::{ArrivalRefusal, Arrivals};
 pub(crate) use calls::AcquireLimits;
 pub(crate) use consume::SessionOwner;
+pub use deleted::{DeletedQueue, OutboxTarget};
 pub(crate) use first::QueueV1;
 pub use selector_scan::{ScanStep, SelectorScan};
 pub use work::QueueWork;
@@ -296,6 +298,7 @@ impl Queue {
         self.bind(now.wall);
         self.outbox.aim(self.dead_letters.target());
         self.drop_outbox();
+        self.shed_dead();
         self.configure_selectors(now.elapsed);
         self.configure_usage(now.elapsed);
         self.reopen();
@@ -532,7 +535,7 @@ impl Queue {
 }
 
 /// The ranges that the sorted offsets form.
-fn merge(sorted: &[Offset]) -> impl Iterator<Item = core::ops::Range<Offset>> {
+pub(crate) fn merge(sorted: &[Offset]) -> impl Iterator<Item = core::ops::Range<Offset>> {
     sorted
         .chunk_by(|a, b| a.plus(1) == *b)
         .filter_map(|run| Some(*run.first()?..run.last()?.plus(1)))

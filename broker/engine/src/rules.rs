@@ -1,6 +1,8 @@
 //! Rules of a queue: optional behaviour beyond the delivery of messages in order of arrival.
 
-use millrace_types::{NodeId, PATTERNS_LEVEL, PRIORITY_MAX, RULES_LEVEL, Wall};
+use millrace_types::{
+    DELETED_OUTBOX_LEVEL, NodeId, PATTERNS_LEVEL, PRIORITY_MAX, RULES_LEVEL, Wall,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::fields::numbered;
@@ -54,6 +56,12 @@ pub struct QueueRules {
     pub alerts: AlertRules,
     /// Whether the queue has metrics of its own. The engine only keeps it.
     pub observability: MetricsChoice,
+    /// Whether the catalogue may set `sheds_dead`; `None`: if the queue was created at feature
+    /// level 6.
+    pub drops_if_missing: Option<bool>,
+    /// True while the queue has a limit and its dead-letter exchange is missing. Its dead letters
+    /// then take no room, and the oldest are dropped at `LEAVING_MAX` or `LEAVING_BYTES_MAX`.
+    pub sheds_dead: bool,
 }
 
 /// Changes when a queue gets a verdict.
@@ -108,6 +116,8 @@ numbered! { struct QueueRules {
     105: excludes_in_flight since RULES_LEVEL,
     200: alerts since RULES_LEVEL,
     201: observability since RULES_LEVEL,
+    860: drops_if_missing since DELETED_OUTBOX_LEVEL,
+    861: sheds_dead since DELETED_OUTBOX_LEVEL,
 } }
 
 /// What is paused in a queue.

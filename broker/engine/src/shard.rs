@@ -10,6 +10,7 @@ mod clock;
 mod commit;
 mod compacting;
 mod cuts;
+mod deleted;
 mod hold;
 mod invariants;
 mod last_values;
@@ -47,7 +48,7 @@ use crate::outcome::{Applied, BodyChange, Effect, Outcome};
 use crate::partition::Partition;
 use crate::pool::Pool;
 use crate::producers::OrderedProducers;
-use crate::queue::{AcquireLimits, Arrivals, Move, Queue, SessionOwner};
+use crate::queue::{AcquireLimits, Arrivals, DeletedQueue, Move, Queue, SessionOwner};
 use crate::refusal;
 use crate::restored::HoldStage;
 use crate::routing::TopicIndex;
@@ -86,6 +87,7 @@ pub struct Shard {
     detaching: Option<SessionId>,
     /// The dead letters that have arrived in removed dead-letter queues, until `ForgetDead`.
     departed: BTreeMap<LogId, Arrivals>,
+    deleted: Chunks<LogId, DeletedQueue>,
     groups: GroupTable,
     transactions: TransactionTable,
     participations: Participations,
@@ -149,6 +151,7 @@ impl Shard {
             leaders: 0,
             detaching: None,
             departed: BTreeMap::new(),
+            deleted: Chunks::new(),
             groups: GroupTable::new(),
             transactions: TransactionTable::default(),
             participations: Participations::default(),
@@ -348,18 +351,21 @@ impl Shard {
                 batch,
             } => self.accept_numbered(*queue, *source, *number, batch, changes),
             Command::ConfirmDead { queue, number } => {
-                self.on_queue(*queue, changes, |q, _| q.confirm_dead(*number, &[]))
+                self.confirm_dead(*queue, *number, &[], changes)
             }
             Command::ConfirmRouted {
                 queue,
                 number,
                 dropped,
-            } => self.on_queue(*queue, changes, |q, _| q.confirm_dead(*number, dropped)),
+            } => self.confirm_dead(*queue, *number, dropped, changes),
             Command::RecallDead {
                 queue,
                 source,
                 number,
             } => self.recall_dead(*queue, *source, *number),
+            Command::RedirectDead { queue, .. } if self.deleted.contains_key(queue) => {
+                Outcome::Done
+            }
             Command::RedirectDead {
                 queue,
                 from,

@@ -5,7 +5,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    Address, COMPACTION_LEVEL, Expression, LogId, PATTERNS_LEVEL, RULES_LEVEL, Wall,
+    Address, COMPACTION_LEVEL, DELETED_OUTBOX_LEVEL, Expression, LogId, PATTERNS_LEVEL,
+    RULES_LEVEL, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -203,9 +204,24 @@ pub struct PartitionSpec {
     /// `None`: a message does not remove the older ones of its key.
     #[serde(skip)]
     pub compaction: Option<Compaction>,
+    /// Whether retention may remove the messages of open transactions. `None` stands for false,
+    /// and the catalogue replaces it with true for a topic that was created at feature level 6.
+    #[serde(skip)]
+    pub passes_transactions: Option<bool>,
 }
 
-numbered! { struct PartitionSpec { 130: compaction since COMPACTION_LEVEL } }
+numbered! { struct PartitionSpec {
+    130: compaction since COMPACTION_LEVEL,
+    860: passes_transactions since DELETED_OUTBOX_LEVEL,
+} }
+
+impl PartitionSpec {
+    /// Whether retention has any bound.
+    #[must_use]
+    pub const fn has_bounds(&self) -> bool {
+        self.age_ms_max.is_some() || self.bytes_max.is_some() || self.messages_max.is_some()
+    }
+}
 
 /// Settings of a partition that keeps only the newest message of each key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -223,6 +223,7 @@ async fn declare(brokers: &[Broker], address: &Address) -> Outcome<()> {
         message_bytes_max: 1 << 20,
         dedup_ms: 120_000,
         compaction: None,
+        passes_transactions: None,
     };
     let declared = Declared {
         address: address.clone(),

@@ -48,6 +48,7 @@ async fn run(publishers: u64, dir: PathBuf) -> Outcome<()> {
         message_bytes_max: 1 << 20,
         dedup_ms: 120_000,
         compaction: None,
+        passes_transactions: None,
     };
     let declared = Declared {
         address: address.clone(),

@@ -23,6 +23,7 @@ mod lost_shards;
 pub(crate) mod manage;
 pub(crate) mod membership;
 pub(crate) mod nodes;
+mod outboxes;
 pub(crate) mod packed;
 mod peers;
 pub(crate) mod publish;

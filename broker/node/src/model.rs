@@ -2,6 +2,7 @@
 //! consumer groups, and the placement of replicas. Nothing here waits or touches a disk.
 
 pub(crate) mod activity;
+pub(crate) mod backlog;
 pub(crate) mod cuts;
 pub(crate) mod dedup_windows;
 pub(crate) mod facts;

@@ -402,6 +402,7 @@ fn topic_with(at: &str, partitions: u32, change: impl FnOnce(&mut PartitionSpec)
         message_bytes_max: 1 << 20,
         dedup_ms: 120_000,
         compaction: None,
+        passes_transactions: None,
     };
     change(&mut partition);
     let deletion = DeletionPolicy::Orphan;

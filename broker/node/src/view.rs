@@ -5,6 +5,7 @@ pub(crate) mod catalogue_view;
 pub(crate) mod informed;
 pub(crate) mod leaders;
 pub(crate) mod leases;
+pub(crate) mod link_cursors;
 pub(crate) mod local_catalogue;
 pub(crate) mod logs;
 mod positions;

@@ -45,6 +45,7 @@ const WAYS: [(&str, &str); 39] = [
     ("retry queue/q 0", "manage"),
     ("cancel queue/q 0", "manage"),
     ("purge queue/q", "manage"),
+    ("outboxes discard queue/none", "manage"),
     ("trim topic/t --all", "declare"),
     ("unbind queue/own topic/t", "declare"),
     ("delete queue/own --force", "declare"),

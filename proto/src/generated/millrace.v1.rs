@@ -3134,6 +3134,11 @@ pub mod queue_spec {
         /// that its subject names, as with the default exchange of AMQP. It is dropped as with `topic`.
         #[prost(bool, tag = "8")]
         pub by_subject: bool,
+        /// What a queue with `max_messages` or `max_bytes` does while `topic` is not declared. True: the
+        /// dead letters take no room, and the oldest are dropped at 20000 or 64 MiB. False: they all wait,
+        /// and the queue may refuse publishes. Unset: true if the queue was created at feature level 6.
+        #[prost(bool, optional, tag = "9")]
+        pub drop_if_missing: ::core::option::Option<bool>,
     }
 }
 /// With `oldest` or `backlog`, a growing backlog alone is no reason for `FALLS_BEHIND`.
@@ -3512,6 +3517,10 @@ pub mod topic_spec {
         pub bytes: u64,
         #[prost(uint64, tag = "3")]
         pub messages: u64,
+        /// Whether retention removes the messages of open transactions, and those behind them, unless a
+        /// queue is bound or a link reads. Unset: true if the topic was created at feature level 6.
+        #[prost(bool, optional, tag = "4")]
+        pub pass_open_transactions: ::core::option::Option<bool>,
     }
 }
 /// A topic that routes each message when it is published, to the destinations of the bindings that
@@ -4502,6 +4511,9 @@ pub struct ChangeTopicRequest {
     /// Names of labels that are removed first.
     #[prost(string, repeated, tag = "9")]
     pub removed_labels: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// As in `TopicSpec.Retention`. Needs feature level 6.
+    #[prost(bool, optional, tag = "10")]
+    pub pass_open_transactions: ::core::option::Option<bool>,
     /// Switches compaction on. Those of its fields that are set replace the present ones.
     #[prost(message, optional, tag = "30")]
     pub compaction: ::core::option::Option<topic_spec::Compaction>,
@@ -5066,6 +5078,111 @@ pub struct PartitionInfo {
     /// Number of the offsets whose messages compaction has removed.
     #[prost(uint64, tag = "30")]
     pub compacted: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListOutboxesRequest {
+    /// Empty: all namespaces.
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListOutboxesResponse {
+    /// At most 1000.
+    #[prost(message, repeated, tag = "1")]
+    pub outboxes: ::prost::alloc::vec::Vec<DeletedOutbox>,
+    /// The caller's rights may hide some outboxes.
+    #[prost(bool, tag = "2")]
+    pub filtered: bool,
+    /// There are further, younger ones.
+    #[prost(bool, tag = "3")]
+    pub truncated: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeletedOutbox {
+    /// The address that the queue had.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// The dead-letter queue, exchange or topic. Empty if the caller may not browse it.
+    #[prost(string, tag = "2")]
+    pub target: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub messages: u64,
+    #[prost(uint64, tag = "4")]
+    pub bytes: u64,
+    #[prost(message, optional, tag = "5")]
+    pub deleted_at: ::core::option::Option<::prost_types::Timestamp>,
+    #[prost(enumeration = "deleted_outbox::State", tag = "6")]
+    pub state: i32,
+}
+/// Nested message and enum types in `DeletedOutbox`.
+pub mod deleted_outbox {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum State {
+        Unspecified = 0,
+        Moving = 1,
+        /// The target is not declared, or is an orphan.
+        TargetMissing = 2,
+        /// The target is full or paused.
+        TargetFull = 3,
+        DiskFull = 4,
+        /// The target's shard has no leader, or does not answer.
+        NoLeader = 5,
+        /// A letter cannot be moved, and the broker's log says why.
+        Stalled = 6,
+    }
+    impl State {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STATE_UNSPECIFIED",
+                Self::Moving => "STATE_MOVING",
+                Self::TargetMissing => "STATE_TARGET_MISSING",
+                Self::TargetFull => "STATE_TARGET_FULL",
+                Self::DiskFull => "STATE_DISK_FULL",
+                Self::NoLeader => "STATE_NO_LEADER",
+                Self::Stalled => "STATE_STALLED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STATE_UNSPECIFIED" => Some(Self::Unspecified),
+                "STATE_MOVING" => Some(Self::Moving),
+                "STATE_TARGET_MISSING" => Some(Self::TargetMissing),
+                "STATE_TARGET_FULL" => Some(Self::TargetFull),
+                "STATE_DISK_FULL" => Some(Self::DiskFull),
+                "STATE_NO_LEADER" => Some(Self::NoLeader),
+                "STATE_STALLED" => Some(Self::Stalled),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiscardOutboxRequest {
+    /// `queue/NAMESPACE/NAME`.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiscardOutboxResponse {
+    /// 0 if there was no such outbox.
+    #[prost(uint64, tag = "1")]
+    pub discarded: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StartRedriveRequest {
@@ -6570,6 +6687,57 @@ pub mod queues_client {
                 .insert(GrpcMethod::new("millrace.v1.Queues", "CancelRedrive"));
             self.inner.unary(req, path, codec).await
         }
+        /// The outboxes of the deleted queues that the caller may browse, the oldest first.
+        pub async fn list_outboxes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListOutboxesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListOutboxesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Queues/ListOutboxes",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Queues", "ListOutboxes"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Drops the outboxes of all deleted queues that had an address. A queue that has the address now is
+        /// not touched. Needs the right `manage` at the address.
+        pub async fn discard_outbox(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DiscardOutboxRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DiscardOutboxResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Queues/DiscardOutbox",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("millrace.v1.Queues", "DiscardOutbox"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -6634,6 +6802,23 @@ pub mod queues_server {
             request: tonic::Request<super::CancelRedriveRequest>,
         ) -> std::result::Result<
             tonic::Response<super::CancelRedriveResponse>,
+            tonic::Status,
+        >;
+        /// The outboxes of the deleted queues that the caller may browse, the oldest first.
+        async fn list_outboxes(
+            &self,
+            request: tonic::Request<super::ListOutboxesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListOutboxesResponse>,
+            tonic::Status,
+        >;
+        /// Drops the outboxes of all deleted queues that had an address. A queue that has the address now is
+        /// not touched. Needs the right `manage` at the address.
+        async fn discard_outbox(
+            &self,
+            request: tonic::Request<super::DiscardOutboxRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DiscardOutboxResponse>,
             tonic::Status,
         >;
     }
@@ -7050,6 +7235,96 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CancelRedriveSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Queues/ListOutboxes" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListOutboxesSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::ListOutboxesRequest>
+                    for ListOutboxesSvc<T> {
+                        type Response = super::ListOutboxesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListOutboxesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::list_outboxes(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListOutboxesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Queues/DiscardOutbox" => {
+                    #[allow(non_camel_case_types)]
+                    struct DiscardOutboxSvc<T: Queues>(pub Arc<T>);
+                    impl<
+                        T: Queues,
+                    > tonic::server::UnaryService<super::DiscardOutboxRequest>
+                    for DiscardOutboxSvc<T> {
+                        type Response = super::DiscardOutboxResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DiscardOutboxRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Queues>::discard_outbox(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DiscardOutboxSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

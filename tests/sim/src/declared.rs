@@ -186,6 +186,7 @@ fn topic(shape: &TopicShape) -> DeclaredTopic {
             message_bytes_max: MESSAGE_BYTES_MAX,
             dedup_ms: 120_000,
             compaction: shape.compaction,
+            passes_transactions: None,
         },
         class: ShardClass::default(),
         deletion: deletion(shape.deletes),

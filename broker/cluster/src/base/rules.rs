@@ -85,6 +85,7 @@ pub(crate) fn all_rules(spec: &v1::QueueSpec) -> Result<QueueRules, Refusal> {
     }
     Ok(QueueRules {
         drops_dead: dropping.is_some(),
+        drops_if_missing: (spec.dead_letter.as_ref()).and_then(|it| it.drop_if_missing),
         auto_delete: spec.auto_delete,
         unused_ttl_ms: millis("queue.unused_ttl", spec.unused_ttl.as_ref())?,
         owner: spec.owner.map(|owner| ConnectionId {

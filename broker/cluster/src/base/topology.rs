@@ -306,6 +306,7 @@ fn topic(spec: &v1::TopicSpec) -> Result<DeclaredTopic, Refusal> {
             message_bytes_max: bytes,
             dedup_ms: dedup_ms("topic.dedup_window", spec.dedup_window.as_ref())?,
             compaction: spec.compaction.map(compaction::settings).transpose()?,
+            passes_transactions: kept.pass_open_transactions,
         },
         class: class("topic.replication", spec.replication)?,
         deletion: deletion("topic", spec.deletion_policy, spec.orphan_ttl.as_ref())?,

@@ -14,13 +14,13 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use millrace_types::{Address, LogId, SHARDS_MAX, ShardId, Wall};
+use millrace_types::{Address, DELETED_OUTBOX_LEVEL, LogId, SHARDS_MAX, ShardId, Wall};
 
 use super::class::{CLASS_SHARDS_MAX, ShardClass};
 use super::clients::Origin;
 use super::compile;
 use super::declared::{Declared, DeclaredBinding, DeclaredSpec, DeletionPolicy, Removed};
-use super::placed::{Lane, Placed, PlacedState, Placement, QueueLog};
+use super::placed::{Lane, Part, Placed, PlacedState, Placement, QueueLog};
 use super::problem::{self, DEAD_LETTER_HOPS_MAX};
 use super::roster::REPLICATION_MAX;
 use super::topology::{Before, Scene};
@@ -140,6 +140,12 @@ impl<'a> PendingChange<'a> {
             (DeclaredSpec::Exchange(_), None) => self.catalogue.topology.revision.saturating_add(1),
             (DeclaredSpec::Queue(_) | DeclaredSpec::Topic(_), _) => 0,
         };
+        let level = self.catalogue.roster.feature_level();
+        let level = if level >= DELETED_OUTBOX_LEVEL {
+            level
+        } else {
+            0
+        };
         Placed {
             address: Arc::new(address.clone()),
             uid: declared.uid.clone(),
@@ -156,6 +162,7 @@ impl<'a> PendingChange<'a> {
             barred: permitted.barred,
             born,
             role: old.as_ref().and_then(|old| old.role.clone()),
+            created_level: old.as_ref().map_or(level, |old| old.created_level),
         }
     }
 
@@ -307,6 +314,9 @@ impl<'a> PendingChange<'a> {
         for address in &affected {
             let told = told(catalogue, &before, address);
             for lane in told.gone {
+                if lane.part == Part::Queue {
+                    keep_outbox(catalogue, &before, address, lane.log);
+                }
                 catalogue.index.forget(lane.shard, lane.log);
                 catalogue.removed.insert((lane.shard, lane.log), revision);
             }
@@ -344,6 +354,18 @@ fn left_to_clients(old: &Placed, new: &Declared, semantics: Semantics) -> Vec<De
         bindings.retain(|binding| !named().any(|it| it.is_like(binding)));
     }
     bindings
+}
+
+/// Notes for the shard of a removed queue where its dead letters go.
+fn keep_outbox(catalogue: &mut Catalogue, before: &Before, address: &Address, log: LogId) {
+    let objects = &catalogue.topology.objects;
+    let (old, now) = (Scene::before(objects, before), Scene::now(objects));
+    if catalogue.roster.feature_level() >= DELETED_OUTBOX_LEVEL
+        && let Some(removed) = old.declared(address)
+        && let Some(target) = compile::outbox_target(&old, &now, removed)
+    {
+        catalogue.outboxes.insert(log, target);
+    }
 }
 
 /// The configuration changes of one object that its shards must get.
@@ -390,6 +412,9 @@ fn affected(catalogue: &Catalogue, before: &Before) -> BTreeSet<Address> {
     let scene = Scene::now(objects);
     let (mut front, mut found, mut climbed) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     for (address, old) in before {
+        if old.is_some() != scene.declared(address).is_some() {
+            found.extend(catalogue.index.shedding(address).cloned());
+        }
         if outward(old.as_deref()) != outward(scene.declared(address)) {
             front.push(address.clone());
             front.extend(address.dead_letter());

@@ -5,14 +5,18 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use bytes::Bytes;
 use millrace_types::Address;
 
+use super::clients::Origin;
 use super::declared::{DeclaredQueue, DeclaredSpec};
+use super::exchanges::exchange_at;
 use super::history::Dated;
 use super::placed::{Lane, Part, Placed, PlacedState};
 use super::problem;
 use super::topology::Scene;
 use crate::command::Command;
+use crate::queue::OutboxTarget;
 use crate::spec::{
     BoundTopic, DeadLetters, Filter, FilterTimes, PartitionSpec, QueueRules, QueueSpec,
 };
@@ -44,10 +48,13 @@ pub(super) fn spec(scene: &Scene<'_>, placed: &Placed, part: Part) -> Option<Log
             spec: queue_spec(scene, placed, queue),
             dead_letters: dead_letters(scene, &placed.address, queue),
         }),
-        (DeclaredSpec::Topic(topic), Part::Partition(number)) => Some(LogSpec::Partition {
-            number,
-            spec: topic.partition.clone(),
-        }),
+        (DeclaredSpec::Topic(topic), Part::Partition(number)) => {
+            let mut spec = topic.partition.clone();
+            if placed.has_level_6_defaults() && spec.has_bounds() {
+                spec.passes_transactions.get_or_insert(true);
+            }
+            Some(LogSpec::Partition { number, spec })
+        }
         // The catalogue never gives a topic the logs of a queue.
         (DeclaredSpec::Topic(_), Part::Queue | Part::Dead) | (DeclaredSpec::Exchange(_), _) => None,
     }
@@ -94,9 +101,44 @@ fn queue_spec(scene: &Scene<'_>, placed: &Placed, queue: &DeclaredQueue) -> Queu
         messages_max: queue.limits.messages_max,
         bytes_max: queue.limits.bytes_max,
         message_bytes_max: queue.limits.message_bytes_max,
-        rules: queue.rules,
+        rules: QueueRules {
+            sheds_dead: (placed.sheds_without()).is_some_and(|it| is_missing(scene, it)),
+            ..queue.rules
+        },
         ..dead_letter_spec(queue)
     }
+}
+
+fn is_missing(scene: &Scene<'_>, target: &Address) -> bool {
+    scene.declared(target).is_none() && exchange_at(target, None).is_none()
+}
+
+/// Where the dead letters of a removed queue still have to go. `None` if they were for its implicit
+/// dead-letter queue, or for a target that the same change removes.
+pub(super) fn outbox_target(
+    before: &Scene<'_>,
+    now: &Scene<'_>,
+    removed: &Placed,
+) -> Option<OutboxTarget> {
+    let DeclaredSpec::Queue(queue) = &*removed.spec else {
+        return None;
+    };
+    let route = queue.dead_letter.route.as_ref();
+    let address = route
+        .map(|it| &it.to)
+        .or(queue.dead_letter.queue.as_ref())?;
+    let is_by_subject = route.is_some() && address.is_queue();
+    let is_gone = !is_by_subject && is_missing(now, address);
+    (!is_gone || is_missing(before, address)).then(|| OutboxTarget {
+        address: address.clone(),
+        route: route.cloned(),
+        was_missing: is_gone,
+        declaration: match is_by_subject {
+            true => removed.wire.clone(),
+            false => Bytes::new(),
+        },
+        is_from_client: removed.origin == Origin::Client,
+    })
 }
 
 fn dead_letters(scene: &Scene<'_>, address: &Address, queue: &DeclaredQueue) -> DeadLetters {

@@ -20,6 +20,8 @@ pub(super) struct TopologyIndex {
     /// or not an object with this address exists. Implicit dead-letter queues are left out, because
     /// only their own queue refers to them.
     referrers: BTreeMap<Address, BTreeSet<Address>>,
+    /// For each exchange, the queues that shed dead letters while it is missing.
+    shedding: BTreeMap<Address, BTreeSet<Address>>,
     /// For each topic, the queues that name it and are barred. They are not among its referrers, so
     /// that they do not use up its limit of bound queues.
     barred: BTreeMap<Address, BTreeSet<Address>>,
@@ -60,6 +62,10 @@ impl TopologyIndex {
     }
 
     pub(super) fn add(&mut self, placed: &Placed) {
+        if let Some(exchange) = placed.sheds_without() {
+            let queues = self.shedding.entry(exchange.clone()).or_default();
+            queues.insert(Address::clone(&placed.address));
+        }
         if let Some(at) = placed.expires_at() {
             self.expiring.insert((at, Arc::clone(&placed.address)));
         }
@@ -85,6 +91,13 @@ impl TopologyIndex {
     }
 
     pub(super) fn take(&mut self, placed: &Placed) {
+        if let Some(exchange) = placed.sheds_without()
+            && let Some(queues) = self.shedding.get_mut(exchange)
+            && queues.remove(&placed.address)
+            && queues.is_empty()
+        {
+            self.shedding.remove(exchange);
+        }
         if let Some(at) = placed.expires_at() {
             self.expiring.remove(&(at, Arc::clone(&placed.address)));
         }
@@ -146,6 +159,11 @@ impl TopologyIndex {
     /// The queues of other namespaces that a topic does not allow to subscribe.
     pub(super) fn barred(&self, topic: &Address) -> impl Iterator<Item = &Address> {
         self.barred.get(topic).into_iter().flatten()
+    }
+
+    /// The queues that shed dead letters while an exchange is missing.
+    pub(super) fn shedding(&self, exchange: &Address) -> impl Iterator<Item = &Address> {
+        self.shedding.get(exchange).into_iter().flatten()
     }
 
     /// The queues that refer to an address.

@@ -254,6 +254,7 @@ mod tests {
             barred: Default::default(),
             born: 0,
             role: None,
+            created_level: 0,
         })
     }
 

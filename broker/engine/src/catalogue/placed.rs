@@ -8,8 +8,8 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use millrace_types::{
-    Address, CLIENT_OBJECTS_LEVEL, EXCHANGES_LEVEL, LogId, PATTERNS_LEVEL, RULES_LEVEL, ShardId,
-    Wall,
+    Address, CLIENT_OBJECTS_LEVEL, DELETED_OUTBOX_LEVEL, EXCHANGES_LEVEL, LogId, PATTERNS_LEVEL,
+    RULES_LEVEL, ShardId, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -63,6 +63,10 @@ pub(super) struct Placed {
     pub(super) born: u64,
     #[serde(skip)]
     pub(super) role: Option<Arc<LinkRole>>,
+    /// The feature level at which the object was created; 0 below level 6. Defaults that remove
+    /// messages depend on it, so that an upgrade changes nothing for existing objects.
+    #[serde(skip)]
+    pub(super) created_level: u32,
 }
 
 numbered! { struct Placed {
@@ -73,7 +77,8 @@ numbered! { struct Placed {
     40: history since RULES_LEVEL,
     160: barred since RULES_LEVEL,
     231: born since EXCHANGES_LEVEL,
-        600: role since LINKS_LEVEL,
+    600: role since LINKS_LEVEL,
+    860: created_level since DELETED_OUTBOX_LEVEL,
 } }
 
 /// The shards and logs of an object.
@@ -144,6 +149,25 @@ pub(super) enum Part {
 }
 
 impl Placed {
+    pub(super) const fn has_level_6_defaults(&self) -> bool {
+        self.created_level >= DELETED_OUTBOX_LEVEL
+    }
+
+    /// The exchange of a queue that has to shed dead letters while that exchange is missing.
+    pub(super) fn sheds_without(&self) -> Option<&Address> {
+        let DeclaredSpec::Queue(queue) = &*self.spec else {
+            return None;
+        };
+        let to = &queue.dead_letter.route.as_ref()?.to;
+        let is_limited = queue
+            .limits
+            .messages_max
+            .or(queue.limits.bytes_max)
+            .is_some();
+        let drops = (queue.rules.drops_if_missing).unwrap_or(self.has_level_6_defaults());
+        (drops && is_limited && !to.is_queue()).then_some(to)
+    }
+
     /// When an orphan is removed; `None` if the object stays.
     pub(super) const fn expires_at(&self) -> Option<Wall> {
         match self.state {

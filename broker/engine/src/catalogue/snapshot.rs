@@ -7,7 +7,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use millrace_types::{BACKUP_LEVEL, LogId, LogIndex, SHARDS_MAX, ShardId};
+use millrace_types::{BACKUP_LEVEL, DELETED_OUTBOX_LEVEL, LogId, LogIndex, SHARDS_MAX, ShardId};
 use serde::{Deserialize, Serialize};
 
 use super::backups::BackupRecords;
@@ -20,6 +20,7 @@ use super::{Address, Catalogue};
 use crate::codec::fields::numbered;
 use crate::codec::{self, DecodeError};
 use crate::pool::Pool;
+use crate::queue::OutboxTarget;
 
 /// Format version of the catalogue's snapshot.
 const VERSION: u8 = 2;
@@ -34,9 +35,16 @@ pub struct FrozenCatalogue {
     roster: Arc<Roster>,
     #[serde(skip)]
     backups: Arc<BackupRecords>,
+    #[serde(skip)]
+    outboxes: BTreeMap<LogId, OutboxTarget>,
 }
 
-numbered! { struct FrozenCatalogue { 1: topology, 2: roster, 260: backups since BACKUP_LEVEL } }
+numbered! { struct FrozenCatalogue {
+    1: topology,
+    2: roster,
+    260: backups since BACKUP_LEVEL,
+    860: outboxes since DELETED_OUTBOX_LEVEL,
+} }
 
 impl FrozenCatalogue {
     pub(super) fn of(catalogue: &Catalogue) -> Self {
@@ -47,6 +55,7 @@ impl FrozenCatalogue {
             removed: catalogue.removed.clone(),
             roster: Arc::clone(&catalogue.roster),
             backups: Arc::clone(&catalogue.backups),
+            outboxes: catalogue.outboxes.clone(),
         }
     }
 
@@ -70,6 +79,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Catalogue, DecodeError> {
         removed,
         roster,
         backups,
+        outboxes,
     } = codec::decode_state(VERSION, bytes, first::frozen)?;
     if topology.data_shards > SHARDS_MAX {
         return Err(DecodeError::Inconsistent("there are too many data shards"));
@@ -106,6 +116,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Catalogue, DecodeError> {
         roster,
         backups,
         removed,
+        outboxes,
         index,
         specs,
     })

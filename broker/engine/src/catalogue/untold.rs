@@ -1,5 +1,6 @@
 //! Computes the changes that data shards have not applied yet.
 
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -48,8 +49,13 @@ impl Catalogue {
             return Ok(false);
         }
         topology.configured.insert(shard, revision);
-        self.removed
-            .retain(|(of, _), removed| *of != shard || *removed > revision);
+        self.removed.retain(|(of, log), removed| {
+            let is_untold = *of != shard || *removed > revision;
+            if !is_untold {
+                self.outboxes.remove(log);
+            }
+            is_untold
+        });
         self.index.done(shard, revision);
         Ok(true)
     }
@@ -107,8 +113,12 @@ impl Catalogue {
     pub fn command_for(&self, shard: ShardId, untold: &Untold) -> Option<Command> {
         let log = untold.log;
         if let Some(revision) = self.removed.get(&(shard, log)) {
-            let revision = *revision;
-            return Some(Command::Remove { log, revision });
+            let (revision, outbox) = (*revision, self.outboxes.get(&log).cloned().map(Box::new));
+            return Some(Command::Remove {
+                log,
+                revision,
+                outbox,
+            });
         }
         let objects = &self.topology.objects;
         let placed = objects.get(untold.owner.as_ref()?)?;

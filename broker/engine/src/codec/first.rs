@@ -139,6 +139,7 @@ impl From<PartitionSpecV1> for PartitionSpec {
             message_bytes_max: old.message_bytes_max,
             dedup_ms: DEDUP_MS_DEFAULT,
             compaction: None,
+            passes_transactions: None,
         }
     }
 }

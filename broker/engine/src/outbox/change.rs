@@ -1,12 +1,13 @@
 //! The content of `Command::Outbox`: what the leader's pumps have done with messages of the outbox.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use millrace_types::{Address, LogId, ShardId, Wall};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::fields::Needs;
-use crate::command::{Dedup, dead_letter_lane, outbox_source};
+use crate::command::{Command, Dedup, dead_letter_lane, outbox_source};
 use crate::commit::{self, CommitStep};
 
 /// Feature level from which on outboxes take dead letters and the messages of delayed exchanges.
@@ -42,6 +43,27 @@ pub enum OutboxChange {
     Evacuate(LogId),
     /// Takes one step of a commit.
     Commit(CommitStep),
+    /// As `Command::RedirectDead`, for a deleted queue. Ignored unless its outbox begins with
+    /// `first`.
+    RedirectDeleted {
+        /// The deleted queue.
+        queue: LogId,
+        /// The first number in its outbox.
+        first: u64,
+        /// One past the last number that has arrived at the old target.
+        arrived: u64,
+        /// The new target.
+        to: LogId,
+    },
+    /// Drops the outbox of a deleted queue for a person. The outcome says how many letters.
+    DiscardDeleted(LogId),
+}
+
+impl From<OutboxChange> for Command {
+    fn from(change: OutboxChange) -> Self {
+        let outbox_change = Some(Box::new(change));
+        Self::Outbox { outbox_change }
+    }
 }
 
 impl OutboxChange {
@@ -49,6 +71,9 @@ impl OutboxChange {
         let field = match self {
             Self::Routed { .. } | Self::Arrived { .. } => return None,
             Self::Commit(_) => return Some(commit::NEEDS),
+            Self::RedirectDeleted { .. } | Self::DiscardDeleted(_) => {
+                return Some(crate::DeletedQueue::NEEDS);
+            }
             Self::HandOver(_) | Self::Evacuate(_) => "dead letters in the outbox",
             Self::Delay(_) | Self::ForgetDelayed(_) => "delayed messages of an exchange",
         };

@@ -16,6 +16,12 @@ impl Partition {
         self.skips.within(&offsets).collect()
     }
 
+    /// True while a link fills the partition.
+    #[must_use]
+    pub fn is_mirror(&self) -> bool {
+        (self.link.as_ref()).is_some_and(|it| it.role.mirror().is_some())
+    }
+
     /// The first offset of a mirror's source, if the mirror has older ones.
     #[must_use]
     pub fn source_first(&self) -> Option<Offset> {

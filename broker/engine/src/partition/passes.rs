@@ -76,11 +76,23 @@ impl Partition {
         cursor: Option<Offset>,
         now: impl Fn(Wall) -> Wall,
     ) -> Option<CompactionWork> {
+        self.compaction_work_keeping(cursor, self.end, now)
+    }
+
+    /// As `compaction_work`. The messages from `kept` on have not been readable for long, and wait
+    /// for bound queues whatever their age.
+    #[must_use]
+    pub fn compaction_work_keeping(
+        &self,
+        cursor: Option<Offset>,
+        kept: Offset,
+        now: impl Fn(Wall) -> Wall,
+    ) -> Option<CompactionWork> {
         if !self.may_need_compaction() {
             return None;
         }
         let settings = self.spec.compaction.as_ref();
-        let pass = settings.and_then(|settings| self.pass(settings, cursor, &now));
+        let pass = settings.and_then(|settings| self.pass(settings, cursor, kept, &now));
         let uncounted = self.compacted.is_uncounted.then(|| self.uncounted());
         (pass.is_some() || uncounted.is_some()).then_some(CompactionWork {
             log: self.log,
@@ -105,6 +117,7 @@ impl Partition {
         &self,
         settings: &Compaction,
         cursor: Option<Offset>,
+        kept: Offset,
         now: &impl Fn(Wall) -> Wall,
     ) -> Option<Pass> {
         let (state, age_ms) = (&self.compacted, |at: Wall| now(at).millis_since(at));
@@ -121,6 +134,7 @@ impl Partition {
         let (wall, lag_ms) = (now(dirty_since), settings.lag_ms_min.max(quiet_ms));
         let stored_until = Wall::from_millis(wall.as_millis().saturating_sub(lag_ms));
         let end = self.released(settings, cursor, wall);
+        let end = cursor.map_or(end, |cursor| end.min(cursor.max(kept)));
         let end = end.min(self.compactable_end());
         let dirty = clean..end.max(clean);
         let is_late = |max| age_ms(dirty_since) >= max;

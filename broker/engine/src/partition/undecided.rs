@@ -1,5 +1,6 @@
 //! The messages of open transactions, and the last stable offset, below which there are none.
-//! Readers, bindings, retention and compaction stop there. An abort leaves a gap in the offsets.
+//! Readers, bindings and compaction stop there. An abort leaves a gap in the offsets. Retention may
+//! pass an open transaction, whose ranges then lie below the first offset.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -25,13 +26,18 @@ impl Partition {
     #[must_use]
     #[inline]
     pub fn stable_end(&self) -> Offset {
-        self.undecided.first_key().unwrap_or(self.end)
+        self.first_undecided().unwrap_or(self.end)
     }
 
     /// The offset at which a reader starts that wants only messages which it cannot read yet.
     #[must_use]
     pub fn stable_next(&self) -> Offset {
-        self.undecided.first_key().unwrap_or_else(|| self.next())
+        self.first_undecided().unwrap_or_else(|| self.next())
+    }
+
+    #[inline]
+    fn first_undecided(&self) -> Option<Offset> {
+        Some(self.undecided.first_key()?.max(self.first))
     }
 
     /// One past the last message below the last stable offset; `None` if there is no such message.
@@ -53,7 +59,7 @@ impl Partition {
     pub fn open_transactions(&self) -> BTreeMap<Ticket, Offset> {
         let mut found = BTreeMap::new();
         for (first, range) in self.undecided.iter() {
-            found.entry(range.ticket).or_insert(*first);
+            found.entry(range.ticket).or_insert(self.first.max(*first));
         }
         found
     }
@@ -79,8 +85,10 @@ impl Partition {
         decision: Decision,
         changes: &mut Changes,
     ) {
-        let remove = |first: &Offset| Some(*first..self.undecided.remove(first)?.end);
-        let offsets: Vec<Range<Offset>> = firsts.iter().filter_map(remove).collect();
+        let kept = self.first;
+        let remove = |first: &Offset| Some(kept.max(*first)..self.undecided.remove(first)?.end);
+        let mut offsets: Vec<Range<Offset>> = firsts.iter().filter_map(remove).collect();
+        offsets.retain(|range| !range.is_empty());
         let (log, end) = (self.log, self.stable_end());
         if decision == Decision::Abort {
             offsets.iter().for_each(|range| self.remove_aborted(range));
@@ -97,19 +105,17 @@ impl Partition {
         }
     }
 
-    /// About the bytes of the messages from the last stable offset on.
-    pub(super) fn unstable_bytes(&self) -> u64 {
-        let stable = self.stable_end();
-        let spans = self.spans.from(stable);
-        let bytes = spans.map(|(first, it)| it.bytes_of(stable.until(first.plus(it.width))));
+    /// About the bytes of the messages from an offset on.
+    pub(super) fn bytes_from(&self, from: Offset) -> u64 {
+        let spans = self.spans.from(from);
+        let bytes = spans.map(|(first, it)| it.bytes_of(from.until(first.plus(it.width))));
         bytes.sum()
     }
 
-    /// True if the open ranges are in order and lie within the partition.
+    /// True if the open ranges are in order and end within the partition.
     pub(super) fn are_undecided_sound(&self) -> bool {
         let bounds = self.undecided.iter().flat_map(|(at, it)| [*at, it.end]);
-        let bounds = [self.first].into_iter().chain(bounds).chain([self.end]);
-        bounds.is_sorted()
+        bounds.chain([self.end]).is_sorted()
     }
 
     fn remove_aborted(&mut self, offsets: &Range<Offset>) {

@@ -257,9 +257,10 @@ impl Queue {
     }
 
     /// The messages that count against the limits. In a queue that displaces, those that are
-    /// leaving count apart: otherwise a new dead letter would make no room.
+    /// leaving count apart: otherwise a new dead letter would make no room. So do those that wait
+    /// for a missing exchange.
     fn counted_load(&self) -> Load {
-        let staying = match self.displaces() {
+        let staying = match self.displaces() || self.spec.rules.sheds_dead {
             true => self.load().without(self.ledger.leaving()),
             false => self.load(),
         };

@@ -10,7 +10,7 @@ use super::backoff::backoff_ms;
 use super::ledger::{DeliveryState, Exception, Lease, Sent};
 use super::outbox::Dead;
 use crate::command::{Blame, LeaseId, Settle, Settlement};
-use crate::limits::{RETRY_DELAY_MS_MAX, SETTLEMENTS_MAX};
+use crate::limits::{LEAVING_BYTES_MAX, LEAVING_MAX, RETRY_DELAY_MS_MAX, SETTLEMENTS_MAX};
 use crate::outcome::{DeathCause, Outcome};
 use crate::policy::FailurePolicy;
 use crate::refusal;
@@ -370,6 +370,21 @@ impl Queue {
         };
         self.outbox.push(dead, self.dead_letters.target());
         self.notes().died = true;
+        self.shed_dead();
+    }
+
+    /// Drops the oldest dead letters while too many wait for a missing exchange.
+    pub(super) fn shed_dead(&mut self) {
+        while self.spec.rules.sheds_dead && self.outbox.len() > 1 {
+            let leaving = self.ledger.leaving();
+            if leaving.messages < LEAVING_MAX && leaving.bytes < LEAVING_BYTES_MAX {
+                return;
+            }
+            let second = self.outbox.first().saturating_add(1);
+            for dead in self.outbox.confirm(second, self.dead_letters.target()) {
+                self.free(dead.offset, Exit::Dropped);
+            }
+        }
     }
 
     /// Removes dead letters below `number` from the outbox, because they have arrived.

@@ -10,7 +10,7 @@ use crate::command::Command;
 use crate::log::Log;
 use crate::outcome::{BodyChange, Effect, Outcome};
 use crate::partition::{Partition, PartitionConfiguration};
-use crate::queue::{self, Queue};
+use crate::queue::{self, OutboxTarget, Queue};
 use crate::refusal;
 
 impl Shard {
@@ -47,7 +47,11 @@ impl Shard {
                 }
             }
             Command::Freeze { log, revision } => self.freeze_log(*log, *revision, changes),
-            Command::Remove { log, revision } => self.remove(*log, *revision, changes),
+            Command::Remove {
+                log,
+                revision,
+                outbox,
+            } => self.remove(*log, *revision, outbox.as_deref(), changes),
             Command::Configured { revision } => {
                 self.configured = self.configured.max(*revision);
             }
@@ -151,7 +155,13 @@ impl Shard {
         changes.effects.push(Effect::Reconfigured { log });
     }
 
-    fn remove(&mut self, log: LogId, revision: u64, changes: &mut Changes) {
+    fn remove(
+        &mut self,
+        log: LogId,
+        revision: u64,
+        outbox: Option<&OutboxTarget>,
+        changes: &mut Changes,
+    ) {
         let newer = self.queue(log).map(Queue::revision);
         let newer = newer.or(self.partition(log).map(Partition::revision));
         if newer.is_none_or(|known| known > revision) {
@@ -172,10 +182,15 @@ impl Shard {
             if arrivals.len() > 0 {
                 self.departed.insert(log, arrivals);
             }
+            if let Some(target) = outbox {
+                self.keep_outbox(&queue, target, changes);
+            }
         }
         self.partitions.remove(&log);
         self.recount(log, dedup_ids);
-        changes.bodies.push(BodyChange::DiscardAll { log });
+        if !self.deleted.contains_key(&log) {
+            changes.bodies.push(BodyChange::DiscardAll { log });
+        }
         changes.effects.push(Effect::Reconfigured { log });
     }
 }

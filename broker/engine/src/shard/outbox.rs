@@ -33,6 +33,13 @@ impl Shard {
             Some(OutboxChange::Commit(step)) => {
                 self.commit(step, changes).unwrap_or_else(Outcome::Refused)
             }
+            Some(&OutboxChange::RedirectDeleted {
+                queue,
+                first,
+                arrived,
+                to,
+            }) => self.redirect_deleted(queue, first..arrived, to, changes),
+            Some(OutboxChange::DiscardDeleted(queue)) => self.discard_deleted(*queue, changes),
             _ => self.outbox.apply(change, now.wall, held, changes),
         };
         if let Some(OutboxChange::Arrived { log, .. }) = change
@@ -84,12 +91,12 @@ impl Shard {
     }
 
     fn hand_over(&mut self, letters: &HandOver, changes: &mut Changes) -> Outcome {
-        if self.queue(letters.queue).map(Queue::first_dead_letter) != Some(letters.first) {
+        let first = self.queue(letters.queue).map(Queue::first_dead_letter);
+        let first = first.or_else(|| Some(self.deleted_queue(letters.queue)?.first()));
+        if first != Some(letters.first) {
             return Outcome::Done;
         }
-        let outcome = self.on_queue(letters.queue, changes, |queue, _| {
-            queue.confirm_dead(letters.end, &letters.dropped)
-        });
+        let outcome = self.confirm_dead(letters.queue, letters.end, &letters.dropped, changes);
         if let Outcome::Numbered(_) = outcome {
             (self.outbox).take_over(letters, self.stamp.wall, &mut self.held, changes);
         }

@@ -23,6 +23,8 @@ impl Shard {
         let (mut effects, mut last, mut left) = (Vec::new(), None, max);
         if after.is_none() {
             self.outbox.outstanding(&mut effects);
+            let deleted = self.deleted.keys().copied();
+            effects.extend(deleted.map(|queue| Effect::DeadLettersDue { queue }));
             self.outstanding_transactions(&mut effects);
         }
         while left > 0 {

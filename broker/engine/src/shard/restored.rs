@@ -33,6 +33,9 @@ impl Shard {
     pub(super) fn begin_anew(&mut self, at: Wall, changes: &mut Changes) -> Outcome {
         self.skip_known_numbers(at, changes);
         self.on_all_queues(changes, |queue| queue.begin_anew(offset_at(at).get()));
+        for (_, deleted) in self.deleted.iter_mut() {
+            deleted.begin_anew(offset_at(at).get());
+        }
         Outcome::Done
     }
 

@@ -8,9 +8,9 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    BACKUP_LEVEL, EMPTY_SHARD_LEVEL, GROUPS_LEVEL, LIVE_LEVEL, LogId, LogIndex, Offset,
-    RULES_LEVEL, SESSION_LIMITS_LEVEL, STREAMS_LEVEL, SessionId, SessionLimits, ShardId, Stamp,
-    TRANSACTIONS_LEVEL,
+    BACKUP_LEVEL, DELETED_OUTBOX_LEVEL, EMPTY_SHARD_LEVEL, GROUPS_LEVEL, LIVE_LEVEL, LogId,
+    LogIndex, Offset, RULES_LEVEL, SESSION_LIMITS_LEVEL, STREAMS_LEVEL, SessionId, SessionLimits,
+    ShardId, Stamp, TRANSACTIONS_LEVEL,
 };
 use serde::{Deserialize, Serialize};
 
@@ -28,7 +28,7 @@ use crate::mirror::{LINKS_LEVEL, ShardLinks};
 use crate::outbox::{Delays, OUTBOX_LEVEL, Outbox};
 use crate::partition::Partition;
 use crate::producers::OrderedProducers;
-use crate::queue::{Arrivals, Queue};
+use crate::queue::{Arrivals, DeletedQueue, Queue};
 use crate::restored::HoldStage;
 use crate::semantics::Semantics;
 use crate::transaction::{
@@ -51,6 +51,8 @@ pub struct FrozenShard {
     pub(super) queues: Logs<Queue>,
     pub(super) partitions: Logs<Partition>,
     pub(super) departed: BTreeMap<LogId, Arrivals>,
+    #[serde(skip)]
+    pub(super) deleted: Chunks<LogId, DeletedQueue>,
     #[serde(skip)]
     pub(super) semantics: Semantics,
     #[serde(skip)]
@@ -107,6 +109,7 @@ numbered! { struct FrozenShard {
     500: transactions since TRANSACTIONS_LEVEL,
     501: participations since TRANSACTIONS_LEVEL,
         600: links since LINKS_LEVEL,
+    860: deleted since DELETED_OUTBOX_LEVEL,
 } }
 
 impl FrozenShard {
@@ -140,7 +143,7 @@ impl FrozenShard {
         shard.configured = self.configured;
         (shard.leaders, shard.detaching) = (self.leaders, self.detaching);
         shard.semantics = self.semantics;
-        shard.departed = self.departed;
+        (shard.departed, shard.deleted) = (self.departed, self.deleted);
         shard.outbox = self.outbox;
         shard.delays = self.delays.thaw()?;
         shard.commits = self.commits.thaw();

@@ -182,6 +182,7 @@ impl Shard {
             partitions: self.partitions.clone(),
             producers: self.producers.clone(),
             departed: self.departed.clone(),
+            deleted: self.deleted.clone(),
             groups: self.groups.freeze(),
             transactions: self.transactions.freeze(),
             participations: self.participations.freeze(),

@@ -352,7 +352,7 @@ fn a_deleted_queue_takes_its_logs_with_it_and_its_successor_gets_others() {
     assert!(desk.log("queue/t/a").1 > log);
     let told = desk.commands(1, 1);
     assert_eq!(told.len(), 5);
-    assert_eq!(told[0], Command::Remove { log, revision: 2 });
+    assert!(matches!(told[0], Command::Remove { log: it, revision: 2, .. } if it == log));
 
     let shard = ShardId::new(1);
     let done = |revision| CatalogueCommand::ShardConfigured { shard, revision };

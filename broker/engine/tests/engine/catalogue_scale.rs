@@ -282,7 +282,7 @@ fn log_of(command: &Command) -> Option<(LogId, u64)> {
         Command::ConfigureQueue { log, revision, .. }
         | Command::ConfigurePartition { log, revision, .. }
         | Command::Freeze { log, revision }
-        | Command::Remove { log, revision } => Some((*log, *revision)),
+        | Command::Remove { log, revision, .. } => Some((*log, *revision)),
         _ => None,
     }
 }

@@ -286,6 +286,7 @@ fn a_removed_target_knows_what_has_arrived_until_it_may_forget() {
     bench.apply(Command::Remove {
         log: DEAD,
         revision: 2,
+        outbox: None,
     });
     let late = accept(&mut bench, QUEUE, 2, 1);
     assert_eq!(refused(&late), ErrorCode::NoSuchQueue);

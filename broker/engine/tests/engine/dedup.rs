@@ -315,7 +315,11 @@ fn ids_survive_snapshots_and_go_with_their_queue() {
         assert_eq!(bench.publish_once(log, 1, message(7)), repeated(0, 1));
         assert_eq!(bench.publish_once(log, 2, sequence(3, 3)), repeated(1, 2));
         let revision = 9;
-        bench.apply(Command::Remove { log, revision });
+        bench.apply(Command::Remove {
+            log,
+            revision,
+            outbox: None,
+        });
         assert_eq!(bench.shard.dedup_ids_of(log), 0);
     }
     assert_eq!(bench.shard.next_deadline(), None);

@@ -49,7 +49,11 @@ fn an_orphan_goes_when_its_time_is_over_and_not_before() {
     assert!(is_there(&desk, "queue/t/b"));
     assert_eq!(desk.catalogue.next_expiry(), None);
     let told = desk.catalogue.commands_for(home, 2);
-    let removal = millrace_engine::command::Command::Remove { log, revision: 3 };
+    let removal = millrace_engine::command::Command::Remove {
+        log,
+        revision: 3,
+        outbox: None,
+    };
     assert!(told.contains(&removal), "{told:?}");
 }
 

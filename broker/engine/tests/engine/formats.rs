@@ -54,6 +54,7 @@ fn message_commands() -> Vec<Command> {
         Command::Remove {
             log: DEAD,
             revision: 1,
+            outbox: None,
         },
         Command::Configured { revision: 2 },
         Command::Publish {

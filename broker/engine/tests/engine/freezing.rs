@@ -23,6 +23,7 @@ fn a_frozen_state_stays_while_its_shard_goes_on() {
     bench.apply(Command::Remove {
         log: QUEUE,
         revision: 9,
+        outbox: None,
     });
     assert_eq!((frozen.encode(), frozen.checksum()), (bytes, checksum));
     assert_eq!(frozen.applied(), then.applied());

@@ -17,6 +17,7 @@ mod commits;
 mod compaction;
 mod dead_letters;
 mod dedup;
+mod deleted_queues;
 mod exchange_matching;
 mod exchanges;
 mod expiry;

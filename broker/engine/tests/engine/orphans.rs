@@ -98,6 +98,7 @@ fn a_removed_queue_is_gone_with_its_sessions_and_bodies() {
     let remove = Command::Remove {
         log: QUEUE,
         revision: 5,
+        outbox: None,
     };
     let applied = bench.apply(remove.clone());
     assert_eq!(applied.bodies, [BodyChange::DiscardAll { log: QUEUE }]);
@@ -127,6 +128,7 @@ fn what_an_older_revision_says_is_ignored() {
         Command::Remove {
             log: QUEUE,
             revision: 6,
+            outbox: None,
         },
     ] {
         bench.apply(command);
@@ -137,6 +139,7 @@ fn what_an_older_revision_says_is_ignored() {
     bench.apply(Command::Remove {
         log: QUEUE,
         revision: 8,
+        outbox: None,
     });
     bench.apply(Command::Configured { revision: 8 });
     bench.apply(configure(QUEUE, "queue/test/jobs", 7, newer));

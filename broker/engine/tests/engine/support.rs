@@ -54,6 +54,7 @@ pub(crate) fn partition_spec() -> PartitionSpec {
         message_bytes_max: 1 << 20,
         dedup_ms: 120_000,
         compaction: None,
+        passes_transactions: None,
     }
 }
 

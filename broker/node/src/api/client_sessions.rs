@@ -163,7 +163,11 @@ fn figures(state: &millrace_engine::Shard) -> ClientFigures {
         inbox_messages: usage.inbox_messages,
         inbox_bytes: usage.inbox_bytes,
         delayed_messages: state.delays().messages(),
-        outbox_messages: state.outbox().messages(),
+        outbox_messages: state.outbox().messages()
+            + state
+                .deleted_queues(None)
+                .map(|it| it.1.messages())
+                .sum::<u64>(),
         dropped_full: counts.dropped_full,
         dropped_expired: counts.dropped_expired,
         sessions_expired: counts.sessions_expired,

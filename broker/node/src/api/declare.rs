@@ -72,6 +72,7 @@ impl Broker {
         for one in &objects {
             self.core.await_level(one.needs()).await?;
         }
+        self.core.await_defaults(&objects).await;
         // This node's view may be outdated. An object that is missing in it can be proposed at
         // once, and the catalogue decides. But only a current view can show that all objects exist,
         // or that one differs.

@@ -16,6 +16,7 @@ use crate::services::last_values::page::LastValuesRpc;
 use crate::services::live::frames::LiveRpc;
 use crate::services::live::inboxes::OfferRpc;
 use crate::services::mirrors::shard_calls::MirrorRpc;
+use crate::services::pumps::deleted::DeletedOutboxesRpc;
 use crate::services::transactions::TransactionRpc;
 use crate::services::usage::UsageRpc;
 use crate::shards::calls::current::{ReadIndexRpc, RevisionRpc};
@@ -58,6 +59,7 @@ table! { |it|
     &it.last_values => LastValuesRpc;
     &it.live => LiveRpc, OfferRpc;
     &it.mirrors => MirrorRpc;
+    &it.pumps => DeletedOutboxesRpc;
     &it.sessions => SessionsRpc;
     &it.transactions => TransactionRpc;
     &it.usage => UsageRpc;

@@ -51,6 +51,7 @@ impl Broker {
                 refusal.with("address", address)
             })?;
         }
+        self.core.await_defaults(&delta.upserts).await;
         let sources = self.dead_letter_sources(&delta).await;
         let command = CatalogueCommand::ApplyTopology {
             base_revision: delta.base_revision,

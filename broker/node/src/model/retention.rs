@@ -28,11 +28,7 @@ pub(crate) fn trim_to(
 
 /// Whether retention can ever remove anything from the partition.
 pub(crate) fn has_bounds(partition: &Partition) -> bool {
-    let spec = partition.spec();
-    let bounded = spec.age_ms_max.is_some()
-        || spec.bytes_max.is_some()
-        || spec.messages_max.is_some()
-        || partition.source_first().is_some();
+    let bounded = partition.spec().has_bounds() || partition.source_first().is_some();
     bounded && !partition.is_frozen() && partition.first() < partition.end()
 }
 
@@ -57,6 +53,7 @@ mod tests {
             message_bytes_max: 100,
             dedup_ms: 120_000,
             compaction: None,
+            passes_transactions: None,
         };
         let configure = Command::ConfigurePartition {
             log: LOG,

@@ -5,6 +5,7 @@
 
 mod commits;
 mod dead;
+pub(crate) mod deleted;
 mod forget;
 mod numbered;
 mod outbox;
@@ -37,6 +38,10 @@ const TABLES: usize = 32;
 /// time, and a fraction of a millisecond of work. When these pumps have moved messages, they wake
 /// further ones.
 const ROOM_WAKES_MAX: usize = PUMPS.max;
+
+/// Reasons in the `Problem` of a blocked pump.
+const TARGET_FULL: &str = "TargetFull";
+const SHARD_AWAY: &str = "ShardAway";
 
 /// Why a pump ended.
 #[derive(Debug, PartialEq, Eq)]
@@ -283,14 +288,14 @@ impl Pumps {
                 state.blocked.remove(&job);
             }
             PumpEnd::Full(message) => {
-                state.blocked.insert(job, problem("TargetFull", message));
+                state.blocked.insert(job, problem(TARGET_FULL, message));
             }
             PumpEnd::StillFull => {
-                let still = || problem("TargetFull", "the queue it goes to is full or paused");
+                let still = || problem(TARGET_FULL, "the queue it goes to is full or paused");
                 state.blocked.entry(job).or_insert_with(still);
             }
             PumpEnd::Away(message) => {
-                state.blocked.insert(job, problem("ShardAway", message));
+                state.blocked.insert(job, problem(SHARD_AWAY, message));
             }
             PumpEnd::Stuck(message) => {
                 let stalled = problem("Stalled", message);

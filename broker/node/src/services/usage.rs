@@ -161,13 +161,15 @@ fn logs_by_shard(view: &CatalogueView) -> (Vec<&str>, BTreeMap<ShardId, Vec<Log>
     (names, logs)
 }
 
-/// Size of the last values, delayed messages, inboxes and wills of namespaces. A message counts for
-/// each of its inboxes, but these never count for more than the shard really keeps.
+/// Size of the last values, delayed messages, outboxes, inboxes and wills of namespaces. A message
+/// counts for each of its inboxes, but these never count for more than the shard really keeps.
 fn held_sizes(shard: &Shard) -> Vec<(String, u64)> {
     let namespaces = shard.last_values().namespaces();
     let mut sizes = Vec::from_iter(namespaces.map(|(name, used)| (name.to_owned(), used.bytes)));
     let delayed = shard.delays().exchanges();
     sizes.extend(delayed.map(|(it, bytes)| (it.namespace().to_owned(), bytes)));
+    let deleted = shard.deleted_queues(None);
+    sizes.extend(deleted.map(|(_, it)| (it.address().namespace().to_owned(), it.bytes())));
     // `sizes_of` has the lanes to this shard's own logs.
     let is_own = |log| shard.queue(log).is_some() || shard.partition(log).is_some();
     let lanes = shard.commits().lanes().filter(|(log, _)| !is_own(*log));

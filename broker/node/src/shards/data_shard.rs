@@ -85,6 +85,7 @@ pub(crate) struct DataWork {
     trims: usize,
     /// The partition that retention checked last; `None` at the end of a round.
     trimmed: Option<LogId>,
+    backlogs: BTreeMap<LogId, crate::model::backlog::ReaderBacklog>,
     compacting: compacting::Compacting,
     sweep: Sweep,
     tidying: tidying::Tidying,
@@ -254,9 +255,8 @@ impl DataShard {
                 _ => {}
             }
         }
-        if let Command::Remove { log, revision } = entry.command {
-            self.count_deleted_letters(log, revision);
-            self.count_expired_queue(log, revision);
+        if let Command::Remove { .. } = entry.command {
+            self.count_removal(&entry.command);
         }
         let caller = caller.unwrap_or_else(|| Caller::Reply(Reply::none()));
         self.count_work(&entry.command, body.len());
@@ -548,6 +548,8 @@ impl DataShard {
             self.publish_extent(log);
         } else {
             self.work.extents.remove(&log);
+            self.work.backlogs.remove(&log);
+            self.core.catalogue.link_cursors.remove(log);
             // Do this first, so that pumps can always find out what has arrived in the queue.
             self.publish_departed(log);
             self.core.catalogue.logs.remove(log);

@@ -9,6 +9,7 @@ mod compaction;
 mod configuring;
 mod current;
 mod cuts;
+mod deleted_queues;
 mod elsewhere;
 mod evacuation;
 mod exchanges;

@@ -3,9 +3,15 @@
 
 use std::sync::{Arc, OnceLock};
 
-use millrace_engine::catalogue::{BackupRecords, Object, ObjectKind, Roster, Topology, not_stored};
+use millrace_engine::OutboxTarget;
+use millrace_engine::catalogue::{
+    BackupRecords, DeadRoute, Object, ObjectKind, Roster, Topology, not_stored,
+};
 use millrace_engine::routing::TopicIndex;
-use millrace_types::{Address, EXCHANGES_LEVEL, ErrorCode, LogId, Refusal, ShardId};
+use millrace_engine::spec::DeadLetters;
+use millrace_types::{
+    Address, DELETED_OUTBOX_LEVEL, EXCHANGES_LEVEL, ErrorCode, LogId, Refusal, ShardId,
+};
 
 use super::positions::Positions;
 use crate::model::facts::Warning;
@@ -158,10 +164,25 @@ impl CatalogueView {
         self.positions.lookup(&self.topology, address)
     }
 
-    /// True if the deletion of a queue has to wait for its dead letters.
+    /// True if the deletion of a queue has to wait for its dead letters, because the feature level
+    /// does not let them outlive it.
     #[must_use]
     pub fn passes_on_dead_letters(&self, queue: &Address) -> bool {
-        (self.topology()).is_ok_and(|topology| topology.has_outside_dead_letter_target(queue))
+        self.roster.feature_level() < DELETED_OUTBOX_LEVEL
+            && (self.topology()).is_ok_and(|it| it.has_outside_dead_letter_target(queue))
+    }
+
+    /// The log that takes the dead letters of a deleted queue; `None` while its target is missing.
+    pub(crate) fn outbox_log(&self, target: &OutboxTarget) -> Option<LogId> {
+        match &target.route {
+            Some(route) => self.can_route(route).then_some(DeadLetters::ROUTED),
+            None => self.require_queue(&target.address).ok().map(|(_, log)| log),
+        }
+    }
+
+    /// False while the exchange or topic of a route is missing, or is an orphan.
+    pub(crate) fn can_route(&self, route: &DeadRoute) -> bool {
+        route.to.is_queue() || self.require(&route.to).is_ok_and(|topic| !topic.orphaned)
     }
 
     /// The queue or topic with an address, also a built-in exchange, or a refusal if there is none.

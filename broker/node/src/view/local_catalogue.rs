@@ -12,6 +12,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 
 use super::catalogue_view::CatalogueView;
 use super::leases::ViewLeases;
+use super::link_cursors::LinkCursors;
 use super::logs::Logs;
 use super::queue_addresses::QueueAddresses;
 use crate::base::options::NAMES_SOUGHT_MAX;
@@ -23,6 +24,7 @@ pub(crate) struct LocalCatalogue {
     pub(crate) view: watch::Sender<Arc<CatalogueView>>,
     pub(crate) leases: ViewLeases,
     pub(crate) logs: Logs,
+    pub(crate) link_cursors: LinkCursors,
     pub(crate) queue_addresses: QueueAddresses,
     /// The latest roster that other nodes have sent to this one.
     pub(crate) heard: PeerRoster,
@@ -49,6 +51,7 @@ impl LocalCatalogue {
             view: watch::Sender::new(Arc::new(view)),
             leases: ViewLeases::default(),
             logs: Logs::default(),
+            link_cursors: LinkCursors::default(),
             queue_addresses: QueueAddresses::default(),
             heard: PeerRoster::default(),
             has_news: Arc::new(Notify::new()),

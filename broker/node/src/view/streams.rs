@@ -1,6 +1,7 @@
 //! Finds streams: stored topics with a label, which clients of RabbitMQ name like queues. A queue
 //! of the same name comes first.
 
+use millrace_engine::OutboxTarget;
 use millrace_engine::catalogue::{DeadRoute, Origin};
 use millrace_proto::v1;
 use millrace_proto::v1::topology_object::Spec;
@@ -15,6 +16,23 @@ use super::catalogue_view::CatalogueView;
 pub fn is_stream(spec: &v1::TopicSpec) -> bool {
     let mut labels = spec.labels.iter();
     labels.any(|it| (&*it.name, &*it.value) == STREAM_LABEL)
+}
+
+/// As `CatalogueView::may_route`, for a queue that was deleted.
+pub(crate) fn may_route_deleted(queue: &OutboxTarget, route: &DeadRoute, stream: &Address) -> bool {
+    let declaration = v1::TopologyObject::decode(queue.declaration.clone());
+    !queue.is_from_client
+        || declaration.is_ok_and(|it| !it.uid.is_empty() || allows(it, route, stream))
+}
+
+fn allows(queue: v1::TopologyObject, route: &DeadRoute, stream: &Address) -> bool {
+    let Some(Spec::Queue(spec)) = queue.spec else {
+        return false;
+    };
+    let own = spec.dead_letter.unwrap_or_default();
+    let is_of_policy = !own.by_subject || own.subject != route.subject;
+    let mut allowed = spec.dead_letter_streams.iter();
+    is_of_policy || allowed.any(|it| it == "*" || it == stream.name())
 }
 
 impl CatalogueView {
@@ -59,15 +77,8 @@ impl CatalogueView {
     /// True if whoever gave a queue its route by subject may publish to a stream. YAML may, and a
     /// client cannot set a policy without that right.
     pub(crate) fn may_route(&self, queue: &Address, route: &DeadRoute, stream: &Address) -> bool {
-        let Some(Spec::Queue(spec)) = self.declaration(queue).and_then(|it| it.spec) else {
-            return false;
-        };
-        let own = spec.dead_letter.unwrap_or_default();
-        let is_of_policy = !own.by_subject || own.subject != route.subject;
-        let mut allowed = spec.dead_letter_streams.iter();
-        is_of_policy
-            || allowed.any(|it| it == "*" || it == stream.name())
-            || self.is_from_yaml(queue)
+        let declaration = self.declaration(queue);
+        declaration.is_some_and(|it| allows(it, route, stream)) || self.is_from_yaml(queue)
     }
 
     fn declaration(&self, address: &Address) -> Option<v1::TopologyObject> {

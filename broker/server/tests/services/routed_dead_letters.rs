@@ -188,11 +188,50 @@ async fn letters_for_a_full_queue_outlive_a_resource_and_its_orphan() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn letters_that_cannot_leave_do_not_keep_a_queue_from_a_caller_with_a_short_deadline() {
+async fn an_outbox_is_listed_and_discarded_with_the_rights_to_its_former_address() {
+    let node = node(vec![source(None)]).await;
+    node.publish(A, ["1", "2"].map(message).into()).await;
+    reject(&node, &node.receive(A, 2).await).await;
+    remove(&node, A).await;
+    using(
+        &node,
+        &format!("{BROWSERS}- {{users: [ann], verbs: [manage], queues: ['test/a']}}"),
+    );
+    let queues = async || v1::queues_client::QueuesClient::new(node.clients().await);
+    let listed = async |token: &str| {
+        let request = by(token, v1::ListOutboxesRequest::default());
+        let listed = queues().await.list_outboxes(request).await;
+        listed.unwrap().into_inner().outboxes
+    };
+    let discard = async |token: &str| {
+        let address = A.to_owned();
+        let request = by(token, v1::DiscardOutboxRequest { address });
+        let response = queues().await.discard_outbox(request).await;
+        response.ok().map(|it| it.into_inner().discarded)
+    };
+    eventually("the outbox is listed", || async {
+        listed("of-ann").await.len() == 1
+    })
+    .await;
+
+    let one = listed("of-ann").await.remove(0);
+    assert_eq!((&*one.address, &*one.target, one.messages), (A, B, 2));
+    assert_eq!(one.state(), v1::deleted_outbox::State::TargetMissing);
+    assert_eq!(
+        (listed("of-bob").await, discard("of-bob").await),
+        (Vec::new(), None)
+    );
+    assert_eq!(discard("of-ann").await, Some(2));
+    assert_eq!(listed("of-ann").await, []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn at_level_5_letters_that_cannot_leave_do_not_keep_a_queue_from_a_hurried_caller() {
     let cycle = queue_with("b", |spec| {
         spec.dead_letter.get_or_insert_default().queue = A.to_owned();
     });
-    let node = node(vec![cycle, source(None)]).await;
+    let node = Node::with(|config| config.feature_level_max = 5).await;
+    node.declare(vec![cycle, source(None)]).await;
     node.publish(A, vec![message("1")]).await;
     reject(&node, &node.receive(A, 1).await).await;
 

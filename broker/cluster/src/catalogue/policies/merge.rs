@@ -102,7 +102,7 @@ pub(super) fn apply_defaults(
     let is_other = |it: &&DeadLetter| it.queue.parse::<Address>().ok().as_ref() != Some(address);
     if let (None, Some(dead)) = (
         &own.dead_letter,
-        given.dead_letter.as_ref().filter(is_other),
+        (given.dead_letter.as_ref()).filter(|it| is_other(it) && !is_only_opt_in(it)),
     ) {
         spec.dead_letter = Some(dead.clone());
     }
@@ -114,6 +114,11 @@ pub(super) fn apply_defaults(
         && dead.by_subject == offered.by_subject
     {
         dead.subject.clone_from(&offered.subject);
+    }
+    if let (Some(dead), Some(offered)) = (&mut spec.dead_letter, &given.dead_letter)
+        && !dead.topic.is_empty()
+    {
+        dead.drop_if_missing = dead.drop_if_missing.or(offered.drop_if_missing);
     }
     let rules = spec.rules.get_or_insert_default();
     rules.bury_expired |= given.bury_expired;
@@ -133,6 +138,13 @@ pub(super) fn apply_defaults(
         }
     }
     apply_limits(spec, flavour, given);
+}
+
+/// True if the setting names no place for dead letters, and so must not replace a queue's own.
+fn is_only_opt_in(it: &DeadLetter) -> bool {
+    let has_limits = it.limits.unwrap_or_default() != Default::default();
+    let has_target = it.by_subject || !it.queue.is_empty() || !it.topic.is_empty();
+    it.drop_if_missing.is_some() && !(has_target || has_limits || it.drop)
 }
 
 /// Lowers each limit of a declaration to that of a policy.

@@ -67,6 +67,7 @@ impl From<FirstPlaced> for Placed {
             barred: Default::default(),
             born: 0,
             role: None,
+            created_level: 0,
         }
     }
 }
@@ -77,6 +78,7 @@ pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenCatalogue, &[u8])>
     let now = FrozenCatalogue {
         applied: old.applied,
         last_log: old.last_log,
+        outboxes: BTreeMap::new(),
         backups: Default::default(),
         topology: Topology {
             revision: old.topology.revision,

@@ -39,6 +39,7 @@ pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenShard, &[u8])> {
         partitions: logs(old.partitions),
         producers: Default::default(),
         departed: old.departed,
+        deleted: Default::default(),
         groups: BTreeMap::new(),
         transactions: Default::default(),
         participations: Default::default(),

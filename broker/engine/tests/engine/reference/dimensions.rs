@@ -156,6 +156,9 @@ impl Row {
                 owner: None,
                 alerts: Default::default(),
                 observability: Default::default(),
+                drops_if_missing: None,
+                // Only for routed dead letters, which the model does not have.
+                sheds_dead: false,
             },
         }
     }

@@ -79,7 +79,11 @@ fn a_frozen_or_removed_partition_refuses_no_finish() {
     let (log, revision) = (PARTITION, 3);
     for change in [
         Command::Freeze { log, revision },
-        Command::Remove { log, revision },
+        Command::Remove {
+            log,
+            revision,
+            outbox: None,
+        },
     ] {
         let mut bench = half_open(partition_spec());
         checked(&mut bench, change);
@@ -115,6 +119,36 @@ fn undecided_messages_are_not_trimmed_and_displace_no_others() {
         assert_eq!(refused(&bench.apply(trim(5))), ErrorCode::InvalidArgument);
         checked(&mut bench, Finish(ticket(1, 1), Commit));
         assert_eq!(partition(&bench).trim_point(LATER), Some(at(after)));
+    }
+}
+
+#[test]
+fn retention_that_may_pass_a_transaction_leaves_the_rest_of_it_undecided() {
+    for (decision, trimmed, left) in [
+        (Commit, 7, 5),
+        (Abort, 7, 2),
+        (Commit, 11, 1),
+        (Abort, 11, 1),
+    ] {
+        let mut bench = half_open(PartitionSpec {
+            bytes_max: Some(500),
+            passes_transactions: Some(true),
+            ..partition_spec()
+        });
+        bench.apply(plain(2));
+        assert_eq!(partition(&bench).trim_point(LATER), None);
+        assert_eq!(partition(&bench).trim_point_unread(LATER), Some(at(7)));
+
+        assert_eq!(checked(&mut bench, trim(trimmed)).outcome, Outcome::Done);
+        assert_eq!(partition(&bench).stable_end(), at(trimmed));
+        checked(&mut bench, Finish(ticket(1, 1), decision));
+
+        let after = partition(&bench);
+        assert_eq!(after.stable_end(), at(12));
+        assert_eq!(
+            (after.count(at(trimmed)..at(12)), after.bytes()),
+            (left, left * 100)
+        );
     }
 }
 

@@ -137,6 +137,7 @@ pub(crate) fn topic(declare: &DeclareQueue, object: &str) -> Result<v1::TopicSpe
             age: age.transpose()?.map(duration),
             bytes: arguments.count(MAX_BYTES)?.unwrap_or(0),
             messages: 0,
+            pass_open_transactions: None,
         }),
         replication: replicas.map(|count| count.try_into().unwrap_or(u32::MAX)),
         max_message_bytes: MESSAGE_BYTES_MAX.into(),

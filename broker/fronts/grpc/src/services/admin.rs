@@ -190,6 +190,8 @@ fn change(spec: &mut v1::TopicSpec, request: &v1::ChangeTopicRequest) {
     }
     retention.bytes = request.retention_bytes.unwrap_or(retention.bytes);
     retention.messages = request.retention_messages.unwrap_or(retention.messages);
+    let passes = request.pass_open_transactions;
+    retention.pass_open_transactions = passes.or(retention.pass_open_transactions);
     if let Some(given) = request.compaction {
         let compaction = spec.compaction.get_or_insert_default();
         compaction.tombstones = given.tombstones.or(compaction.tombstones);

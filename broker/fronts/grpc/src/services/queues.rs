@@ -25,6 +25,8 @@ serve! {
         fn start_redrive(v1::StartRedriveRequest) -> v1::Redrive;
         fn list_redrives(v1::ListRedrivesRequest) -> v1::ListRedrivesResponse;
         fn cancel_redrive(v1::CancelRedriveRequest) -> v1::CancelRedriveResponse;
+        fn list_outboxes(v1::ListOutboxesRequest) -> v1::ListOutboxesResponse;
+        fn discard_outbox(v1::DiscardOutboxRequest) -> v1::DiscardOutboxResponse;
     }
 }
 
@@ -153,5 +155,27 @@ impl QueuesService {
         let redrive = self.0.cluster.cancel_redrive(&caller, id).await;
         let redrive = redrive.map_err(status)?;
         Ok(Response::new(v1::CancelRedriveResponse { redrive }))
+    }
+
+    async fn list_outboxes(
+        &self,
+        request: Request<v1::ListOutboxesRequest>,
+    ) -> Result<Response<v1::ListOutboxesResponse>, Status> {
+        let (caller, asked) = (caller(&request), request.get_ref());
+        let namespace = Some(asked.namespace.as_str()).filter(|it| !it.is_empty());
+        let listed = self.0.cluster.deleted_outboxes(&caller, namespace);
+        listed.await.map(Response::new).map_err(status)
+    }
+
+    async fn discard_outbox(
+        &self,
+        request: Request<v1::DiscardOutboxRequest>,
+    ) -> Result<Response<v1::DiscardOutboxResponse>, Status> {
+        self.0.admit()?;
+        let caller = caller(&request);
+        let address = argument::address(&request.get_ref().address).map_err(status)?;
+        let discarded = self.0.cluster.discard_outbox(&caller, &address);
+        let discarded = discarded.await.map_err(status)?;
+        Ok(Response::new(v1::DiscardOutboxResponse { discarded }))
     }
 }

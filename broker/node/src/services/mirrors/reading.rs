@@ -41,6 +41,11 @@ impl Mirrors {
         mut bytes_max: u64,
     ) -> Result<Vec<LogChunk>, Refusal> {
         let mut chunks = Vec::new();
+        let known = logs
+            .iter()
+            .filter(|it| self.catalogue.logs.shard(it.log) == Some(shard));
+        let cursors = Vec::from_iter(known.map(|it| (it.log, it.from)));
+        (self.catalogue.link_cursors).note(cursors.into_iter(), self.host.now());
         for (from, facts) in self.await_news(shard, logs.into()).await? {
             let mut append = MirrorAppend {
                 source: facts.mark,

@@ -146,6 +146,7 @@ impl Mirrors {
         if mutant!(LanesNotAwaited) {
             return Ok(Vec::new());
         }
+        self.flush_deleted(shard, patterns).await?;
         let last = self.ask_current(shard, |it| it.outbox().last_unrouted());
         self.await_outbox_routed(shard, last.await?).await?;
         let linked = patterns.to_vec();
@@ -153,6 +154,24 @@ impl Mirrors {
         let (delays, last) = self.ask(shard, look).await?;
         self.await_outbox_routed(shard, last).await?;
         self.flush_lanes(shard, patterns).await.map(|()| delays)
+    }
+
+    /// Waits for the dead letters that the queues deleted so far have for linked targets.
+    async fn flush_deleted(&self, shard: ShardId, patterns: &[String]) -> Result<(), Refusal> {
+        let targets = |it: &Shard| {
+            let deleted = it.deleted_queues(None);
+            Vec::from_iter(deleted.map(|(log, it)| (log, Arc::clone(it.target()))))
+        };
+        let (deleted, view) = (self.ask_current(shard, targets).await?, self.view());
+        for (log, target) in deleted {
+            if link_matches(patterns, &target.address) && view.outbox_log(&target).is_some() {
+                let is_left = move |it: &Shard| it.deleted_queue(log).is_some();
+                while self.ask(shard, is_left).await? {
+                    self.host.sleep(FLUSH_LOOK).await;
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn await_outbox_routed(&self, shard: ShardId, last: Option<u64>) -> Result<(), Refusal> {

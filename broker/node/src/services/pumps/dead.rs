@@ -9,6 +9,9 @@
 //! Messages that a client moves to another queue (`Change::Send`) take the same way, with an outbox
 //! for each target. If the target is removed, the messages that have not arrived return to their
 //! queue.
+//!
+//! The dead letters of a deleted queue travel in the same way. The catalogue no longer configures
+//! that queue, so the pump looks up its target.
 
 mod handover;
 mod marker;
@@ -17,10 +20,11 @@ mod routed;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::Way;
 use millrace_engine::command::{Change, Command, returning_source};
+use millrace_engine::outbox::OutboxChange;
 use millrace_engine::outcome::{DeadLetter, Outcome, Room};
 use millrace_engine::spec::DeadLetters;
+use millrace_engine::{DeletedQueue, OutboxTarget, Way};
 use millrace_storage::records::{self, framed_bytes, push_record};
 use millrace_storage::{ReadError, StoredRecord};
 use millrace_types::{Address, Count, ErrorCode, LogId, MESSAGE_LEVEL, Refusal, ShardId};
@@ -70,6 +74,29 @@ struct Outbox {
     /// One past the number of the last letter.
     end: u64,
     letters: Vec<DeadLetter>,
+    /// For a deleted queue: where its letters go.
+    deleted: Option<Arc<OutboxTarget>>,
+}
+
+/// Stands for the target of letters that were never sent. No queue has this id.
+const NOT_SENT: LogId = LogId::new(0);
+
+impl Outbox {
+    fn of_deleted(shard: ShardId, source: LogId, queue: &DeletedQueue) -> Self {
+        Self {
+            shard,
+            is_evacuating: false,
+            reason: Reason::Died,
+            source,
+            address: queue.address().clone(),
+            target: queue.sent_to().unwrap_or(NOT_SENT),
+            recall: false,
+            first: queue.first(),
+            end: queue.end(),
+            letters: queue.letters(STEP_LETTERS_MAX),
+            deleted: Some(Arc::clone(queue.target())),
+        }
+    }
 }
 
 /// Runs until all outboxes of the queue are empty. A target that accepts nothing delays only its
@@ -114,8 +141,18 @@ async fn empty(pumps: &Arc<Pumps>, shard: ShardId, queue: LogId, reason: Reason)
             }
             Err(refusal) => return PumpEnd::refused(&refusal),
         };
+        let wanted = match &outbox.deleted {
+            Some(target) => pumps.view().outbox_log(target),
+            None => Some(outbox.target),
+        };
+        let Some(wanted) = wanted else {
+            // The sweep starts the pump again, and so finds a target that is declared later.
+            return PumpEnd::CaughtUp;
+        };
         let done = if outbox.recall {
             redirect(pumps, (shard, queue), &outbox).await
+        } else if wanted != outbox.target {
+            redirect_deleted(pumps, &outbox, wanted).await
         } else if outbox.target == DeadLetters::ROUTED {
             routed::send(pumps, (shard, queue), &outbox).await
         } else {
@@ -138,6 +175,10 @@ async fn ask(
     reason: Reason,
 ) -> Result<Option<Outbox>, Refusal> {
     core.ask(shard, move |shard| {
+        if let Some(deleted) = shard.deleted_queue(queue) {
+            return (reason == Reason::Died)
+                .then(|| Outbox::of_deleted(shard.id(), queue, deleted));
+        }
         let queue = shard.queue(queue)?;
         if let Reason::Sent(target) = reason {
             let letters = queue.sent_to(target, STEP_LETTERS_MAX);
@@ -152,6 +193,7 @@ async fn ask(
                 first: letters.first()?.number,
                 end: queue.next_sent_to(target),
                 letters,
+                deleted: None,
             });
         }
         let first = queue.first_dead_letter();
@@ -167,6 +209,7 @@ async fn ask(
             first,
             end: queue.next_dead_letter(),
             letters,
+            deleted: None,
         })
     })
     .await
@@ -186,6 +229,21 @@ async fn redirect(pumps: &Pumps, place: (ShardId, LogId), outbox: &Outbox) -> Re
         arrived,
     };
     order(pumps, shard, command).await.map(|_| ())
+}
+
+/// As `redirect`, for a deleted queue whose target has another log id than its letters know.
+async fn redirect_deleted(core: &Core, outbox: &Outbox, to: LogId) -> Result<(), PumpEnd> {
+    let arrived = match outbox.target {
+        NOT_SENT => outbox.first,
+        _ => arrived(core, outbox).await?,
+    };
+    let change = OutboxChange::RedirectDeleted {
+        queue: outbox.source,
+        first: outbox.first,
+        arrived,
+        to,
+    };
+    order(core, outbox.shard, change.into()).await.map(drop)
 }
 
 /// Makes the target refuse further letters of this outbox. Returns one past the number of the last

@@ -50,6 +50,13 @@ pub(super) async fn run(pumps: &Arc<Pumps>, shard: ShardId, queue: LogId) -> Pum
                 Err(ended) => return ended,
             }
         }
+        if !forgotten.is_empty() {
+            // Ask this before the lanes, into which the letters of a deleted queue may move.
+            match pumps.all_deleted_outboxes().await {
+                Ok(deleted) => forgotten.retain(|it| deleted.iter().all(|one| one.log != *it)),
+                Err(refusal) => return PumpEnd::refused(&refusal),
+            }
+        }
         if forgotten.is_empty() {
             continue;
         }

@@ -2,6 +2,7 @@
 //! of an earlier version in its cluster could not read.
 
 use millrace_engine::Needs;
+use millrace_engine::catalogue::{Declared, DeclaredSpec};
 use millrace_types::{ErrorCode, Refusal};
 
 use super::Core;
@@ -33,10 +34,25 @@ impl Core {
     /// As `check_level`.
     pub(crate) async fn await_level(&self, needs: Option<Needs>) -> Result<(), Refusal> {
         if needs.is_some() {
-            let known = self.await_view(|view| view.roster().feature_level() > 0);
-            self.host.within(ASK_WAIT_MAX, known).await;
+            self.await_first_level().await;
         }
         self.check_level(needs)
+    }
+
+    /// Waits for the feature level of a new cluster, if a default of these objects depends on it.
+    pub(crate) async fn await_defaults(&self, objects: &[Declared]) {
+        let is_bounded = |it: &Declared| match &it.spec {
+            DeclaredSpec::Topic(topic) => topic.partition.has_bounds(),
+            DeclaredSpec::Queue(_) | DeclaredSpec::Exchange(_) => false,
+        };
+        if objects.iter().any(is_bounded) {
+            self.await_first_level().await;
+        }
+    }
+
+    async fn await_first_level(&self) {
+        let known = self.await_view(|view| view.roster().feature_level() > 0);
+        self.host.within(ASK_WAIT_MAX, known).await;
     }
 }
 

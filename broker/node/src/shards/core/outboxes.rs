@@ -1,6 +1,6 @@
-//! Delays the deletion of queues until their dead letters have left. A rejected or expired message
-//! belongs to its target, and would otherwise be deleted with the outbox. Letters for a target that
-//! is full or away are handed over to the outbox of their shard.
+//! Below feature level 6, a queue's dead letters are deleted with it, so its deletion waits until
+//! they have left. Letters for a target that is full or away are handed over to the outbox of their
+//! shard. From level 6 on nothing waits, because the shard keeps them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

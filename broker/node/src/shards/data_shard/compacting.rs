@@ -50,7 +50,10 @@ impl DataShard {
             if partition.may_need_compaction() && !self.keeps_all(partition) {
                 left = left.saturating_sub(self.core.catalogue.logs.bound_len(log));
                 let wall = |since| self.clock.time_for(since, now, time);
-                due.extend(partition.compaction_work(self.lowest_cursor(log), wall));
+                let (backlog, elapsed) = (self.work.backlogs.get(&log), self.clock.elapsed(now));
+                let kept = backlog.and_then(|it| it.kept_from_compaction(partition, elapsed));
+                let (cursor, kept) = (self.lowest_cursor(log), kept.unwrap_or(partition.end()));
+                due.extend(partition.compaction_work_keeping(cursor, kept, wall));
             }
             if left == 0 {
                 last = Some(log);

@@ -111,15 +111,28 @@ impl DataShard {
         }
     }
 
-    /// Counts the dead letters that are lost with a queue, before a command removes it.
+    /// Counts what is lost with a queue, before a command removes it.
     #[cold]
-    pub(super) fn count_deleted_letters(&self, log: LogId, revision: u64) {
-        let shard = &self.state.shard;
-        let Some(queue) = shard.queue(log).filter(|it| it.revision() <= revision) else {
-            return;
-        };
-        let (address, letters) = (queue.address(), queue.stats().dying);
-        if letters == 0 || !self.log.leads() {
+    pub(super) fn count_removal(&self, command: &Command) {
+        if let Command::Remove {
+            log,
+            revision,
+            outbox,
+        } = command
+            && let Some(queue) = self.shard().queue(*log)
+            && queue.revision() <= *revision
+            && self.log.leads()
+        {
+            let kept = self.shard().letters_to_keep(queue, outbox.as_deref());
+            let dying = queue.stats().dying;
+            self.count_deleted_letters(queue, dying.saturating_sub(kept));
+            self.count_expired_queue(queue, kept.saturating_sub(dying));
+        }
+    }
+
+    fn count_deleted_letters(&self, queue: &Queue, letters: u64) {
+        let (shard, log, address) = (&self.state.shard, queue.log(), queue.address());
+        if letters == 0 {
             return;
         }
         // A queue's own dead-letter queue is deleted on purpose, and may have gone first.
@@ -143,18 +156,14 @@ impl DataShard {
         self.count_deletion_loss(queue, "dead_letter_deleted", letters);
     }
 
-    /// Counts the messages of a queue that was unused for too long, before a command removes it.
+    /// Counts the messages of a queue that was unused for too long, apart from those that are kept.
     /// A queue that ends with its consumer or connection has no other reader.
-    #[cold]
-    pub(super) fn count_expired_queue(&self, log: LogId, revision: u64) {
-        let queue = self.state.shard.queue(log);
-        let Some(queue) = queue.filter(|it| it.revision() <= revision && it.is_abandoned()) else {
-            return;
-        };
+    fn count_expired_queue(&self, queue: &Queue, kept: u64) {
         let (rules, stats) = (&queue.spec().rules, queue.stats());
         let unread = stats.ready + stats.delayed + stats.in_flight + queue.blocked();
+        let unread = unread.saturating_sub(kept);
         let is_attached = rules.auto_delete || rules.owner.is_some();
-        if unread > LEFTOVERS_MAX && !is_attached && self.log.leads() {
+        if unread > LEFTOVERS_MAX && !is_attached && queue.is_abandoned() {
             self.count_deletion_loss(queue, "queue_expired", unread);
         }
     }

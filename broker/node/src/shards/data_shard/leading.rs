@@ -36,6 +36,7 @@ impl DataShard {
         self.work.sweep.begin(now);
         self.work.noted = self.clock.elapsed(now);
         self.work.led_since = self.work.noted;
+        self.work.backlogs = self.backlogs_at_election();
         self.work.unheard.clear();
         self.work.waking = Waking::default();
         self.work.ahead = Ahead::default();
@@ -56,6 +57,7 @@ impl DataShard {
         }
         self.stop_coordinating(refusal);
         self.work.unrecorded.clear();
+        self.work.backlogs.clear();
         self.work.tallies = ShardTallies::default();
         self.forget_dedup_ids();
         self.hooks.follow(self.id);

@@ -20,6 +20,7 @@ pub(super) const fn is_configuration(command: &Command) -> bool {
         command,
         Command::ConfigureQueue { .. }
             | Command::ConfigurePartition { .. }
+            | Command::Remove { .. }
             | Command::FinishPeriod { .. }
             | Command::Renumber { .. }
             | Command::Hold { .. }

@@ -216,7 +216,8 @@ impl DataShard {
             return;
         };
         let view = self.core.view();
-        if view.topology().is_err() || view.revision() < revision {
+        // A later revision may have removed a queue whose outbox this shard will be told to keep.
+        if view.topology().is_err() || view.revision() != revision {
             return;
         }
         let owners = self.shard().owners(self.work.sweep.after, LOGS_MAX);
@@ -230,7 +231,11 @@ impl DataShard {
         for log in ghosts {
             tracing::warn!(%shard, %log, "a log that was removed is removed again");
             self.work.sweep.found = true;
-            let remove = Command::Remove { log, revision };
+            let remove = Command::Remove {
+                log,
+                revision,
+                outbox: None,
+            };
             self.propose(Proposal::silent(shard, remove), now);
         }
     }

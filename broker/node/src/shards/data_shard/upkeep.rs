@@ -1,11 +1,13 @@
 //! Work that a shard does by itself: ticks when something is due, and trimming by retention.
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use millrace_engine::command::Command;
-use millrace_types::{Elapsed, LogId, Offset};
+use millrace_types::{Elapsed, ErrorCode, LogId, Offset, Stamp};
 
 use super::DataShard;
+use crate::model::backlog::{ReaderBacklog, Readers};
 use crate::model::retention;
 use crate::shards::peers::neighbours::{Hold, Neighbours};
 use crate::shards::worker::input::Proposal;
@@ -119,28 +121,53 @@ impl DataShard {
         }
         let time = self.core.time_of_day();
         let (mut left, mut last, mut trims) = (TRIMS_MAX, None, Vec::new());
+        let mut backlogs = std::mem::take(&mut self.work.backlogs);
+        let room = self.core.check_room_of(self.id);
+        let is_disk_full = room.is_err_and(|it| it.code == ErrorCode::DiskFull);
         for partition in self.shard().partitions_after(self.work.trimmed) {
             let log = partition.log();
             left = left.saturating_sub(1 + self.core.catalogue.logs.bound_len(log));
             last = Some(log).filter(|_| left == 0);
-            let lowest = self.lowest_cursor(log);
+            let readers = Readers {
+                queues: self.lowest_cursor(log),
+                link: self.core.catalogue.link_cursors.get(log, now),
+                is_disk_full,
+            };
             let oldest = partition.oldest().unwrap_or_default();
             let wall = self.clock.time_for(oldest, now, time);
-            if let Some(first) = retention::trim_to(partition, lowest, wall)
-                && !self.keeps_all(partition)
-            {
+            let point = match ReaderBacklog::is_needed(partition) {
+                true => {
+                    let elapsed = self.clock.elapsed(now);
+                    let backlog = backlogs
+                        .entry(log)
+                        .or_insert_with(|| ReaderBacklog::new(partition));
+                    backlog.observe(partition, &readers, Stamp { wall, elapsed });
+                    backlog.trim_to(partition, &readers, Stamp { wall, elapsed })
+                }
+                false => retention::trim_to(partition, readers.queues, wall),
+            };
+            if let Some(first) = point.filter(|_| !self.keeps_all(partition)) {
                 trims.push((log, first));
             }
             if left == 0 {
                 break;
             }
         }
-        self.work.trimmed = last;
+        (self.work.trimmed, self.work.backlogs) = (last, backlogs);
         self.work.trims = trims.len();
         for (partition, first) in trims {
             let command = Command::Trim { partition, first };
             self.propose(Proposal::silent(self.id, command), now);
         }
+    }
+
+    /// A new leader does not know for how long the readers of its partitions have had to wait.
+    pub(super) fn backlogs_at_election(&self) -> BTreeMap<LogId, ReaderBacklog> {
+        let used = self.shard().partitions().filter(|it| it.first() < it.end());
+        let used = used.filter(|it| ReaderBacklog::is_needed(it));
+        let now = self.work.led_since;
+        used.map(|it| (it.log(), ReaderBacklog::at_election(it, now)))
+            .collect()
     }
 
     /// The first offset of a partition that some bound queue may not have read.

@@ -1,11 +1,12 @@
-//! Removes orphans whose retention time has ended, after their dead letters have left.
+//! Removes orphans whose retention time has ended. Below feature level 6, their dead letters leave
+//! first.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use millrace_engine::catalogue::CatalogueCommand;
-use millrace_types::{Address, Wall};
+use millrace_types::{Address, DELETED_OUTBOX_LEVEL, Wall};
 
 use super::MetadataShard;
 use crate::base::reply::Reply;
@@ -46,7 +47,8 @@ impl MetadataShard {
             return true;
         }
         let sources = catalogue.due_orphans(now).filter(|queue| {
-            catalogue.topology().has_outside_dead_letter_target(queue)
+            catalogue.roster().feature_level() < DELETED_OUTBOX_LEVEL
+                && catalogue.topology().has_outside_dead_letter_target(queue)
                 && !evacuation.queues.contains(*queue)
         });
         let sources: Vec<Address> = sources.cloned().collect();

@@ -98,6 +98,7 @@ fn letters_for_a_queue_that_is_away_outlive_their_source_and_arrive_once() {
                 assert_eq!(arrived(&cluster).await, all, "{seed} {to} {death:?}");
             };
             live(seed, |_| {}, story);
+            live(seed, |options| options.feature_level_max = 5, story);
         }
     }
 }
@@ -109,4 +110,5 @@ fn letters_for_a_stored_topic_that_is_away_outlive_their_source() {
         assert_eq!(arrived(&cluster).await, Vec::from_iter(0..LETTERS));
     };
     live(5, |_| {}, story);
+    live(5, |options| options.feature_level_max = 5, story);
 }

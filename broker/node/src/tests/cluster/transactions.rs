@@ -238,3 +238,76 @@ fn a_transaction_commits_while_a_disk_is_full() {
         assert_eq!(committed(&cluster, 0).await.0.first(), Some(&0));
     });
 }
+
+#[test]
+fn an_idle_queue_gets_all_that_a_transaction_has_held_up_beyond_retention() {
+    live(
+        71,
+        |_| {},
+        |cluster| async move {
+            cluster.has_exchanges().await;
+            let brief = topic_with(TOPIC, 1, |spec| {
+                (spec.age_ms_max, spec.messages_max) = (Some(2_000), Some(5));
+            });
+            let small = |max| {
+                queue_with(QUEUES[0], |queue| {
+                    queue.limits.messages_max = Some(max);
+                    queue.bindings.push(binding(TOPIC, "#"));
+                })
+            };
+            cluster.declare(vec![brief, small(1)]).await;
+            cluster.host.sleep(SOON).await;
+            let (producer, _) = begin(&cluster, "open").await;
+            let sent = Vec::from_iter((0..40).map(|n| n.to_string()));
+            for text in &sent {
+                cluster
+                    .publish(topic_leader(&cluster).await, TOPIC, text)
+                    .await
+                    .unwrap();
+            }
+            cluster.host.sleep(TIMEOUT / 2).await;
+
+            end(&cluster, producer, Decision::Abort).await;
+            // Retention gets its turn before the queue has copied everything.
+            cluster.host.sleep(Duration::from_millis(2_500)).await;
+            cluster.declare(vec![small(99)]).await;
+            cluster.host.sleep(SOON).await;
+
+            let leader = cluster.leader(cluster.shard(QUEUES[0]), &[0, 1, 2]).await;
+            assert_eq!(cluster.take(leader, QUEUES[0]).await, sent);
+            let held = cluster.broker(leader).held(&address(TOPIC), 0).unwrap();
+            assert!(held.is_empty(), "retention goes on: {held:?}");
+        },
+    );
+}
+
+#[test]
+fn retention_passes_an_open_transaction_unless_the_topic_is_old_or_says_no() {
+    let at_level_5: fn(&mut NodeOptions) = |options| options.feature_level_max = 5;
+    let latest: fn(&mut NodeOptions) = |_| {};
+    for (options, passes, first) in [
+        (latest, None, 16),
+        (latest, Some(false), 0),
+        (at_level_5, None, 0),
+    ] {
+        live(72, options, move |cluster| async move {
+            cluster.has_exchanges().await;
+            let short = topic_with(TOPIC, 1, |spec| {
+                (spec.messages_max, spec.passes_transactions) = (Some(5), passes);
+            });
+            cluster.declare(vec![short]).await;
+            cluster.host.sleep(SOON).await;
+            let (producer, _) = begin(&cluster, "open").await;
+            let leader = topic_leader(&cluster).await;
+            for _ in 0..20 {
+                cluster.publish(leader, TOPIC, "plain").await.unwrap();
+            }
+            cluster.host.sleep(TIMEOUT / 4).await;
+
+            let held = cluster.broker(leader).held(&address(TOPIC), 0).unwrap();
+            assert_eq!((held.start.get(), held.end.get()), (first, first));
+            end(&cluster, producer, Decision::Abort).await;
+            until_stable(&cluster, 21).await;
+        });
+    }
+}

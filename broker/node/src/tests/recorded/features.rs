@@ -203,6 +203,7 @@ fn data_command(kinds: &mut Kinds, command: &Command) {
             Command::Renumber { .. }, Command::ExpireRestored, Command::Transaction { .. },
             Command::Pick { .. }, Command::Mirror { .. },
         ],
+        6: [Command::Remove { outbox: Some(_), .. }],
         3: [
             Command::OpenSession { lease_ms: Some(LEASE_UNTIMED), .. },
             Command::OpenSession { lease_ms: Some(_), .. },
@@ -238,7 +239,7 @@ fn arguments(kinds: &mut Kinds, command: &Command) {
         Command::ConfigurePartition { spec, .. } => {
             settings!(kinds, PartitionSpec = spec, 1: [
                 age_ms_max, bytes_max, messages_max, message_bytes_max, dedup_ms,
-            ], 4: [compaction]);
+            ], 4: [compaction], 6: [passes_transactions]);
         }
         Command::Publish { batch, dedup, .. } => {
             marks(kinds, "Publish.marks", batch);
@@ -310,7 +311,7 @@ fn queue_spec(kinds: &mut Kinds, spec: &QueueSpec) {
     ], 4: [
         drops_dead, priorities, auto_delete, unused_ttl_ms, owner, excludes_in_flight, alerts,
         observability,
-    ]);
+    ], 6: [drops_if_missing, sheds_dead]);
     variants!(kinds, paused, 3: [
         Paused::Nothing, Paused::Publishing, Paused::Delivery, Paused::Everything,
     ]);

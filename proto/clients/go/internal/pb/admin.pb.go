@@ -72,6 +72,71 @@ func (ListRequest_Kind) EnumDescriptor() ([]byte, []int) {
 	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{25, 0}
 }
 
+type DeletedOutbox_State int32
+
+const (
+	DeletedOutbox_STATE_UNSPECIFIED DeletedOutbox_State = 0
+	DeletedOutbox_STATE_MOVING      DeletedOutbox_State = 1
+	// The target is not declared, or is an orphan.
+	DeletedOutbox_STATE_TARGET_MISSING DeletedOutbox_State = 2
+	// The target is full or paused.
+	DeletedOutbox_STATE_TARGET_FULL DeletedOutbox_State = 3
+	DeletedOutbox_STATE_DISK_FULL   DeletedOutbox_State = 4
+	// The target's shard has no leader, or does not answer.
+	DeletedOutbox_STATE_NO_LEADER DeletedOutbox_State = 5
+	// A letter cannot be moved, and the broker's log says why.
+	DeletedOutbox_STATE_STALLED DeletedOutbox_State = 6
+)
+
+// Enum value maps for DeletedOutbox_State.
+var (
+	DeletedOutbox_State_name = map[int32]string{
+		0: "STATE_UNSPECIFIED",
+		1: "STATE_MOVING",
+		2: "STATE_TARGET_MISSING",
+		3: "STATE_TARGET_FULL",
+		4: "STATE_DISK_FULL",
+		5: "STATE_NO_LEADER",
+		6: "STATE_STALLED",
+	}
+	DeletedOutbox_State_value = map[string]int32{
+		"STATE_UNSPECIFIED":    0,
+		"STATE_MOVING":         1,
+		"STATE_TARGET_MISSING": 2,
+		"STATE_TARGET_FULL":    3,
+		"STATE_DISK_FULL":      4,
+		"STATE_NO_LEADER":      5,
+		"STATE_STALLED":        6,
+	}
+)
+
+func (x DeletedOutbox_State) Enum() *DeletedOutbox_State {
+	p := new(DeletedOutbox_State)
+	*p = x
+	return p
+}
+
+func (x DeletedOutbox_State) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (DeletedOutbox_State) Descriptor() protoreflect.EnumDescriptor {
+	return file_millrace_go_client_v1_admin_proto_enumTypes[1].Descriptor()
+}
+
+func (DeletedOutbox_State) Type() protoreflect.EnumType {
+	return &file_millrace_go_client_v1_admin_proto_enumTypes[1]
+}
+
+func (x DeletedOutbox_State) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use DeletedOutbox_State.Descriptor instead.
+func (DeletedOutbox_State) EnumDescriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{39, 0}
+}
+
 type Redrive_State int32
 
 const (
@@ -114,11 +179,11 @@ func (x Redrive_State) String() string {
 }
 
 func (Redrive_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_admin_proto_enumTypes[1].Descriptor()
+	return file_millrace_go_client_v1_admin_proto_enumTypes[2].Descriptor()
 }
 
 func (Redrive_State) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_admin_proto_enumTypes[1]
+	return &file_millrace_go_client_v1_admin_proto_enumTypes[2]
 }
 
 func (x Redrive_State) Number() protoreflect.EnumNumber {
@@ -127,7 +192,7 @@ func (x Redrive_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Redrive_State.Descriptor instead.
 func (Redrive_State) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{38, 0}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{43, 0}
 }
 
 // Fields that are not set stay as they are.
@@ -146,6 +211,8 @@ type ChangeTopicRequest struct {
 	Labels []*Label `protobuf:"bytes,8,rep,name=labels,proto3" json:"labels,omitempty"`
 	// Names of labels that are removed first.
 	RemovedLabels []string `protobuf:"bytes,9,rep,name=removed_labels,json=removedLabels,proto3" json:"removed_labels,omitempty"`
+	// As in `TopicSpec.Retention`. Needs feature level 6.
+	PassOpenTransactions *bool `protobuf:"varint,10,opt,name=pass_open_transactions,json=passOpenTransactions,proto3,oneof" json:"pass_open_transactions,omitempty"`
 	// Switches compaction on. Those of its fields that are set replace the present ones.
 	Compaction *TopicSpec_Compaction `protobuf:"bytes,30,opt,name=compaction,proto3" json:"compaction,omitempty"`
 	// Switches compaction off. Not together with `compaction`.
@@ -245,6 +312,13 @@ func (x *ChangeTopicRequest) GetRemovedLabels() []string {
 		return x.RemovedLabels
 	}
 	return nil
+}
+
+func (x *ChangeTopicRequest) GetPassOpenTransactions() bool {
+	if x != nil && x.PassOpenTransactions != nil {
+		return *x.PassOpenTransactions
+	}
+	return false
 }
 
 func (x *ChangeTopicRequest) GetCompaction() *TopicSpec_Compaction {
@@ -2854,6 +2928,290 @@ func (x *PartitionInfo) GetCompacted() uint64 {
 	return 0
 }
 
+type ListOutboxesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty: all namespaces.
+	Namespace     string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListOutboxesRequest) Reset() {
+	*x = ListOutboxesRequest{}
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListOutboxesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListOutboxesRequest) ProtoMessage() {}
+
+func (x *ListOutboxesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListOutboxesRequest.ProtoReflect.Descriptor instead.
+func (*ListOutboxesRequest) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *ListOutboxesRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+type ListOutboxesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// At most 1000.
+	Outboxes []*DeletedOutbox `protobuf:"bytes,1,rep,name=outboxes,proto3" json:"outboxes,omitempty"`
+	// The caller's rights may hide some outboxes.
+	Filtered bool `protobuf:"varint,2,opt,name=filtered,proto3" json:"filtered,omitempty"`
+	// There are further, younger ones.
+	Truncated     bool `protobuf:"varint,3,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListOutboxesResponse) Reset() {
+	*x = ListOutboxesResponse{}
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListOutboxesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListOutboxesResponse) ProtoMessage() {}
+
+func (x *ListOutboxesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListOutboxesResponse.ProtoReflect.Descriptor instead.
+func (*ListOutboxesResponse) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *ListOutboxesResponse) GetOutboxes() []*DeletedOutbox {
+	if x != nil {
+		return x.Outboxes
+	}
+	return nil
+}
+
+func (x *ListOutboxesResponse) GetFiltered() bool {
+	if x != nil {
+		return x.Filtered
+	}
+	return false
+}
+
+func (x *ListOutboxesResponse) GetTruncated() bool {
+	if x != nil {
+		return x.Truncated
+	}
+	return false
+}
+
+type DeletedOutbox struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The address that the queue had.
+	Address string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	// The dead-letter queue, exchange or topic. Empty if the caller may not browse it.
+	Target        string                 `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
+	Messages      uint64                 `protobuf:"varint,3,opt,name=messages,proto3" json:"messages,omitempty"`
+	Bytes         uint64                 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	DeletedAt     *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=deleted_at,json=deletedAt,proto3" json:"deleted_at,omitempty"`
+	State         DeletedOutbox_State    `protobuf:"varint,6,opt,name=state,proto3,enum=millrace_go_client.v1.DeletedOutbox_State" json:"state,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeletedOutbox) Reset() {
+	*x = DeletedOutbox{}
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeletedOutbox) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeletedOutbox) ProtoMessage() {}
+
+func (x *DeletedOutbox) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeletedOutbox.ProtoReflect.Descriptor instead.
+func (*DeletedOutbox) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *DeletedOutbox) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *DeletedOutbox) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *DeletedOutbox) GetMessages() uint64 {
+	if x != nil {
+		return x.Messages
+	}
+	return 0
+}
+
+func (x *DeletedOutbox) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *DeletedOutbox) GetDeletedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.DeletedAt
+	}
+	return nil
+}
+
+func (x *DeletedOutbox) GetState() DeletedOutbox_State {
+	if x != nil {
+		return x.State
+	}
+	return DeletedOutbox_STATE_UNSPECIFIED
+}
+
+type DiscardOutboxRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// `queue/NAMESPACE/NAME`.
+	Address       string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiscardOutboxRequest) Reset() {
+	*x = DiscardOutboxRequest{}
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiscardOutboxRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiscardOutboxRequest) ProtoMessage() {}
+
+func (x *DiscardOutboxRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiscardOutboxRequest.ProtoReflect.Descriptor instead.
+func (*DiscardOutboxRequest) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *DiscardOutboxRequest) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+type DiscardOutboxResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 0 if there was no such outbox.
+	Discarded     uint64 `protobuf:"varint,1,opt,name=discarded,proto3" json:"discarded,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiscardOutboxResponse) Reset() {
+	*x = DiscardOutboxResponse{}
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiscardOutboxResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiscardOutboxResponse) ProtoMessage() {}
+
+func (x *DiscardOutboxResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiscardOutboxResponse.ProtoReflect.Descriptor instead.
+func (*DiscardOutboxResponse) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *DiscardOutboxResponse) GetDiscarded() uint64 {
+	if x != nil {
+		return x.Discarded
+	}
+	return 0
+}
+
 type StartRedriveRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The queue that has the messages. Those that arrive after this call stay, as do those that are in
@@ -2887,7 +3245,7 @@ type StartRedriveRequest struct {
 
 func (x *StartRedriveRequest) Reset() {
 	*x = StartRedriveRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[37]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2899,7 +3257,7 @@ func (x *StartRedriveRequest) String() string {
 func (*StartRedriveRequest) ProtoMessage() {}
 
 func (x *StartRedriveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[37]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2912,7 +3270,7 @@ func (x *StartRedriveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRedriveRequest.ProtoReflect.Descriptor instead.
 func (*StartRedriveRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{37}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *StartRedriveRequest) GetAddress() string {
@@ -3013,7 +3371,7 @@ type Redrive struct {
 
 func (x *Redrive) Reset() {
 	*x = Redrive{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[38]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3025,7 +3383,7 @@ func (x *Redrive) String() string {
 func (*Redrive) ProtoMessage() {}
 
 func (x *Redrive) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[38]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3038,7 +3396,7 @@ func (x *Redrive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redrive.ProtoReflect.Descriptor instead.
 func (*Redrive) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{38}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Redrive) GetId() string {
@@ -3110,7 +3468,7 @@ type RedriveTarget struct {
 
 func (x *RedriveTarget) Reset() {
 	*x = RedriveTarget{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[39]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3122,7 +3480,7 @@ func (x *RedriveTarget) String() string {
 func (*RedriveTarget) ProtoMessage() {}
 
 func (x *RedriveTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[39]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3135,7 +3493,7 @@ func (x *RedriveTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveTarget.ProtoReflect.Descriptor instead.
 func (*RedriveTarget) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{39}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RedriveTarget) GetAddress() string {
@@ -3171,7 +3529,7 @@ type ListRedrivesRequest struct {
 
 func (x *ListRedrivesRequest) Reset() {
 	*x = ListRedrivesRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[40]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3183,7 +3541,7 @@ func (x *ListRedrivesRequest) String() string {
 func (*ListRedrivesRequest) ProtoMessage() {}
 
 func (x *ListRedrivesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[40]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3196,7 +3554,7 @@ func (x *ListRedrivesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRedrivesRequest.ProtoReflect.Descriptor instead.
 func (*ListRedrivesRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{40}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListRedrivesRequest) GetAddress() string {
@@ -3226,7 +3584,7 @@ type ListRedrivesResponse struct {
 
 func (x *ListRedrivesResponse) Reset() {
 	*x = ListRedrivesResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[41]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3238,7 +3596,7 @@ func (x *ListRedrivesResponse) String() string {
 func (*ListRedrivesResponse) ProtoMessage() {}
 
 func (x *ListRedrivesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[41]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3251,7 +3609,7 @@ func (x *ListRedrivesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRedrivesResponse.ProtoReflect.Descriptor instead.
 func (*ListRedrivesResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{41}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ListRedrivesResponse) GetRedrives() []*Redrive {
@@ -3277,7 +3635,7 @@ type CancelRedriveRequest struct {
 
 func (x *CancelRedriveRequest) Reset() {
 	*x = CancelRedriveRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[42]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3289,7 +3647,7 @@ func (x *CancelRedriveRequest) String() string {
 func (*CancelRedriveRequest) ProtoMessage() {}
 
 func (x *CancelRedriveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[42]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3302,7 +3660,7 @@ func (x *CancelRedriveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRedriveRequest.ProtoReflect.Descriptor instead.
 func (*CancelRedriveRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{42}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *CancelRedriveRequest) GetId() string {
@@ -3322,7 +3680,7 @@ type CancelRedriveResponse struct {
 
 func (x *CancelRedriveResponse) Reset() {
 	*x = CancelRedriveResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[43]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3334,7 +3692,7 @@ func (x *CancelRedriveResponse) String() string {
 func (*CancelRedriveResponse) ProtoMessage() {}
 
 func (x *CancelRedriveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[43]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3347,7 +3705,7 @@ func (x *CancelRedriveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRedriveResponse.ProtoReflect.Descriptor instead.
 func (*CancelRedriveResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{43}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *CancelRedriveResponse) GetRedrive() *Redrive {
@@ -3373,7 +3731,7 @@ type PurgeRequest struct {
 
 func (x *PurgeRequest) Reset() {
 	*x = PurgeRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[44]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3385,7 +3743,7 @@ func (x *PurgeRequest) String() string {
 func (*PurgeRequest) ProtoMessage() {}
 
 func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[44]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3398,7 +3756,7 @@ func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRequest.ProtoReflect.Descriptor instead.
 func (*PurgeRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{44}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *PurgeRequest) GetAddress() string {
@@ -3440,7 +3798,7 @@ type PurgeResponse struct {
 
 func (x *PurgeResponse) Reset() {
 	*x = PurgeResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[45]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3452,7 +3810,7 @@ func (x *PurgeResponse) String() string {
 func (*PurgeResponse) ProtoMessage() {}
 
 func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[45]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3465,7 +3823,7 @@ func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeResponse.ProtoReflect.Descriptor instead.
 func (*PurgeResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{45}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *PurgeResponse) GetRemoved() uint64 {
@@ -3493,7 +3851,7 @@ type PauseRequest struct {
 
 func (x *PauseRequest) Reset() {
 	*x = PauseRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[46]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3505,7 +3863,7 @@ func (x *PauseRequest) String() string {
 func (*PauseRequest) ProtoMessage() {}
 
 func (x *PauseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[46]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3518,7 +3876,7 @@ func (x *PauseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseRequest.ProtoReflect.Descriptor instead.
 func (*PauseRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{46}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PauseRequest) GetAddress() string {
@@ -3543,7 +3901,7 @@ type PauseResponse struct {
 
 func (x *PauseResponse) Reset() {
 	*x = PauseResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[47]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3555,7 +3913,7 @@ func (x *PauseResponse) String() string {
 func (*PauseResponse) ProtoMessage() {}
 
 func (x *PauseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[47]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3568,7 +3926,7 @@ func (x *PauseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseResponse.ProtoReflect.Descriptor instead.
 func (*PauseResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{47}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{52}
 }
 
 type CancelRequest struct {
@@ -3582,7 +3940,7 @@ type CancelRequest struct {
 
 func (x *CancelRequest) Reset() {
 	*x = CancelRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[48]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3594,7 +3952,7 @@ func (x *CancelRequest) String() string {
 func (*CancelRequest) ProtoMessage() {}
 
 func (x *CancelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[48]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3607,7 +3965,7 @@ func (x *CancelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRequest.ProtoReflect.Descriptor instead.
 func (*CancelRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{48}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *CancelRequest) GetAddress() string {
@@ -3634,7 +3992,7 @@ type CancelResponse struct {
 
 func (x *CancelResponse) Reset() {
 	*x = CancelResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[49]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3646,7 +4004,7 @@ func (x *CancelResponse) String() string {
 func (*CancelResponse) ProtoMessage() {}
 
 func (x *CancelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[49]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3659,7 +4017,7 @@ func (x *CancelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResponse.ProtoReflect.Descriptor instead.
 func (*CancelResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{49}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *CancelResponse) GetMissed() []uint64 {
@@ -3680,7 +4038,7 @@ type RetryRequest struct {
 
 func (x *RetryRequest) Reset() {
 	*x = RetryRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[50]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3692,7 +4050,7 @@ func (x *RetryRequest) String() string {
 func (*RetryRequest) ProtoMessage() {}
 
 func (x *RetryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[50]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3705,7 +4063,7 @@ func (x *RetryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryRequest.ProtoReflect.Descriptor instead.
 func (*RetryRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{50}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RetryRequest) GetAddress() string {
@@ -3733,7 +4091,7 @@ type RetryResponse struct {
 
 func (x *RetryResponse) Reset() {
 	*x = RetryResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[51]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3745,7 +4103,7 @@ func (x *RetryResponse) String() string {
 func (*RetryResponse) ProtoMessage() {}
 
 func (x *RetryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[51]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3758,7 +4116,7 @@ func (x *RetryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResponse.ProtoReflect.Descriptor instead.
 func (*RetryResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{51}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RetryResponse) GetRetried() uint64 {
@@ -3788,7 +4146,7 @@ type SendRequest struct {
 
 func (x *SendRequest) Reset() {
 	*x = SendRequest{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[52]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3800,7 +4158,7 @@ func (x *SendRequest) String() string {
 func (*SendRequest) ProtoMessage() {}
 
 func (x *SendRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[52]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3813,7 +4171,7 @@ func (x *SendRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendRequest.ProtoReflect.Descriptor instead.
 func (*SendRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{52}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SendRequest) GetAddress() string {
@@ -3847,7 +4205,7 @@ type SendResponse struct {
 
 func (x *SendResponse) Reset() {
 	*x = SendResponse{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[53]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3859,7 +4217,7 @@ func (x *SendResponse) String() string {
 func (*SendResponse) ProtoMessage() {}
 
 func (x *SendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[53]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3872,7 +4230,7 @@ func (x *SendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendResponse.ProtoReflect.Descriptor instead.
 func (*SendResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{53}
+	return file_millrace_go_client_v1_admin_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SendResponse) GetSent() uint64 {
@@ -3890,7 +4248,7 @@ type TrimRequest_All struct {
 
 func (x *TrimRequest_All) Reset() {
 	*x = TrimRequest_All{}
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[54]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3902,7 +4260,7 @@ func (x *TrimRequest_All) String() string {
 func (*TrimRequest_All) ProtoMessage() {}
 
 func (x *TrimRequest_All) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[54]
+	mi := &file_millrace_go_client_v1_admin_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3922,7 +4280,7 @@ var File_millrace_go_client_v1_admin_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"!millrace_go_client/v1/admin.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/error.proto\x1a!millrace_go_client/v1/links.proto\x1a#millrace_go_client/v1/message.proto\x1a$millrace_go_client/v1/policies.proto\x1a$millrace_go_client/v1/topology.proto\"\xa8\x05\n" +
+	"!millrace_go_client/v1/admin.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/error.proto\x1a!millrace_go_client/v1/links.proto\x1a#millrace_go_client/v1/message.proto\x1a$millrace_go_client/v1/policies.proto\x1a$millrace_go_client/v1/topology.proto\"\xfe\x05\n" +
 	"\x12ChangeTopicRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12#\n" +
 	"\n" +
@@ -3934,7 +4292,9 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\x11max_message_bytes\x18\x06 \x01(\x04H\x03R\x0fmaxMessageBytes\x88\x01\x01\x12I\n" +
 	"\vpartitioner\x18\a \x01(\x0e2\".millrace_go_client.v1.PartitionerH\x04R\vpartitioner\x88\x01\x01\x124\n" +
 	"\x06labels\x18\b \x03(\v2\x1c.millrace_go_client.v1.LabelR\x06labels\x12%\n" +
-	"\x0eremoved_labels\x18\t \x03(\tR\rremovedLabels\x12K\n" +
+	"\x0eremoved_labels\x18\t \x03(\tR\rremovedLabels\x129\n" +
+	"\x16pass_open_transactions\x18\n" +
+	" \x01(\bH\x05R\x14passOpenTransactions\x88\x01\x01\x12K\n" +
 	"\n" +
 	"compaction\x18\x1e \x01(\v2+.millrace_go_client.v1.TopicSpec.CompactionR\n" +
 	"compaction\x12+\n" +
@@ -3943,7 +4303,8 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\x10_retention_bytesB\x15\n" +
 	"\x13_retention_messagesB\x14\n" +
 	"\x12_max_message_bytesB\x0e\n" +
-	"\f_partitioner\"\x15\n" +
+	"\f_partitionerB\x19\n" +
+	"\x17_pass_open_transactions\"\x15\n" +
 	"\x13ChangeTopicResponse\"\xac\x01\n" +
 	"\vTrimRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1c\n" +
@@ -4146,7 +4507,33 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\aoffsets\x18\x03 \x01(\v2\".millrace_go_client.v1.OffsetRangeR\aoffsets\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x122\n" +
 	"\x06oldest\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x12\x1c\n" +
-	"\tcompacted\x18\x1e \x01(\x04R\tcompacted\"\xd1\x03\n" +
+	"\tcompacted\x18\x1e \x01(\x04R\tcompacted\"3\n" +
+	"\x13ListOutboxesRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\x92\x01\n" +
+	"\x14ListOutboxesResponse\x12@\n" +
+	"\boutboxes\x18\x01 \x03(\v2$.millrace_go_client.v1.DeletedOutboxR\boutboxes\x12\x1a\n" +
+	"\bfiltered\x18\x02 \x01(\bR\bfiltered\x12\x1c\n" +
+	"\ttruncated\x18\x03 \x01(\bR\ttruncated\"\x91\x03\n" +
+	"\rDeletedOutbox\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x16\n" +
+	"\x06target\x18\x02 \x01(\tR\x06target\x12\x1a\n" +
+	"\bmessages\x18\x03 \x01(\x04R\bmessages\x12\x14\n" +
+	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x129\n" +
+	"\n" +
+	"deleted_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tdeletedAt\x12@\n" +
+	"\x05state\x18\x06 \x01(\x0e2*.millrace_go_client.v1.DeletedOutbox.StateR\x05state\"\x9e\x01\n" +
+	"\x05State\x12\x15\n" +
+	"\x11STATE_UNSPECIFIED\x10\x00\x12\x10\n" +
+	"\fSTATE_MOVING\x10\x01\x12\x18\n" +
+	"\x14STATE_TARGET_MISSING\x10\x02\x12\x15\n" +
+	"\x11STATE_TARGET_FULL\x10\x03\x12\x13\n" +
+	"\x0fSTATE_DISK_FULL\x10\x04\x12\x13\n" +
+	"\x0fSTATE_NO_LEADER\x10\x05\x12\x11\n" +
+	"\rSTATE_STALLED\x10\x06\"0\n" +
+	"\x14DiscardOutboxRequest\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\"5\n" +
+	"\x15DiscardOutboxResponse\x12\x1c\n" +
+	"\tdiscarded\x18\x01 \x01(\x04R\tdiscarded\"\xd1\x03\n" +
 	"\x13StartRedriveRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12&\n" +
@@ -4242,7 +4629,7 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\x0fListConnections\x12-.millrace_go_client.v1.ListConnectionsRequest\x1a..millrace_go_client.v1.ListConnectionsResponse\x12p\n" +
 	"\x0fCloseConnection\x12-.millrace_go_client.v1.CloseConnectionRequest\x1a..millrace_go_client.v1.CloseConnectionResponse\x12d\n" +
 	"\vChangeTopic\x12).millrace_go_client.v1.ChangeTopicRequest\x1a*.millrace_go_client.v1.ChangeTopicResponse\x12O\n" +
-	"\x04Trim\x12\".millrace_go_client.v1.TrimRequest\x1a#.millrace_go_client.v1.TrimResponse2\xdd\x05\n" +
+	"\x04Trim\x12\".millrace_go_client.v1.TrimRequest\x1a#.millrace_go_client.v1.TrimResponse2\xb2\a\n" +
 	"\x06Queues\x12R\n" +
 	"\x05Purge\x12#.millrace_go_client.v1.PurgeRequest\x1a$.millrace_go_client.v1.PurgeResponse\x12R\n" +
 	"\x05Pause\x12#.millrace_go_client.v1.PauseRequest\x1a$.millrace_go_client.v1.PauseResponse\x12U\n" +
@@ -4251,7 +4638,9 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\x04Send\x12\".millrace_go_client.v1.SendRequest\x1a#.millrace_go_client.v1.SendResponse\x12Z\n" +
 	"\fStartRedrive\x12*.millrace_go_client.v1.StartRedriveRequest\x1a\x1e.millrace_go_client.v1.Redrive\x12g\n" +
 	"\fListRedrives\x12*.millrace_go_client.v1.ListRedrivesRequest\x1a+.millrace_go_client.v1.ListRedrivesResponse\x12j\n" +
-	"\rCancelRedrive\x12+.millrace_go_client.v1.CancelRedriveRequest\x1a,.millrace_go_client.v1.CancelRedriveResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
+	"\rCancelRedrive\x12+.millrace_go_client.v1.CancelRedriveRequest\x1a,.millrace_go_client.v1.CancelRedriveResponse\x12g\n" +
+	"\fListOutboxes\x12*.millrace_go_client.v1.ListOutboxesRequest\x1a+.millrace_go_client.v1.ListOutboxesResponse\x12j\n" +
+	"\rDiscardOutbox\x12+.millrace_go_client.v1.DiscardOutboxRequest\x1a,.millrace_go_client.v1.DiscardOutboxResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
 
 var (
 	file_millrace_go_client_v1_admin_proto_rawDescOnce sync.Once
@@ -4265,188 +4654,201 @@ func file_millrace_go_client_v1_admin_proto_rawDescGZIP() []byte {
 	return file_millrace_go_client_v1_admin_proto_rawDescData
 }
 
-var file_millrace_go_client_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_millrace_go_client_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
+var file_millrace_go_client_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_millrace_go_client_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
 var file_millrace_go_client_v1_admin_proto_goTypes = []any{
 	(ListRequest_Kind)(0),           // 0: millrace_go_client.v1.ListRequest.Kind
-	(Redrive_State)(0),              // 1: millrace_go_client.v1.Redrive.State
-	(*ChangeTopicRequest)(nil),      // 2: millrace_go_client.v1.ChangeTopicRequest
-	(*ChangeTopicResponse)(nil),     // 3: millrace_go_client.v1.ChangeTopicResponse
-	(*TrimRequest)(nil),             // 4: millrace_go_client.v1.TrimRequest
-	(*TrimResponse)(nil),            // 5: millrace_go_client.v1.TrimResponse
-	(*DeclareRequest)(nil),          // 6: millrace_go_client.v1.DeclareRequest
-	(*DeclareResponse)(nil),         // 7: millrace_go_client.v1.DeclareResponse
-	(*Warning)(nil),                 // 8: millrace_go_client.v1.Warning
-	(*DeleteRequest)(nil),           // 9: millrace_go_client.v1.DeleteRequest
-	(*DeleteResponse)(nil),          // 10: millrace_go_client.v1.DeleteResponse
-	(*BindRequest)(nil),             // 11: millrace_go_client.v1.BindRequest
-	(*QueueBinding)(nil),            // 12: millrace_go_client.v1.QueueBinding
-	(*RouteRequest)(nil),            // 13: millrace_go_client.v1.RouteRequest
-	(*RouteResponse)(nil),           // 14: millrace_go_client.v1.RouteResponse
-	(*TestedBinding)(nil),           // 15: millrace_go_client.v1.TestedBinding
-	(*BindResponse)(nil),            // 16: millrace_go_client.v1.BindResponse
-	(*Replay)(nil),                  // 17: millrace_go_client.v1.Replay
-	(*ListConnectionsRequest)(nil),  // 18: millrace_go_client.v1.ListConnectionsRequest
-	(*ListConnectionsResponse)(nil), // 19: millrace_go_client.v1.ListConnectionsResponse
-	(*Connection)(nil),              // 20: millrace_go_client.v1.Connection
-	(*CloseConnectionRequest)(nil),  // 21: millrace_go_client.v1.CloseConnectionRequest
-	(*CloseConnectionResponse)(nil), // 22: millrace_go_client.v1.CloseConnectionResponse
-	(*QuotasRequest)(nil),           // 23: millrace_go_client.v1.QuotasRequest
-	(*QuotasResponse)(nil),          // 24: millrace_go_client.v1.QuotasResponse
-	(*NamespaceQuotas)(nil),         // 25: millrace_go_client.v1.NamespaceQuotas
-	(*QuotaLevel)(nil),              // 26: millrace_go_client.v1.QuotaLevel
-	(*ListRequest)(nil),             // 27: millrace_go_client.v1.ListRequest
-	(*ListResponse)(nil),            // 28: millrace_go_client.v1.ListResponse
-	(*Summary)(nil),                 // 29: millrace_go_client.v1.Summary
-	(*QueueStats)(nil),              // 30: millrace_go_client.v1.QueueStats
-	(*RemovedMessages)(nil),         // 31: millrace_go_client.v1.RemovedMessages
-	(*TopicStats)(nil),              // 32: millrace_go_client.v1.TopicStats
-	(*DescribeRequest)(nil),         // 33: millrace_go_client.v1.DescribeRequest
-	(*DescribeResponse)(nil),        // 34: millrace_go_client.v1.DescribeResponse
-	(*QueueCondition)(nil),          // 35: millrace_go_client.v1.QueueCondition
-	(*ConsumerInfo)(nil),            // 36: millrace_go_client.v1.ConsumerInfo
-	(*BindingInfo)(nil),             // 37: millrace_go_client.v1.BindingInfo
-	(*PartitionInfo)(nil),           // 38: millrace_go_client.v1.PartitionInfo
-	(*StartRedriveRequest)(nil),     // 39: millrace_go_client.v1.StartRedriveRequest
-	(*Redrive)(nil),                 // 40: millrace_go_client.v1.Redrive
-	(*RedriveTarget)(nil),           // 41: millrace_go_client.v1.RedriveTarget
-	(*ListRedrivesRequest)(nil),     // 42: millrace_go_client.v1.ListRedrivesRequest
-	(*ListRedrivesResponse)(nil),    // 43: millrace_go_client.v1.ListRedrivesResponse
-	(*CancelRedriveRequest)(nil),    // 44: millrace_go_client.v1.CancelRedriveRequest
-	(*CancelRedriveResponse)(nil),   // 45: millrace_go_client.v1.CancelRedriveResponse
-	(*PurgeRequest)(nil),            // 46: millrace_go_client.v1.PurgeRequest
-	(*PurgeResponse)(nil),           // 47: millrace_go_client.v1.PurgeResponse
-	(*PauseRequest)(nil),            // 48: millrace_go_client.v1.PauseRequest
-	(*PauseResponse)(nil),           // 49: millrace_go_client.v1.PauseResponse
-	(*CancelRequest)(nil),           // 50: millrace_go_client.v1.CancelRequest
-	(*CancelResponse)(nil),          // 51: millrace_go_client.v1.CancelResponse
-	(*RetryRequest)(nil),            // 52: millrace_go_client.v1.RetryRequest
-	(*RetryResponse)(nil),           // 53: millrace_go_client.v1.RetryResponse
-	(*SendRequest)(nil),             // 54: millrace_go_client.v1.SendRequest
-	(*SendResponse)(nil),            // 55: millrace_go_client.v1.SendResponse
-	(*TrimRequest_All)(nil),         // 56: millrace_go_client.v1.TrimRequest.All
-	(*durationpb.Duration)(nil),     // 57: google.protobuf.Duration
-	(Partitioner)(0),                // 58: millrace_go_client.v1.Partitioner
-	(*Label)(nil),                   // 59: millrace_go_client.v1.Label
-	(*TopicSpec_Compaction)(nil),    // 60: millrace_go_client.v1.TopicSpec.Compaction
-	(*TopologyObject)(nil),          // 61: millrace_go_client.v1.TopologyObject
-	(*Binding)(nil),                 // 62: millrace_go_client.v1.Binding
-	(*Message)(nil),                 // 63: millrace_go_client.v1.Message
-	(*timestamppb.Timestamp)(nil),   // 64: google.protobuf.Timestamp
-	(Verdict_Kind)(0),               // 65: millrace_go_client.v1.Verdict.Kind
-	(ListOrder)(0),                  // 66: millrace_go_client.v1.ListOrder
-	(DeclaredBy)(0),                 // 67: millrace_go_client.v1.DeclaredBy
-	(*Activity)(nil),                // 68: millrace_go_client.v1.Activity
-	(*GovernedQueue)(nil),           // 69: millrace_go_client.v1.GovernedQueue
-	(*LinkRole)(nil),                // 70: millrace_go_client.v1.LinkRole
-	(Paused)(0),                     // 71: millrace_go_client.v1.Paused
-	(*OffsetRange)(nil),             // 72: millrace_go_client.v1.OffsetRange
-	(Death_Reason)(0),               // 73: millrace_go_client.v1.Death.Reason
-	(*Error)(nil),                   // 74: millrace_go_client.v1.Error
+	(DeletedOutbox_State)(0),        // 1: millrace_go_client.v1.DeletedOutbox.State
+	(Redrive_State)(0),              // 2: millrace_go_client.v1.Redrive.State
+	(*ChangeTopicRequest)(nil),      // 3: millrace_go_client.v1.ChangeTopicRequest
+	(*ChangeTopicResponse)(nil),     // 4: millrace_go_client.v1.ChangeTopicResponse
+	(*TrimRequest)(nil),             // 5: millrace_go_client.v1.TrimRequest
+	(*TrimResponse)(nil),            // 6: millrace_go_client.v1.TrimResponse
+	(*DeclareRequest)(nil),          // 7: millrace_go_client.v1.DeclareRequest
+	(*DeclareResponse)(nil),         // 8: millrace_go_client.v1.DeclareResponse
+	(*Warning)(nil),                 // 9: millrace_go_client.v1.Warning
+	(*DeleteRequest)(nil),           // 10: millrace_go_client.v1.DeleteRequest
+	(*DeleteResponse)(nil),          // 11: millrace_go_client.v1.DeleteResponse
+	(*BindRequest)(nil),             // 12: millrace_go_client.v1.BindRequest
+	(*QueueBinding)(nil),            // 13: millrace_go_client.v1.QueueBinding
+	(*RouteRequest)(nil),            // 14: millrace_go_client.v1.RouteRequest
+	(*RouteResponse)(nil),           // 15: millrace_go_client.v1.RouteResponse
+	(*TestedBinding)(nil),           // 16: millrace_go_client.v1.TestedBinding
+	(*BindResponse)(nil),            // 17: millrace_go_client.v1.BindResponse
+	(*Replay)(nil),                  // 18: millrace_go_client.v1.Replay
+	(*ListConnectionsRequest)(nil),  // 19: millrace_go_client.v1.ListConnectionsRequest
+	(*ListConnectionsResponse)(nil), // 20: millrace_go_client.v1.ListConnectionsResponse
+	(*Connection)(nil),              // 21: millrace_go_client.v1.Connection
+	(*CloseConnectionRequest)(nil),  // 22: millrace_go_client.v1.CloseConnectionRequest
+	(*CloseConnectionResponse)(nil), // 23: millrace_go_client.v1.CloseConnectionResponse
+	(*QuotasRequest)(nil),           // 24: millrace_go_client.v1.QuotasRequest
+	(*QuotasResponse)(nil),          // 25: millrace_go_client.v1.QuotasResponse
+	(*NamespaceQuotas)(nil),         // 26: millrace_go_client.v1.NamespaceQuotas
+	(*QuotaLevel)(nil),              // 27: millrace_go_client.v1.QuotaLevel
+	(*ListRequest)(nil),             // 28: millrace_go_client.v1.ListRequest
+	(*ListResponse)(nil),            // 29: millrace_go_client.v1.ListResponse
+	(*Summary)(nil),                 // 30: millrace_go_client.v1.Summary
+	(*QueueStats)(nil),              // 31: millrace_go_client.v1.QueueStats
+	(*RemovedMessages)(nil),         // 32: millrace_go_client.v1.RemovedMessages
+	(*TopicStats)(nil),              // 33: millrace_go_client.v1.TopicStats
+	(*DescribeRequest)(nil),         // 34: millrace_go_client.v1.DescribeRequest
+	(*DescribeResponse)(nil),        // 35: millrace_go_client.v1.DescribeResponse
+	(*QueueCondition)(nil),          // 36: millrace_go_client.v1.QueueCondition
+	(*ConsumerInfo)(nil),            // 37: millrace_go_client.v1.ConsumerInfo
+	(*BindingInfo)(nil),             // 38: millrace_go_client.v1.BindingInfo
+	(*PartitionInfo)(nil),           // 39: millrace_go_client.v1.PartitionInfo
+	(*ListOutboxesRequest)(nil),     // 40: millrace_go_client.v1.ListOutboxesRequest
+	(*ListOutboxesResponse)(nil),    // 41: millrace_go_client.v1.ListOutboxesResponse
+	(*DeletedOutbox)(nil),           // 42: millrace_go_client.v1.DeletedOutbox
+	(*DiscardOutboxRequest)(nil),    // 43: millrace_go_client.v1.DiscardOutboxRequest
+	(*DiscardOutboxResponse)(nil),   // 44: millrace_go_client.v1.DiscardOutboxResponse
+	(*StartRedriveRequest)(nil),     // 45: millrace_go_client.v1.StartRedriveRequest
+	(*Redrive)(nil),                 // 46: millrace_go_client.v1.Redrive
+	(*RedriveTarget)(nil),           // 47: millrace_go_client.v1.RedriveTarget
+	(*ListRedrivesRequest)(nil),     // 48: millrace_go_client.v1.ListRedrivesRequest
+	(*ListRedrivesResponse)(nil),    // 49: millrace_go_client.v1.ListRedrivesResponse
+	(*CancelRedriveRequest)(nil),    // 50: millrace_go_client.v1.CancelRedriveRequest
+	(*CancelRedriveResponse)(nil),   // 51: millrace_go_client.v1.CancelRedriveResponse
+	(*PurgeRequest)(nil),            // 52: millrace_go_client.v1.PurgeRequest
+	(*PurgeResponse)(nil),           // 53: millrace_go_client.v1.PurgeResponse
+	(*PauseRequest)(nil),            // 54: millrace_go_client.v1.PauseRequest
+	(*PauseResponse)(nil),           // 55: millrace_go_client.v1.PauseResponse
+	(*CancelRequest)(nil),           // 56: millrace_go_client.v1.CancelRequest
+	(*CancelResponse)(nil),          // 57: millrace_go_client.v1.CancelResponse
+	(*RetryRequest)(nil),            // 58: millrace_go_client.v1.RetryRequest
+	(*RetryResponse)(nil),           // 59: millrace_go_client.v1.RetryResponse
+	(*SendRequest)(nil),             // 60: millrace_go_client.v1.SendRequest
+	(*SendResponse)(nil),            // 61: millrace_go_client.v1.SendResponse
+	(*TrimRequest_All)(nil),         // 62: millrace_go_client.v1.TrimRequest.All
+	(*durationpb.Duration)(nil),     // 63: google.protobuf.Duration
+	(Partitioner)(0),                // 64: millrace_go_client.v1.Partitioner
+	(*Label)(nil),                   // 65: millrace_go_client.v1.Label
+	(*TopicSpec_Compaction)(nil),    // 66: millrace_go_client.v1.TopicSpec.Compaction
+	(*TopologyObject)(nil),          // 67: millrace_go_client.v1.TopologyObject
+	(*Binding)(nil),                 // 68: millrace_go_client.v1.Binding
+	(*Message)(nil),                 // 69: millrace_go_client.v1.Message
+	(*timestamppb.Timestamp)(nil),   // 70: google.protobuf.Timestamp
+	(Verdict_Kind)(0),               // 71: millrace_go_client.v1.Verdict.Kind
+	(ListOrder)(0),                  // 72: millrace_go_client.v1.ListOrder
+	(DeclaredBy)(0),                 // 73: millrace_go_client.v1.DeclaredBy
+	(*Activity)(nil),                // 74: millrace_go_client.v1.Activity
+	(*GovernedQueue)(nil),           // 75: millrace_go_client.v1.GovernedQueue
+	(*LinkRole)(nil),                // 76: millrace_go_client.v1.LinkRole
+	(Paused)(0),                     // 77: millrace_go_client.v1.Paused
+	(*OffsetRange)(nil),             // 78: millrace_go_client.v1.OffsetRange
+	(Death_Reason)(0),               // 79: millrace_go_client.v1.Death.Reason
+	(*Error)(nil),                   // 80: millrace_go_client.v1.Error
 }
 var file_millrace_go_client_v1_admin_proto_depIdxs = []int32{
-	57, // 0: millrace_go_client.v1.ChangeTopicRequest.retention_age:type_name -> google.protobuf.Duration
-	58, // 1: millrace_go_client.v1.ChangeTopicRequest.partitioner:type_name -> millrace_go_client.v1.Partitioner
-	59, // 2: millrace_go_client.v1.ChangeTopicRequest.labels:type_name -> millrace_go_client.v1.Label
-	60, // 3: millrace_go_client.v1.ChangeTopicRequest.compaction:type_name -> millrace_go_client.v1.TopicSpec.Compaction
-	56, // 4: millrace_go_client.v1.TrimRequest.all:type_name -> millrace_go_client.v1.TrimRequest.All
-	61, // 5: millrace_go_client.v1.DeclareRequest.objects:type_name -> millrace_go_client.v1.TopologyObject
-	8,  // 6: millrace_go_client.v1.DeclareResponse.warnings:type_name -> millrace_go_client.v1.Warning
-	12, // 7: millrace_go_client.v1.BindRequest.bindings:type_name -> millrace_go_client.v1.QueueBinding
-	12, // 8: millrace_go_client.v1.BindRequest.removed:type_name -> millrace_go_client.v1.QueueBinding
-	62, // 9: millrace_go_client.v1.QueueBinding.binding:type_name -> millrace_go_client.v1.Binding
-	63, // 10: millrace_go_client.v1.RouteRequest.message:type_name -> millrace_go_client.v1.Message
-	15, // 11: millrace_go_client.v1.RouteResponse.bindings:type_name -> millrace_go_client.v1.TestedBinding
-	12, // 12: millrace_go_client.v1.TestedBinding.binding:type_name -> millrace_go_client.v1.QueueBinding
-	8,  // 13: millrace_go_client.v1.BindResponse.warnings:type_name -> millrace_go_client.v1.Warning
-	17, // 14: millrace_go_client.v1.BindResponse.replays:type_name -> millrace_go_client.v1.Replay
-	20, // 15: millrace_go_client.v1.ListConnectionsResponse.connections:type_name -> millrace_go_client.v1.Connection
-	64, // 16: millrace_go_client.v1.Connection.since:type_name -> google.protobuf.Timestamp
-	25, // 17: millrace_go_client.v1.QuotasResponse.namespaces:type_name -> millrace_go_client.v1.NamespaceQuotas
-	26, // 18: millrace_go_client.v1.NamespaceQuotas.bytes:type_name -> millrace_go_client.v1.QuotaLevel
-	26, // 19: millrace_go_client.v1.NamespaceQuotas.messages_per_second:type_name -> millrace_go_client.v1.QuotaLevel
-	26, // 20: millrace_go_client.v1.NamespaceQuotas.connections:type_name -> millrace_go_client.v1.QuotaLevel
+	63, // 0: millrace_go_client.v1.ChangeTopicRequest.retention_age:type_name -> google.protobuf.Duration
+	64, // 1: millrace_go_client.v1.ChangeTopicRequest.partitioner:type_name -> millrace_go_client.v1.Partitioner
+	65, // 2: millrace_go_client.v1.ChangeTopicRequest.labels:type_name -> millrace_go_client.v1.Label
+	66, // 3: millrace_go_client.v1.ChangeTopicRequest.compaction:type_name -> millrace_go_client.v1.TopicSpec.Compaction
+	62, // 4: millrace_go_client.v1.TrimRequest.all:type_name -> millrace_go_client.v1.TrimRequest.All
+	67, // 5: millrace_go_client.v1.DeclareRequest.objects:type_name -> millrace_go_client.v1.TopologyObject
+	9,  // 6: millrace_go_client.v1.DeclareResponse.warnings:type_name -> millrace_go_client.v1.Warning
+	13, // 7: millrace_go_client.v1.BindRequest.bindings:type_name -> millrace_go_client.v1.QueueBinding
+	13, // 8: millrace_go_client.v1.BindRequest.removed:type_name -> millrace_go_client.v1.QueueBinding
+	68, // 9: millrace_go_client.v1.QueueBinding.binding:type_name -> millrace_go_client.v1.Binding
+	69, // 10: millrace_go_client.v1.RouteRequest.message:type_name -> millrace_go_client.v1.Message
+	16, // 11: millrace_go_client.v1.RouteResponse.bindings:type_name -> millrace_go_client.v1.TestedBinding
+	13, // 12: millrace_go_client.v1.TestedBinding.binding:type_name -> millrace_go_client.v1.QueueBinding
+	9,  // 13: millrace_go_client.v1.BindResponse.warnings:type_name -> millrace_go_client.v1.Warning
+	18, // 14: millrace_go_client.v1.BindResponse.replays:type_name -> millrace_go_client.v1.Replay
+	21, // 15: millrace_go_client.v1.ListConnectionsResponse.connections:type_name -> millrace_go_client.v1.Connection
+	70, // 16: millrace_go_client.v1.Connection.since:type_name -> google.protobuf.Timestamp
+	26, // 17: millrace_go_client.v1.QuotasResponse.namespaces:type_name -> millrace_go_client.v1.NamespaceQuotas
+	27, // 18: millrace_go_client.v1.NamespaceQuotas.bytes:type_name -> millrace_go_client.v1.QuotaLevel
+	27, // 19: millrace_go_client.v1.NamespaceQuotas.messages_per_second:type_name -> millrace_go_client.v1.QuotaLevel
+	27, // 20: millrace_go_client.v1.NamespaceQuotas.connections:type_name -> millrace_go_client.v1.QuotaLevel
 	0,  // 21: millrace_go_client.v1.ListRequest.kind:type_name -> millrace_go_client.v1.ListRequest.Kind
-	65, // 22: millrace_go_client.v1.ListRequest.verdicts:type_name -> millrace_go_client.v1.Verdict.Kind
-	66, // 23: millrace_go_client.v1.ListRequest.order:type_name -> millrace_go_client.v1.ListOrder
-	29, // 24: millrace_go_client.v1.ListResponse.items:type_name -> millrace_go_client.v1.Summary
-	30, // 25: millrace_go_client.v1.Summary.queue:type_name -> millrace_go_client.v1.QueueStats
-	32, // 26: millrace_go_client.v1.Summary.topic:type_name -> millrace_go_client.v1.TopicStats
-	67, // 27: millrace_go_client.v1.Summary.declared_by:type_name -> millrace_go_client.v1.DeclaredBy
-	62, // 28: millrace_go_client.v1.Summary.client_bindings:type_name -> millrace_go_client.v1.Binding
-	61, // 29: millrace_go_client.v1.Summary.declared:type_name -> millrace_go_client.v1.TopologyObject
-	68, // 30: millrace_go_client.v1.Summary.activity:type_name -> millrace_go_client.v1.Activity
-	64, // 31: millrace_go_client.v1.QueueStats.oldest:type_name -> google.protobuf.Timestamp
-	31, // 32: millrace_go_client.v1.QueueStats.removed:type_name -> millrace_go_client.v1.RemovedMessages
-	29, // 33: millrace_go_client.v1.DescribeResponse.summary:type_name -> millrace_go_client.v1.Summary
-	61, // 34: millrace_go_client.v1.DescribeResponse.declared:type_name -> millrace_go_client.v1.TopologyObject
-	36, // 35: millrace_go_client.v1.DescribeResponse.consumers:type_name -> millrace_go_client.v1.ConsumerInfo
-	37, // 36: millrace_go_client.v1.DescribeResponse.bindings:type_name -> millrace_go_client.v1.BindingInfo
-	38, // 37: millrace_go_client.v1.DescribeResponse.partitions:type_name -> millrace_go_client.v1.PartitionInfo
-	35, // 38: millrace_go_client.v1.DescribeResponse.condition:type_name -> millrace_go_client.v1.QueueCondition
-	62, // 39: millrace_go_client.v1.DescribeResponse.declared_bindings:type_name -> millrace_go_client.v1.Binding
-	8,  // 40: millrace_go_client.v1.DescribeResponse.warnings:type_name -> millrace_go_client.v1.Warning
-	12, // 41: millrace_go_client.v1.DescribeResponse.exchange_bindings:type_name -> millrace_go_client.v1.QueueBinding
-	69, // 42: millrace_go_client.v1.DescribeResponse.governed:type_name -> millrace_go_client.v1.GovernedQueue
-	70, // 43: millrace_go_client.v1.DescribeResponse.link_role:type_name -> millrace_go_client.v1.LinkRole
-	71, // 44: millrace_go_client.v1.QueueCondition.paused:type_name -> millrace_go_client.v1.Paused
-	64, // 45: millrace_go_client.v1.ConsumerInfo.since:type_name -> google.protobuf.Timestamp
-	64, // 46: millrace_go_client.v1.ConsumerInfo.last_settled_at:type_name -> google.protobuf.Timestamp
-	72, // 47: millrace_go_client.v1.PartitionInfo.offsets:type_name -> millrace_go_client.v1.OffsetRange
-	64, // 48: millrace_go_client.v1.PartitionInfo.oldest:type_name -> google.protobuf.Timestamp
-	73, // 49: millrace_go_client.v1.StartRedriveRequest.reason:type_name -> millrace_go_client.v1.Death.Reason
-	39, // 50: millrace_go_client.v1.Redrive.request:type_name -> millrace_go_client.v1.StartRedriveRequest
-	1,  // 51: millrace_go_client.v1.Redrive.state:type_name -> millrace_go_client.v1.Redrive.State
-	64, // 52: millrace_go_client.v1.Redrive.started_at:type_name -> google.protobuf.Timestamp
-	41, // 53: millrace_go_client.v1.Redrive.targets:type_name -> millrace_go_client.v1.RedriveTarget
-	74, // 54: millrace_go_client.v1.Redrive.error:type_name -> millrace_go_client.v1.Error
-	74, // 55: millrace_go_client.v1.RedriveTarget.error:type_name -> millrace_go_client.v1.Error
-	40, // 56: millrace_go_client.v1.ListRedrivesResponse.redrives:type_name -> millrace_go_client.v1.Redrive
-	40, // 57: millrace_go_client.v1.CancelRedriveResponse.redrive:type_name -> millrace_go_client.v1.Redrive
-	71, // 58: millrace_go_client.v1.PauseRequest.paused:type_name -> millrace_go_client.v1.Paused
-	27, // 59: millrace_go_client.v1.Admin.List:input_type -> millrace_go_client.v1.ListRequest
-	33, // 60: millrace_go_client.v1.Admin.Describe:input_type -> millrace_go_client.v1.DescribeRequest
-	6,  // 61: millrace_go_client.v1.Admin.Declare:input_type -> millrace_go_client.v1.DeclareRequest
-	9,  // 62: millrace_go_client.v1.Admin.Delete:input_type -> millrace_go_client.v1.DeleteRequest
-	11, // 63: millrace_go_client.v1.Admin.Bind:input_type -> millrace_go_client.v1.BindRequest
-	13, // 64: millrace_go_client.v1.Admin.Route:input_type -> millrace_go_client.v1.RouteRequest
-	23, // 65: millrace_go_client.v1.Admin.Quotas:input_type -> millrace_go_client.v1.QuotasRequest
-	18, // 66: millrace_go_client.v1.Admin.ListConnections:input_type -> millrace_go_client.v1.ListConnectionsRequest
-	21, // 67: millrace_go_client.v1.Admin.CloseConnection:input_type -> millrace_go_client.v1.CloseConnectionRequest
-	2,  // 68: millrace_go_client.v1.Admin.ChangeTopic:input_type -> millrace_go_client.v1.ChangeTopicRequest
-	4,  // 69: millrace_go_client.v1.Admin.Trim:input_type -> millrace_go_client.v1.TrimRequest
-	46, // 70: millrace_go_client.v1.Queues.Purge:input_type -> millrace_go_client.v1.PurgeRequest
-	48, // 71: millrace_go_client.v1.Queues.Pause:input_type -> millrace_go_client.v1.PauseRequest
-	50, // 72: millrace_go_client.v1.Queues.Cancel:input_type -> millrace_go_client.v1.CancelRequest
-	52, // 73: millrace_go_client.v1.Queues.Retry:input_type -> millrace_go_client.v1.RetryRequest
-	54, // 74: millrace_go_client.v1.Queues.Send:input_type -> millrace_go_client.v1.SendRequest
-	39, // 75: millrace_go_client.v1.Queues.StartRedrive:input_type -> millrace_go_client.v1.StartRedriveRequest
-	42, // 76: millrace_go_client.v1.Queues.ListRedrives:input_type -> millrace_go_client.v1.ListRedrivesRequest
-	44, // 77: millrace_go_client.v1.Queues.CancelRedrive:input_type -> millrace_go_client.v1.CancelRedriveRequest
-	28, // 78: millrace_go_client.v1.Admin.List:output_type -> millrace_go_client.v1.ListResponse
-	34, // 79: millrace_go_client.v1.Admin.Describe:output_type -> millrace_go_client.v1.DescribeResponse
-	7,  // 80: millrace_go_client.v1.Admin.Declare:output_type -> millrace_go_client.v1.DeclareResponse
-	10, // 81: millrace_go_client.v1.Admin.Delete:output_type -> millrace_go_client.v1.DeleteResponse
-	16, // 82: millrace_go_client.v1.Admin.Bind:output_type -> millrace_go_client.v1.BindResponse
-	14, // 83: millrace_go_client.v1.Admin.Route:output_type -> millrace_go_client.v1.RouteResponse
-	24, // 84: millrace_go_client.v1.Admin.Quotas:output_type -> millrace_go_client.v1.QuotasResponse
-	19, // 85: millrace_go_client.v1.Admin.ListConnections:output_type -> millrace_go_client.v1.ListConnectionsResponse
-	22, // 86: millrace_go_client.v1.Admin.CloseConnection:output_type -> millrace_go_client.v1.CloseConnectionResponse
-	3,  // 87: millrace_go_client.v1.Admin.ChangeTopic:output_type -> millrace_go_client.v1.ChangeTopicResponse
-	5,  // 88: millrace_go_client.v1.Admin.Trim:output_type -> millrace_go_client.v1.TrimResponse
-	47, // 89: millrace_go_client.v1.Queues.Purge:output_type -> millrace_go_client.v1.PurgeResponse
-	49, // 90: millrace_go_client.v1.Queues.Pause:output_type -> millrace_go_client.v1.PauseResponse
-	51, // 91: millrace_go_client.v1.Queues.Cancel:output_type -> millrace_go_client.v1.CancelResponse
-	53, // 92: millrace_go_client.v1.Queues.Retry:output_type -> millrace_go_client.v1.RetryResponse
-	55, // 93: millrace_go_client.v1.Queues.Send:output_type -> millrace_go_client.v1.SendResponse
-	40, // 94: millrace_go_client.v1.Queues.StartRedrive:output_type -> millrace_go_client.v1.Redrive
-	43, // 95: millrace_go_client.v1.Queues.ListRedrives:output_type -> millrace_go_client.v1.ListRedrivesResponse
-	45, // 96: millrace_go_client.v1.Queues.CancelRedrive:output_type -> millrace_go_client.v1.CancelRedriveResponse
-	78, // [78:97] is the sub-list for method output_type
-	59, // [59:78] is the sub-list for method input_type
-	59, // [59:59] is the sub-list for extension type_name
-	59, // [59:59] is the sub-list for extension extendee
-	0,  // [0:59] is the sub-list for field type_name
+	71, // 22: millrace_go_client.v1.ListRequest.verdicts:type_name -> millrace_go_client.v1.Verdict.Kind
+	72, // 23: millrace_go_client.v1.ListRequest.order:type_name -> millrace_go_client.v1.ListOrder
+	30, // 24: millrace_go_client.v1.ListResponse.items:type_name -> millrace_go_client.v1.Summary
+	31, // 25: millrace_go_client.v1.Summary.queue:type_name -> millrace_go_client.v1.QueueStats
+	33, // 26: millrace_go_client.v1.Summary.topic:type_name -> millrace_go_client.v1.TopicStats
+	73, // 27: millrace_go_client.v1.Summary.declared_by:type_name -> millrace_go_client.v1.DeclaredBy
+	68, // 28: millrace_go_client.v1.Summary.client_bindings:type_name -> millrace_go_client.v1.Binding
+	67, // 29: millrace_go_client.v1.Summary.declared:type_name -> millrace_go_client.v1.TopologyObject
+	74, // 30: millrace_go_client.v1.Summary.activity:type_name -> millrace_go_client.v1.Activity
+	70, // 31: millrace_go_client.v1.QueueStats.oldest:type_name -> google.protobuf.Timestamp
+	32, // 32: millrace_go_client.v1.QueueStats.removed:type_name -> millrace_go_client.v1.RemovedMessages
+	30, // 33: millrace_go_client.v1.DescribeResponse.summary:type_name -> millrace_go_client.v1.Summary
+	67, // 34: millrace_go_client.v1.DescribeResponse.declared:type_name -> millrace_go_client.v1.TopologyObject
+	37, // 35: millrace_go_client.v1.DescribeResponse.consumers:type_name -> millrace_go_client.v1.ConsumerInfo
+	38, // 36: millrace_go_client.v1.DescribeResponse.bindings:type_name -> millrace_go_client.v1.BindingInfo
+	39, // 37: millrace_go_client.v1.DescribeResponse.partitions:type_name -> millrace_go_client.v1.PartitionInfo
+	36, // 38: millrace_go_client.v1.DescribeResponse.condition:type_name -> millrace_go_client.v1.QueueCondition
+	68, // 39: millrace_go_client.v1.DescribeResponse.declared_bindings:type_name -> millrace_go_client.v1.Binding
+	9,  // 40: millrace_go_client.v1.DescribeResponse.warnings:type_name -> millrace_go_client.v1.Warning
+	13, // 41: millrace_go_client.v1.DescribeResponse.exchange_bindings:type_name -> millrace_go_client.v1.QueueBinding
+	75, // 42: millrace_go_client.v1.DescribeResponse.governed:type_name -> millrace_go_client.v1.GovernedQueue
+	76, // 43: millrace_go_client.v1.DescribeResponse.link_role:type_name -> millrace_go_client.v1.LinkRole
+	77, // 44: millrace_go_client.v1.QueueCondition.paused:type_name -> millrace_go_client.v1.Paused
+	70, // 45: millrace_go_client.v1.ConsumerInfo.since:type_name -> google.protobuf.Timestamp
+	70, // 46: millrace_go_client.v1.ConsumerInfo.last_settled_at:type_name -> google.protobuf.Timestamp
+	78, // 47: millrace_go_client.v1.PartitionInfo.offsets:type_name -> millrace_go_client.v1.OffsetRange
+	70, // 48: millrace_go_client.v1.PartitionInfo.oldest:type_name -> google.protobuf.Timestamp
+	42, // 49: millrace_go_client.v1.ListOutboxesResponse.outboxes:type_name -> millrace_go_client.v1.DeletedOutbox
+	70, // 50: millrace_go_client.v1.DeletedOutbox.deleted_at:type_name -> google.protobuf.Timestamp
+	1,  // 51: millrace_go_client.v1.DeletedOutbox.state:type_name -> millrace_go_client.v1.DeletedOutbox.State
+	79, // 52: millrace_go_client.v1.StartRedriveRequest.reason:type_name -> millrace_go_client.v1.Death.Reason
+	45, // 53: millrace_go_client.v1.Redrive.request:type_name -> millrace_go_client.v1.StartRedriveRequest
+	2,  // 54: millrace_go_client.v1.Redrive.state:type_name -> millrace_go_client.v1.Redrive.State
+	70, // 55: millrace_go_client.v1.Redrive.started_at:type_name -> google.protobuf.Timestamp
+	47, // 56: millrace_go_client.v1.Redrive.targets:type_name -> millrace_go_client.v1.RedriveTarget
+	80, // 57: millrace_go_client.v1.Redrive.error:type_name -> millrace_go_client.v1.Error
+	80, // 58: millrace_go_client.v1.RedriveTarget.error:type_name -> millrace_go_client.v1.Error
+	46, // 59: millrace_go_client.v1.ListRedrivesResponse.redrives:type_name -> millrace_go_client.v1.Redrive
+	46, // 60: millrace_go_client.v1.CancelRedriveResponse.redrive:type_name -> millrace_go_client.v1.Redrive
+	77, // 61: millrace_go_client.v1.PauseRequest.paused:type_name -> millrace_go_client.v1.Paused
+	28, // 62: millrace_go_client.v1.Admin.List:input_type -> millrace_go_client.v1.ListRequest
+	34, // 63: millrace_go_client.v1.Admin.Describe:input_type -> millrace_go_client.v1.DescribeRequest
+	7,  // 64: millrace_go_client.v1.Admin.Declare:input_type -> millrace_go_client.v1.DeclareRequest
+	10, // 65: millrace_go_client.v1.Admin.Delete:input_type -> millrace_go_client.v1.DeleteRequest
+	12, // 66: millrace_go_client.v1.Admin.Bind:input_type -> millrace_go_client.v1.BindRequest
+	14, // 67: millrace_go_client.v1.Admin.Route:input_type -> millrace_go_client.v1.RouteRequest
+	24, // 68: millrace_go_client.v1.Admin.Quotas:input_type -> millrace_go_client.v1.QuotasRequest
+	19, // 69: millrace_go_client.v1.Admin.ListConnections:input_type -> millrace_go_client.v1.ListConnectionsRequest
+	22, // 70: millrace_go_client.v1.Admin.CloseConnection:input_type -> millrace_go_client.v1.CloseConnectionRequest
+	3,  // 71: millrace_go_client.v1.Admin.ChangeTopic:input_type -> millrace_go_client.v1.ChangeTopicRequest
+	5,  // 72: millrace_go_client.v1.Admin.Trim:input_type -> millrace_go_client.v1.TrimRequest
+	52, // 73: millrace_go_client.v1.Queues.Purge:input_type -> millrace_go_client.v1.PurgeRequest
+	54, // 74: millrace_go_client.v1.Queues.Pause:input_type -> millrace_go_client.v1.PauseRequest
+	56, // 75: millrace_go_client.v1.Queues.Cancel:input_type -> millrace_go_client.v1.CancelRequest
+	58, // 76: millrace_go_client.v1.Queues.Retry:input_type -> millrace_go_client.v1.RetryRequest
+	60, // 77: millrace_go_client.v1.Queues.Send:input_type -> millrace_go_client.v1.SendRequest
+	45, // 78: millrace_go_client.v1.Queues.StartRedrive:input_type -> millrace_go_client.v1.StartRedriveRequest
+	48, // 79: millrace_go_client.v1.Queues.ListRedrives:input_type -> millrace_go_client.v1.ListRedrivesRequest
+	50, // 80: millrace_go_client.v1.Queues.CancelRedrive:input_type -> millrace_go_client.v1.CancelRedriveRequest
+	40, // 81: millrace_go_client.v1.Queues.ListOutboxes:input_type -> millrace_go_client.v1.ListOutboxesRequest
+	43, // 82: millrace_go_client.v1.Queues.DiscardOutbox:input_type -> millrace_go_client.v1.DiscardOutboxRequest
+	29, // 83: millrace_go_client.v1.Admin.List:output_type -> millrace_go_client.v1.ListResponse
+	35, // 84: millrace_go_client.v1.Admin.Describe:output_type -> millrace_go_client.v1.DescribeResponse
+	8,  // 85: millrace_go_client.v1.Admin.Declare:output_type -> millrace_go_client.v1.DeclareResponse
+	11, // 86: millrace_go_client.v1.Admin.Delete:output_type -> millrace_go_client.v1.DeleteResponse
+	17, // 87: millrace_go_client.v1.Admin.Bind:output_type -> millrace_go_client.v1.BindResponse
+	15, // 88: millrace_go_client.v1.Admin.Route:output_type -> millrace_go_client.v1.RouteResponse
+	25, // 89: millrace_go_client.v1.Admin.Quotas:output_type -> millrace_go_client.v1.QuotasResponse
+	20, // 90: millrace_go_client.v1.Admin.ListConnections:output_type -> millrace_go_client.v1.ListConnectionsResponse
+	23, // 91: millrace_go_client.v1.Admin.CloseConnection:output_type -> millrace_go_client.v1.CloseConnectionResponse
+	4,  // 92: millrace_go_client.v1.Admin.ChangeTopic:output_type -> millrace_go_client.v1.ChangeTopicResponse
+	6,  // 93: millrace_go_client.v1.Admin.Trim:output_type -> millrace_go_client.v1.TrimResponse
+	53, // 94: millrace_go_client.v1.Queues.Purge:output_type -> millrace_go_client.v1.PurgeResponse
+	55, // 95: millrace_go_client.v1.Queues.Pause:output_type -> millrace_go_client.v1.PauseResponse
+	57, // 96: millrace_go_client.v1.Queues.Cancel:output_type -> millrace_go_client.v1.CancelResponse
+	59, // 97: millrace_go_client.v1.Queues.Retry:output_type -> millrace_go_client.v1.RetryResponse
+	61, // 98: millrace_go_client.v1.Queues.Send:output_type -> millrace_go_client.v1.SendResponse
+	46, // 99: millrace_go_client.v1.Queues.StartRedrive:output_type -> millrace_go_client.v1.Redrive
+	49, // 100: millrace_go_client.v1.Queues.ListRedrives:output_type -> millrace_go_client.v1.ListRedrivesResponse
+	51, // 101: millrace_go_client.v1.Queues.CancelRedrive:output_type -> millrace_go_client.v1.CancelRedriveResponse
+	41, // 102: millrace_go_client.v1.Queues.ListOutboxes:output_type -> millrace_go_client.v1.ListOutboxesResponse
+	44, // 103: millrace_go_client.v1.Queues.DiscardOutbox:output_type -> millrace_go_client.v1.DiscardOutboxResponse
+	83, // [83:104] is the sub-list for method output_type
+	62, // [62:83] is the sub-list for method input_type
+	62, // [62:62] is the sub-list for extension type_name
+	62, // [62:62] is the sub-list for extension extendee
+	0,  // [0:62] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_admin_proto_init() }
@@ -4471,14 +4873,14 @@ func file_millrace_go_client_v1_admin_proto_init() {
 		(*Summary_Queue)(nil),
 		(*Summary_Topic)(nil),
 	}
-	file_millrace_go_client_v1_admin_proto_msgTypes[37].OneofWrappers = []any{}
+	file_millrace_go_client_v1_admin_proto_msgTypes[42].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_admin_proto_rawDesc), len(file_millrace_go_client_v1_admin_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   55,
+			NumEnums:      3,
+			NumMessages:   60,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -1927,7 +1927,11 @@ type QueueSpec_DeadLetter struct {
 	Subject *string `protobuf:"bytes,7,opt,name=subject,proto3,oneof" json:"subject,omitempty"`
 	// In place of `queue` and `topic`: each dead letter goes to the queue or stream of this namespace
 	// that its subject names, as with the default exchange of AMQP. It is dropped as with `topic`.
-	BySubject     bool `protobuf:"varint,8,opt,name=by_subject,json=bySubject,proto3" json:"by_subject,omitempty"`
+	BySubject bool `protobuf:"varint,8,opt,name=by_subject,json=bySubject,proto3" json:"by_subject,omitempty"`
+	// What a queue with `max_messages` or `max_bytes` does while `topic` is not declared. True: the
+	// dead letters take no room, and the oldest are dropped at 20000 or 64 MiB. False: they all wait,
+	// and the queue may refuse publishes. Unset: true if the queue was created at feature level 6.
+	DropIfMissing *bool `protobuf:"varint,9,opt,name=drop_if_missing,json=dropIfMissing,proto3,oneof" json:"drop_if_missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2000,6 +2004,13 @@ func (x *QueueSpec_DeadLetter) GetSubject() string {
 func (x *QueueSpec_DeadLetter) GetBySubject() bool {
 	if x != nil {
 		return x.BySubject
+	}
+	return false
+}
+
+func (x *QueueSpec_DeadLetter) GetDropIfMissing() bool {
+	if x != nil && x.DropIfMissing != nil {
+		return *x.DropIfMissing
 	}
 	return false
 }
@@ -2080,12 +2091,15 @@ func (x *TopicSpec_Compaction) GetDirtyPercent() uint32 {
 
 // For each partition; unset or 0: no bound.
 type TopicSpec_Retention struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Age           *durationpb.Duration   `protobuf:"bytes,1,opt,name=age,proto3" json:"age,omitempty"`
-	Bytes         uint64                 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Messages      uint64                 `protobuf:"varint,3,opt,name=messages,proto3" json:"messages,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Age      *durationpb.Duration   `protobuf:"bytes,1,opt,name=age,proto3" json:"age,omitempty"`
+	Bytes    uint64                 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Messages uint64                 `protobuf:"varint,3,opt,name=messages,proto3" json:"messages,omitempty"`
+	// Whether retention removes the messages of open transactions, and those behind them, unless a
+	// queue is bound or a link reads. Unset: true if the topic was created at feature level 6.
+	PassOpenTransactions *bool `protobuf:"varint,4,opt,name=pass_open_transactions,json=passOpenTransactions,proto3,oneof" json:"pass_open_transactions,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *TopicSpec_Retention) Reset() {
@@ -2139,11 +2153,18 @@ func (x *TopicSpec_Retention) GetMessages() uint64 {
 	return 0
 }
 
+func (x *TopicSpec_Retention) GetPassOpenTransactions() bool {
+	if x != nil && x.PassOpenTransactions != nil {
+		return *x.PassOpenTransactions
+	}
+	return false
+}
+
 var File_millrace_go_client_v1_topology_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\n" +
-	"$millrace_go_client/v1/topology.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\"\xcb\r\n" +
+	"$millrace_go_client/v1/topology.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\"\x8c\x0e\n" +
 	"\tQueueSpec\x12:\n" +
 	"\bbindings\x18\x01 \x03(\v2\x1e.millrace_go_client.v1.BindingR\bbindings\x12E\n" +
 	"\bdelivery\x18\x02 \x01(\v2).millrace_go_client.v1.QueueSpec.DeliveryR\bdelivery\x12:\n" +
@@ -2179,7 +2200,7 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\aBackoff\x123\n" +
 	"\ainitial\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\ainitial\x12+\n" +
 	"\x03max\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03max\x12!\n" +
-	"\ffactor_milli\x18\x03 \x01(\rR\vfactorMilli\x1a\xd2\x01\n" +
+	"\ffactor_milli\x18\x03 \x01(\rR\vfactorMilli\x1a\x93\x02\n" +
 	"\n" +
 	"DeadLetter\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12:\n" +
@@ -2188,9 +2209,11 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\x05topic\x18\x06 \x01(\tR\x05topic\x12\x1d\n" +
 	"\asubject\x18\a \x01(\tH\x00R\asubject\x88\x01\x01\x12\x1d\n" +
 	"\n" +
-	"by_subject\x18\b \x01(\bR\tbySubjectB\n" +
+	"by_subject\x18\b \x01(\bR\tbySubject\x12+\n" +
+	"\x0fdrop_if_missing\x18\t \x01(\bH\x01R\rdropIfMissing\x88\x01\x01B\n" +
 	"\n" +
-	"\b_subjectB\x0e\n" +
+	"\b_subjectB\x12\n" +
+	"\x10_drop_if_missingB\x0e\n" +
 	"\f_replication\"\x9b\x01\n" +
 	"\vQueueAlerts\x121\n" +
 	"\x06oldest\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06oldest\x12\x18\n" +
@@ -2259,7 +2282,8 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\x05value\x18\x02 \x01(\tH\x00R\x05value\x88\x01\x01\x123\n" +
 	"\x05typed\x18\x03 \x01(\v2\x1d.millrace_go_client.v1.HeaderR\x05typedB\b\n" +
-	"\x06_value\"\xb4\t\n" +
+	"\x06_value\"\x8b\n" +
+	"\n" +
 	"\tTopicSpec\x12\x1e\n" +
 	"\n" +
 	"partitions\x18\x01 \x01(\rR\n" +
@@ -2291,11 +2315,13 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\amin_lag\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06minLag\x122\n" +
 	"\amax_lag\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06maxLag\x12(\n" +
 	"\rdirty_percent\x18\x04 \x01(\rH\x00R\fdirtyPercent\x88\x01\x01B\x10\n" +
-	"\x0e_dirty_percent\x1aj\n" +
+	"\x0e_dirty_percent\x1a\xc0\x01\n" +
 	"\tRetention\x12+\n" +
 	"\x03age\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03age\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x1a\n" +
-	"\bmessages\x18\x03 \x01(\x04R\bmessagesB\x0e\n" +
+	"\bmessages\x18\x03 \x01(\x04R\bmessages\x129\n" +
+	"\x16pass_open_transactions\x18\x04 \x01(\bH\x00R\x14passOpenTransactions\x88\x01\x01B\x19\n" +
+	"\x17_pass_open_transactionsB\x0e\n" +
 	"\f_replication\"\xe7\x02\n" +
 	"\bExchange\x128\n" +
 	"\x04type\x18\x01 \x01(\x0e2$.millrace_go_client.v1.Exchange.TypeR\x04type\x12\x1c\n" +
@@ -2480,6 +2506,7 @@ func file_millrace_go_client_v1_topology_proto_init() {
 	}
 	file_millrace_go_client_v1_topology_proto_msgTypes[14].OneofWrappers = []any{}
 	file_millrace_go_client_v1_topology_proto_msgTypes[15].OneofWrappers = []any{}
+	file_millrace_go_client_v1_topology_proto_msgTypes[16].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

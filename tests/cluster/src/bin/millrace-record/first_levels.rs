@@ -238,6 +238,7 @@ async fn retention(story: &mut Story) -> Result<()> {
                 age,
                 bytes,
                 messages,
+                pass_open_transactions: None,
             });
             spec.max_message_bytes = 1000;
             spec.dedup_window = span(DAY);

@@ -29,6 +29,7 @@ use crate::services::pumps::{PumpEnd, Pumps};
 use crate::shards::core::Core;
 use crate::shards::hooks::Job;
 use crate::view::catalogue_view::CatalogueView;
+use crate::view::streams::may_route_deleted;
 
 /// Upper bound of the queues that get letters at the same time; each takes a batch in memory.
 const QUEUES_AT_ONCE: usize = 16;
@@ -57,7 +58,7 @@ pub(super) async fn send(
 ) -> Result<(), PumpEnd> {
     let (shard, queue) = place;
     // A missing exchange needs no lease.
-    let route = route_of(&pumps.catalogue.view.borrow(), queue, &outbox.address)?;
+    let route = route_of(&pumps.catalogue.view.borrow(), outbox)?;
     // A lease covers bindings, but not queues that are found by their names.
     let view = match route.to.is_queue() {
         true => pumps.current_view().await,
@@ -117,13 +118,14 @@ pub(super) async fn send(
 }
 
 /// The route of a queue's dead letters. The sweep starts the pump again if they have to wait.
-fn route_of(view: &CatalogueView, queue: LogId, address: &Address) -> Result<DeadRoute, PumpEnd> {
-    let topology = view.topology().map_err(refused)?;
-    let is_same = view.lookup(address).is_some_and(|object| object.has(queue));
-    let route = topology.dead_route(address).filter(|route| {
-        let is_there = || view.require(&route.to).is_ok_and(|topic| !topic.orphaned);
-        is_same && (route.to.is_queue() || is_there())
-    });
+fn route_of(view: &CatalogueView, outbox: &Outbox) -> Result<DeadRoute, PumpEnd> {
+    let (topology, address) = (view.topology().map_err(refused)?, &outbox.address);
+    let is_same = view.lookup(address).is_some_and(|it| it.has(outbox.source));
+    let route = match &outbox.deleted {
+        Some(target) => target.route.as_ref(),
+        None => topology.dead_route(address).filter(|_| is_same),
+    };
+    let route = route.filter(|route| view.can_route(route));
     route.cloned().ok_or(PumpEnd::CaughtUp)
 }
 
@@ -134,7 +136,7 @@ async fn letters(
     (shard, queue): (ShardId, LogId),
     outbox: &Outbox,
 ) -> Result<Vec<Letter>, PumpEnd> {
-    let route = route_of(view, queue, &outbox.address)?;
+    let route = route_of(view, outbox)?;
     let bodies = core.bodies(shard).map_err(refused)?;
     let offsets = outbox.letters.iter().map(|letter| letter.offset).collect();
     let bodies = bodies.each(queue, offsets, STEP_BYTES_MAX).await;
@@ -158,7 +160,7 @@ async fn letters(
         if route.to.is_queue() {
             await_listing(core, view, &by_subject(&route, &decoded)).await?;
         }
-        let found = targets(view, &outbox.address, &route, &decoded);
+        let found = targets(view, outbox, &route, &decoded);
         let (targets, listened) = found.map_err(refused)?;
         letters.push(Letter {
             number: dead.number,
@@ -220,7 +222,7 @@ fn for_delay(route: &DeadRoute, letter: &Message) -> Bytes {
 /// The queues and stored topics that get a letter, and the exchanges whose listeners do.
 fn targets(
     view: &CatalogueView,
-    source: &Address,
+    source: &Outbox,
     route: &DeadRoute,
     letter: &Message,
 ) -> Result<(Vec<Address>, Vec<Address>), Refusal> {
@@ -228,9 +230,11 @@ fn targets(
     let start = if route.to.is_queue() {
         let queue = by_subject(route, letter);
         let stream = view.stream(&queue);
-        stream
-            .filter(|it| view.may_route(source, route, it))
-            .unwrap_or(queue)
+        let is_allowed = |stream: &Address| match &source.deleted {
+            Some(deleted) => may_route_deleted(deleted, route, stream),
+            None => view.may_route(&source.address, route, stream),
+        };
+        stream.filter(is_allowed).unwrap_or(queue)
     } else {
         route.to.clone()
     };

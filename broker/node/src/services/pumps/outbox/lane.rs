@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::Shard;
 use millrace_engine::command::DedupId;
-use millrace_engine::outbox::{OutboxChange, TargetKind};
+use millrace_engine::outbox::{LaneTarget, OutboxChange, TargetKind};
+use millrace_engine::{Shard, Way};
 use millrace_proto::v1;
 use millrace_types::{LogId, ShardId};
 use prost::Message as _;
@@ -16,6 +16,7 @@ use crate::base::options::STEP_MESSAGES_MAX;
 use crate::services::commits::copies::COMMITTED;
 use crate::services::live::message::LiveMessage;
 use crate::services::pumps::dead::Marker;
+use crate::services::pumps::deleted::LetterWait;
 use crate::services::pumps::numbered::{self, MessageFacts};
 use crate::services::pumps::{PumpEnd, Pumps};
 use crate::shards::core::Core;
@@ -38,6 +39,10 @@ pub(super) async fn step(pumps: &Arc<Pumps>, shard: ShardId, log: LogId) -> Resu
     let lane = Some(log);
     let job = Job::Outbox { shard, lane };
     pumps.note_arrived(job, first.number);
+    pumps.expect_room(target.log, job);
+    if is_still_full(pumps, job, target, first.bytes).await {
+        return Err(PumpEnd::StillFull);
+    }
     let records = read_records(pumps, shard, bodies).await?;
     let mut records = Vec::from_iter(waiting.iter().map(|it| it.number).zip(records));
     let facts = match target.kind {
@@ -56,7 +61,6 @@ pub(super) async fn step(pumps: &Arc<Pumps>, shard: ShardId, log: LogId) -> Resu
             unpack(&mut records).ok_or_else(undecodable)?
         }
     };
-    pumps.expect_room(target.log, job);
     let sent = numbered::send(pumps, target, target.source(shard), &records, &facts).await;
     let end = match &sent {
         Ok(()) => records.last().map_or(0, |(number, _)| number + 1),
@@ -67,6 +71,21 @@ pub(super) async fn step(pumps: &Arc<Pumps>, shard: ShardId, log: LogId) -> Resu
         confirm(pumps, shard, OutboxChange::Arrived { log, end }).await?;
     }
     sent.map_err(|(_, ended)| ended)
+}
+
+/// True if the queue that has refused the lane's first message has no room for it yet. Each further
+/// try would cost an entry in the log of its shard.
+async fn is_still_full(pumps: &Pumps, job: Job, target: LaneTarget, bytes: u32) -> bool {
+    if target.kind == TargetKind::Partition || pumps.wait_of(job) != LetterWait::TargetFull {
+        return false;
+    }
+    let way = Way::of_source(target.source(job.shard()));
+    let room = pumps
+        .room(target.home, target.log, way)
+        .await
+        .ok()
+        .flatten();
+    room.is_some_and(|it| it.awaited && (it.messages == 0 || it.bytes < bytes.into()))
 }
 
 /// Replaces held bodies by their encoded messages. Returns the facts of those from commits.

@@ -91,6 +91,7 @@ fn outbox(kinds: &mut Kinds, change: &OutboxChange) {
             OutboxChange::HandOver(_), OutboxChange::Delay(_), OutboxChange::ForgetDelayed(_),
             OutboxChange::Evacuate(_), OutboxChange::Commit(_),
         ],
+        6: [OutboxChange::RedirectDeleted { .. }, OutboxChange::DiscardDeleted(_)],
     );
     let OutboxChange::Commit(step) = change else {
         return;
