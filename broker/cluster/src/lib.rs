@@ -93,6 +93,7 @@ pub use publish::repeating::{
     CommitMessage, Confirmation, CopyCount, RepeatingPublisher, Shortfall,
 };
 pub use publish::replies::{AnswerEvent, AnswerStream, is_requester_behind};
+pub use publish::routed_counts::IfUnroutable;
 pub use publish::{Acknowledge, Entries, Partitioning, Publish, Published};
 
 /// Identities of callers, and what they may do.

@@ -101,6 +101,7 @@ impl Ahead {
             | Command::ExpireRestored
             | Command::Hold { .. }
             | Command::Mirror { .. }
+            | Command::Balance { .. }
             | Command::RecallDead { .. }
             | Command::RedirectDead { .. }
             | Command::ForgetDead { .. }

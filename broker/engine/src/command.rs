@@ -6,6 +6,7 @@
 //! because old journals are replayed. A fix is a new variant at the end. A new field of an existing
 //! variant is a numbered field, see `numbered!`.
 
+mod batch;
 mod compact;
 mod consumers;
 mod dedup;
@@ -20,20 +21,20 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    Address, BACKUP_LEVEL, COMPACTION_LEVEL, Count, DELETED_OUTBOX_LEVEL, DedupKey,
+    Address, BACKUP_LEVEL, BALANCE_LEVEL, COMPACTION_LEVEL, Count, DELETED_OUTBOX_LEVEL,
     EXCHANGES_LEVEL, Expression, GROUPS_LEVEL, LIVE_LEVEL, LogId, Offset, PATTERNS_LEVEL,
-    RESTORE_LEVEL, RULES_LEVEL, SELECTORS_LEVEL, SESSION_LEASE_LEVEL, STREAMS_LEVEL, SessionId,
-    Stamp, TRANSACTIONS_LEVEL, Wall,
+    RESTORE_LEVEL, RULES_LEVEL, SELECTORS_LEVEL, SESSION_LEASE_LEVEL, SessionId, Stamp,
+    TRANSACTIONS_LEVEL, Wall,
 };
 use serde::{Deserialize, Serialize};
 
+use crate::balance::BalanceChange;
 use crate::client_sessions::ClientCommand;
 use crate::codec::fields::{Needs, Parts, numbered};
 use crate::codec::with::with_fields;
 use crate::group::{GroupChange, GroupName};
 use crate::guard::ClockGuard;
 use crate::last_values::LastValueChange;
-use crate::marks::{Details, Marks};
 use crate::mirror::{LINKS_LEVEL, LinkRole, MirrorChange};
 use crate::outbox::OutboxChange;
 use crate::policy::{FailurePolicy, Gone};
@@ -43,6 +44,7 @@ use crate::semantics::Semantics;
 use crate::spec::{DeadLetters, PartitionSpec, QueueSpec};
 use crate::transaction::TransactionChange;
 
+pub use batch::BatchHeader;
 pub use compact::{CompactionAction, CompactionStep, PassEnd, Superseded};
 pub use consumers::{Settle, Settlement, Sharing, Usage};
 pub use dedup::{Dedup, DedupId, OrderedBatch, SEQUENCE_MAX};
@@ -486,6 +488,12 @@ pub enum Command {
         #[serde(skip)]
         mirror: Option<Box<MirrorChange>>,
     },
+    /// Opens the shard's balances, or adds to them.
+    Balance {
+        /// The change; every broker of the cluster has to know this command.
+        #[serde(skip)]
+        balance: Option<Box<BalanceChange>>,
+    },
 }
 
 numbered! { enum Command {
@@ -524,7 +532,8 @@ numbered! { enum Command {
     Hold { 270: stage since BACKUP_LEVEL },
     Renumber { 340: at since RENUMBER_LEVEL, 341: expired since RENUMBER_LEVEL },
     Transaction { 500: transaction since TRANSACTIONS_LEVEL },
-        Mirror { 600: mirror since LINKS_LEVEL },
+    Mirror { 600: mirror since LINKS_LEVEL },
+    Balance { 700: balance since BALANCE_LEVEL },
 } }
 with_fields!(Command);
 
@@ -560,36 +569,3 @@ impl Command {
 
 /// Length of leases that last as long as their session.
 pub const LEASE_UNTIMED: u64 = u64::MAX;
-
-/// What the engine knows of the records in a batch, without decoding them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BatchHeader {
-    /// Number of records, at least 1.
-    pub count: Count,
-    /// Bytes of all records, as stored.
-    pub bytes: u64,
-    /// What single messages request from their queue, such as a priority or a delay. A partition of
-    /// a topic ignores this: the marks are computed again when a message moves into a queue.
-    #[serde(skip)]
-    pub marks: Marks,
-    /// More facts for a queue, such as the size of each message.
-    #[serde(skip)]
-    pub details: Details,
-    /// For a partition: the times that producers gave the messages; `None` if none has one.
-    #[serde(skip)]
-    pub produced: Option<ProducedTimes>,
-    /// For a partition: the body is one batch of Kafka, and not a record for each message.
-    #[serde(skip)]
-    pub is_packed: bool,
-    /// In `AcceptDead`: the messages with dedup ids, by their ascending index in the batch.
-    #[serde(skip)]
-    pub dedup_ids: Box<[(Count, DedupKey)]>,
-}
-
-numbered! { struct BatchHeader {
-    1: marks since PATTERNS_LEVEL,
-    20: details since RULES_LEVEL,
-    90: produced since STREAMS_LEVEL,
-    140: is_packed since STREAMS_LEVEL,
-    420: dedup_ids since TRANSACTIONS_LEVEL,
-} }

@@ -9,6 +9,7 @@
 extern crate alloc;
 
 mod ahead;
+pub mod balance;
 pub mod catalogue;
 mod chunks;
 pub mod client_sessions;

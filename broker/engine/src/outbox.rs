@@ -23,6 +23,7 @@ use millrace_types::{Address, ErrorCode, LogId, Offset, Refusal, Stamp, Wall};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use crate::balance::{Fate, Intake};
 use crate::chunks::Chunks;
 use crate::command::dead_letter_lane;
 use crate::commit::{CommitDecision, ExchangeWay};
@@ -145,6 +146,11 @@ impl Outbox {
         let has_room = self.lanes.messages() < 2 * OUTBOX_MESSAGES_MAX;
         let unrouted = self.unrouted.iter().take_while(move |_| has_room);
         unrouted.map(|(number, message)| (*number, message))
+    }
+
+    /// The exchange of each message that has not been routed.
+    pub(crate) fn unrouted_exchanges(&self) -> impl Iterator<Item = &Address> {
+        self.unrouted.values().map(|message| &message.exchange)
     }
 
     /// The target of a lane and its first `max` messages; `None` if nothing waits for this log.
@@ -293,6 +299,7 @@ impl Outbox {
             cause,
             origin: WillOrigin::default(),
         };
+        changes.enter(message.exchange.namespace(), Intake::Confirmed, 1);
         self.enter(message, stamp.wall, changes);
     }
 
@@ -312,13 +319,15 @@ impl Outbox {
     /// Stores the records of the entry, and puts them into the lanes of their targets.
     pub(crate) fn take_over(
         &mut self,
+        queue: &Address,
         letters: &HandOver,
         wall: Wall,
         held: &mut HeldBodies,
         changes: &mut Changes,
     ) {
         let first = held.append(letters.sizes.iter().copied(), changes);
-        self.fill_lanes(letters.shares.iter(), first, wall, held, changes);
+        let shares = letters.shares.iter().map(|share| (queue, share));
+        self.fill_lanes(shares, Intake::Forwarded, first, wall, held, changes);
         held.drop_unheld(first..held.end(), changes);
     }
 
@@ -331,8 +340,8 @@ impl Outbox {
         changes: &mut Changes,
     ) {
         let first = held.append(commit.sizes.iter().copied(), changes);
-        let shares = commit.shares.iter().map(|(_, share)| share);
-        self.fill_lanes(shares, first, wall, held, changes);
+        let shares = commit.shares.iter().map(|(to, share)| (to, share));
+        self.fill_lanes(shares, Intake::Confirmed, first, wall, held, changes);
         for copy in &commit.exchanges {
             let body = first.plus(copy.position.into());
             if let Some(bytes) = held.size(body) {
@@ -344,6 +353,7 @@ impl Outbox {
                     cause: Cause::Commit(copy.way),
                     origin: WillOrigin::default(),
                 };
+                changes.enter(copy.exchange.namespace(), Intake::Confirmed, 1);
                 self.enter(message, wall, changes);
             }
         }
@@ -352,16 +362,18 @@ impl Outbox {
 
     fn fill_lanes<'a>(
         &mut self,
-        shares: impl Iterator<Item = &'a LaneShare>,
+        shares: impl Iterator<Item = (&'a Address, &'a LaneShare)>,
+        intake: Intake,
         first: Offset,
         wall: Wall,
         held: &mut HeldBodies,
         changes: &mut Changes,
     ) {
-        for share in shares {
+        for (owner, share) in shares {
             for body in share.positions.iter().map(|at| first.plus((*at).into())) {
                 if let Some(bytes) = held.size(body) {
                     held.hold(body);
+                    changes.enter_lane(share.target.lane(), owner, intake);
                     (self.lanes).push(share.target, (body, bytes), number_at(wall), changes);
                 }
             }
@@ -375,7 +387,7 @@ impl Outbox {
         }
     }
 
-    /// Applies `Routed` and `Arrived`.
+    /// Applies `Routed`, `Arrived` and `Discard`.
     pub(crate) fn apply(
         &mut self,
         change: Option<&OutboxChange>,
@@ -391,13 +403,30 @@ impl Outbox {
                 self.route(*end, shares, wall, (held, changes));
             }
             Some(OutboxChange::Arrived { log, end }) => {
-                for body in self.lanes.remove(*log, *end) {
-                    held.release(body, changes);
-                }
+                self.shorten(*log, *end, Fate::Forwarded, held, changes);
+            }
+            Some(OutboxChange::Discard { log, end, fate }) => {
+                self.shorten(*log, *end, *fate, held, changes);
             }
             _ => {}
         }
         Outcome::Done
+    }
+
+    /// Removes the messages of a lane below a number.
+    fn shorten(
+        &mut self,
+        lane: LogId,
+        end: u64,
+        fate: Fate,
+        held: &mut HeldBodies,
+        changes: &mut Changes,
+    ) {
+        let gone = self.lanes.remove(lane, end);
+        changes.leave_lane(lane, fate, gone.len() as u64, self.lanes.messages_of(lane));
+        for body in gone {
+            held.release(body, changes);
+        }
     }
 
     /// Skips the numbers that lanes may have given in entries which a restore has lost.
@@ -457,6 +486,8 @@ impl Outbox {
                     // A will has no connection that could be told to wait.
                     (Cause::Will(_), true) if is_full => {
                         self.wills_dropped += 1;
+                        changes.enter(message.exchange.namespace(), Intake::Forwarded, 1);
+                        changes.leave(&message.exchange, Fate::OutboxFull, 1);
                         continue;
                     }
                     (Cause::Publish(session), true) => self.lanes.hold_back(log, session),
@@ -466,6 +497,7 @@ impl Outbox {
                     _ => {}
                 }
                 held.hold(message.body);
+                changes.enter_lane(share.target.lane(), &message.exchange, Intake::Forwarded);
                 self.lanes.push(
                     share.target,
                     (message.body, message.bytes),
@@ -477,6 +509,7 @@ impl Outbox {
         for message in routed {
             self.unrouted_bytes = self.unrouted_bytes.saturating_sub(message.bytes.into());
             held.release(message.body, changes);
+            changes.leave(&message.exchange, Fate::Forwarded, 1);
         }
     }
 

@@ -20,6 +20,7 @@ use millrace_types::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::balance::Intake;
 use crate::chunks::Chunks;
 use crate::codec::DecodeError;
 use crate::codec::fields::numbered;
@@ -175,7 +176,24 @@ impl Partition {
         }
         let end = number.saturating_add(batch.count.into());
         self.arrivals.take(source, end);
-        self.append(batch, stamp, changes)
+        self.store(Intake::Forwarded, batch, stamp, changes)
+    }
+
+    fn store(
+        &mut self,
+        intake: Intake,
+        batch: &BatchHeader,
+        stamp: Stamp,
+        changes: &mut Changes,
+    ) -> Outcome {
+        let held = cfg!(debug_assertions).then(|| self.messages());
+        let copied_at = self.link.as_ref().map_or(stamp.wall, |it| it.stored_at);
+        let first = self.push(batch, stamp.wall.max(copied_at));
+        changes.enter(self.topic.namespace(), intake, batch.count.into());
+        if let Some(held) = held {
+            changes.explain(held, self.messages());
+        }
+        log::stored(self.log, first..self.end, changes)
     }
 
     #[inline]
@@ -278,9 +296,7 @@ impl Log for Partition {
     }
 
     fn append(&mut self, batch: &BatchHeader, stamp: Stamp, changes: &mut Changes) -> Outcome {
-        let copied_at = self.link.as_ref().map_or(stamp.wall, |it| it.stored_at);
-        let first = self.push(batch, stamp.wall.max(copied_at));
-        log::stored(self.log, first..self.end, changes)
+        self.store(Intake::Confirmed, batch, stamp, changes)
     }
 }
 
@@ -375,6 +391,12 @@ impl Partition {
     pub fn count(&self, offsets: Range<Offset>) -> u64 {
         let stored = self.skips.count(&offsets);
         stored.saturating_sub(self.removed_within(&offsets))
+    }
+
+    /// Number of all messages, those of open transactions included.
+    #[must_use]
+    pub fn messages(&self) -> u64 {
+        self.count(self.first..self.end)
     }
 
     /// Bytes of all messages.

@@ -51,6 +51,7 @@ use millrace_types::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::balance::Fate;
 use crate::chunks::Chunks;
 use crate::codec::DecodeError;
 use crate::codec::fields::numbered;
@@ -205,6 +206,8 @@ pub(crate) struct QueueConfiguration<'a> {
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Notes {
     settled: Vec<Offset>,
+    /// Numbers of the messages that have left, by cause.
+    left: Vec<(Fate, u64)>,
     /// Ranges of messages that were removed together.
     removed: Vec<Range<Offset>>,
     /// True if a pause may have ended, or a delivery may have made room.
@@ -339,6 +342,9 @@ impl Queue {
         self.ledger.tidy();
         let mut notes = self.notes.take().unwrap_or_default();
         let queue = self.log;
+        for (fate, messages) in notes.left {
+            changes.leave(&self.address, fate, messages);
+        }
         notes.settled.sort_unstable();
         let has_room = !notes.settled.is_empty() || !notes.removed.is_empty();
         let removed = notes.removed.into_iter().chain(merge(&notes.settled));

@@ -184,6 +184,12 @@ pub enum Ordering {
 }
 
 impl QueueRules {
+    /// True if the queue ends with its consumers or its connection.
+    #[must_use]
+    pub const fn is_temporary(&self) -> bool {
+        self.auto_delete || self.owner.is_some()
+    }
+
     /// The highest priority that the queue tells apart.
     #[must_use]
     pub fn priority_max(&self) -> u8 {

@@ -5,6 +5,7 @@
 //! states, outcomes and effects.
 
 mod advance;
+mod balance;
 mod clients;
 mod clock;
 mod commit;
@@ -33,6 +34,7 @@ use alloc::vec::Vec;
 
 use millrace_types::{Elapsed, LogId, LogIndex, Offset, SessionId, ShardId, Stamp, Wall};
 
+use crate::balance::{Balances, Book, Fate};
 use crate::chunks::Chunks;
 use crate::client_sessions::ClientTable;
 use crate::command::{Command, Entry, SentLeases};
@@ -102,6 +104,7 @@ pub struct Shard {
     /// The first offset of new queues and partitions; 0 unless the shard has lost all its data.
     first_offset: Offset,
     links: Option<Arc<ShardLinks>>,
+    balances: Balances,
     /// The queue of each session. Computed, not stored.
     sessions: BTreeMap<SessionId, LogId>,
     /// The next deadline of each queue that has one. Computed, not stored.
@@ -120,11 +123,16 @@ pub struct Shard {
     topic_index: TopicIndex,
 }
 
-/// The body changes and effects of a command so far.
+/// The body changes, effects and counts of a command so far.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     pub(crate) bodies: Vec<BodyChange>,
     pub(crate) effects: Vec<Effect>,
+    /// The shard's book, if it keeps a balance, and the time at which messages count.
+    book: Option<Arc<Book>>,
+    now: Wall,
+    /// In debug builds: the messages that were counted, less those that were found.
+    unexplained: u64,
 }
 
 impl Shard {
@@ -164,6 +172,7 @@ impl Shard {
             cuts: Vec::new(),
             first_offset: Offset::new(0),
             links: None,
+            balances: Balances::default(),
             sessions: BTreeMap::new(),
             deadlines: Schedule::new(),
             appointments: Schedule::new(),
@@ -182,7 +191,11 @@ impl Shard {
         let before = cfg!(debug_assertions).then(|| self.watermarks());
         self.applied = index;
         self.advance(entry);
-        let mut changes = Changes::default();
+        let mut changes = Changes {
+            book: self.balances.book.take(),
+            now: self.stamp.wall,
+            ..Changes::default()
+        };
         if let Command::NoteSent { sent } = &entry.command {
             self.note_sent(sent);
         }
@@ -199,8 +212,9 @@ impl Shard {
         }
         let outcome = self.dispatch(&entry.command, &mut changes);
         self.detach_some(&mut changes);
+        self.balances.book = changes.book.take();
         if let Some(before) = before {
-            self.assert_step(before);
+            self.assert_step(before, &mut changes);
         }
         Applied {
             outcome,
@@ -274,6 +288,7 @@ impl Shard {
             }
             Command::LastValues { values } => self.change_values(values.as_deref(), changes),
             Command::Transaction { transaction } => self.transact(transaction.as_deref(), changes),
+            Command::Balance { balance } => self.change_balance(balance.as_deref(), changes),
             Command::Cut { cut } => self.note_cut(*cut),
             Command::Hold { stage } => self.change_hold(*stage, changes),
             Command::Lead => {
@@ -336,10 +351,9 @@ impl Shard {
     }
 
     fn trim(&mut self, partition: LogId, first: Offset, changes: &mut Changes) -> Outcome {
-        match own(&mut self.partitions, partition) {
-            Some(partition) => partition.trim(first, changes),
-            None => Outcome::Refused(refusal::no_such_partition(partition)),
-        }
+        let trim = |it: &mut Partition, changes: &mut Changes| it.trim(first, changes);
+        let trimmed = self.on_partition(partition, Fate::Retention, changes, trim);
+        trimmed.unwrap_or_else(|| Outcome::Refused(refusal::no_such_partition(partition)))
     }
 
     fn move_dead(&mut self, command: &Command, changes: &mut Changes) -> Outcome {
@@ -480,11 +494,15 @@ impl Shard {
             return Outcome::Refused(refusal::no_such_queue(log));
         };
         let end = queue.end();
+        let held = cfg!(debug_assertions).then(|| queue.messages());
         queue.doubt(self.guard.skip);
         queue.follow(self.leaders, self.stamp.elapsed);
         let outcome = operation(queue, changes);
         let before = changes.effects.len();
         queue.flush(self.stamp, changes);
+        if let Some(held) = held {
+            changes.explain(held, queue.messages());
+        }
         // An unused queue that becomes a standby begins again at 0, for the offsets of its source.
         debug_assert!(
             queue.end() >= end || queue.end() == Offset::default(),

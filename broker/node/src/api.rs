@@ -2,6 +2,7 @@
 //! node. The folder has the calls for clients and operators, and `dispatch` answers other nodes.
 
 pub(crate) mod backups;
+pub(crate) mod balance;
 pub(crate) mod browse;
 mod bundle;
 mod claims;
@@ -61,6 +62,8 @@ use crate::shards::worker::input::Input;
 use crate::view::catalogue_view::CatalogueView;
 use crate::view::local_catalogue::LateFacts;
 use bundle::HeldPublishes;
+
+const LAST_REPORT_WITHIN: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// A running node; cheap to clone. Dropping the last handle without `drain` ends the threads as a
 /// kill would, and waits for them.
@@ -273,6 +276,9 @@ impl Broker {
     async fn drain_once(&self) {
         self.begin_drain();
         self.services().sessions.flush_sessions().await;
+        // A node that cannot reach the shard for reports stops without its last counts.
+        let report = Box::pin(self.core.report());
+        self.core.host.within(LAST_REPORT_WITHIN, report).await;
         self.core.stop_tasks().await;
         self.services().live.leave_exchanges().await;
         self.core.peers.snapshots.stop().await;

@@ -30,6 +30,7 @@ mod view;
 use millrace_boxed::boxed;
 
 pub use api::backups::{BackupBegun, BackupCancel, BackupStatus, BackupVerdict};
+pub use api::balance::ShardBalances;
 pub use api::browse::{Browse, Browser, LogContent};
 pub use api::client_sessions::ClientFigures;
 pub use api::declare::{Compare, Deletion, Wanted};
@@ -57,6 +58,7 @@ pub use base::partition::partition_for;
 pub use base::pipeline::Pipeline;
 pub use base::retry::{Drain, Obstacle, RETRY_PAUSE, Retry, RetryPolicy};
 pub use base::selectable::{Selectable, selects};
+pub use millrace_engine::balance;
 pub use millrace_engine::catalogue::{
     BackupOrder, BackupPhase, BackupProgress, BackupRun, BackupSeries, Capacity, Hosting, Leading,
     NODE_ADDRESSES_MAX, NodeAddress, NodeFacts, Object, ObjectKind, Registration,
@@ -89,6 +91,7 @@ pub use model::groups::calls::{
 pub use model::groups::subscription::assigned_partitions;
 pub use model::mirror_check::check_mirrored;
 pub use model::placement::standing::{Blocker, BlockerReason, MemberStanding, ShardStanding};
+pub use model::reach::{Reach, ReachCounts, has_lasting_bindings};
 pub use model::requests::{
     Acknowledge, Acknowledged, Batch, ConsumerOptions, Credit, Delivered, Guarantee, Isolation,
     OpenConsumer, Peek, PeekAnswer, Peeked, PeekedState, Position, PublishOptions, QueueCounts,

@@ -10,6 +10,7 @@ pub(crate) mod groups;
 pub(crate) mod mirror_check;
 pub(crate) mod missed;
 pub(crate) mod placement;
+pub(crate) mod reach;
 pub(crate) mod requests;
 pub(crate) mod retention;
 pub(crate) mod shown;

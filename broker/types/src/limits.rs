@@ -74,6 +74,8 @@ pub const TRANSACTIONS_LEVEL: u32 = 5;
 /// Feature level from which on a deleted queue keeps its dead letters until they have left, and
 /// new queues and topics have the defaults of `drop_if_missing` and `pass_open_transactions`.
 pub const DELETED_OUTBOX_LEVEL: u32 = 6;
+/// Feature level from which on shards keep a balance of each namespace's messages.
+pub const BALANCE_LEVEL: u32 = 6;
 /// Data shards of a new cluster unless configured. They divide evenly among 3, 6 and 9 brokers.
 pub const SHARDS_DEFAULT: u32 = 18;
 /// Upper bound of a cluster's data shards. Each shard costs a checkpoint and space in each journal

@@ -7,6 +7,7 @@
 
 mod activities;
 mod assembly;
+mod balances;
 mod brokers;
 mod census;
 mod checks;

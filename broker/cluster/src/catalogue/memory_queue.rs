@@ -43,6 +43,11 @@ const RANDOM_DIGITS: usize = 32;
 /// Approximate memory of an empty queue.
 const QUEUE_BYTES: u64 = 4 << 10;
 
+/// True if the broker has made up the name of a queue.
+pub(crate) fn is_generated(queue: &Address) -> bool {
+    queue.name().starts_with(PREFIX)
+}
+
 /// The queues in this node's memory.
 #[derive(Default)]
 pub(crate) struct MemoryQueues {

@@ -91,6 +91,9 @@ impl ConsumeLayer {
         }
         let committed = Box::pin(self.broker().commit(plan)).await;
         let committed = committed.map_err(|refusal| routes.name_part(refusal))?;
+        if !committed.is_duplicate {
+            routes.count(self);
+        }
         for tags in in_memory.chunks(SETTLE_TAGS_MAX) {
             // The commit stands even if such a queue has ended.
             drop(self.settle_own(caller, tags.to_vec()).await);

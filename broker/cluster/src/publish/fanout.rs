@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use millrace_engine::command::DedupId;
 use millrace_engine::spec::Ordering;
-use millrace_node::{Capacity, CatalogueView, Object, ObjectKind};
+use millrace_node::{Capacity, CatalogueView, Object, ObjectKind, Reach};
 use millrace_proto::v1;
 use millrace_types::{Address, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, ErrorCode, Refusal};
 use prost::Message as _;
@@ -106,6 +106,7 @@ impl Fanout {
         let mut listened = Vec::new();
         for message in &all {
             let found = router.routes(message, &[])?;
+            let reach = router.view.reach(&found);
             let (targets, has_listeners) = (found.targets, !found.listened.is_empty());
             let needs_subscriber = targets.is_empty() && entries.requires_route();
             if has_listeners {
@@ -125,7 +126,7 @@ impl Fanout {
                 let text = format!("make more than {COPIES_MAX} copies; send fewer at a time");
                 return Err(invalid("messages", text).with("limit", COPIES_MAX.to_string()));
             }
-            routes.push((targets, has_listeners));
+            routes.push((targets, reach));
         }
         self.copies = copies;
         if !listened.is_empty() {
@@ -136,9 +137,10 @@ impl Fanout {
                 messages,
             });
         }
-        for (message, (targets, has_listeners)) in all.into_iter().zip(routes) {
+        for (message, (targets, reach)) in all.into_iter().zip(routes) {
             router.counts.messages += 1;
-            router.counts.unroutable += u64::from(targets.is_empty() && !has_listeners);
+            router.counts.unroutable += u64::from(reach == Reach::Nobody);
+            router.counts.reached.count(reach);
             self.amount.messages = self.amount.messages.saturating_add(1);
             self.amount.bytes += (message.encoded_len() * targets.len()) as u64;
             let at = u32::try_from(self.messages.len()).unwrap_or(u32::MAX);

@@ -151,7 +151,7 @@ impl PublishLayer {
             Box::pin(self.outlasting(entrance, charge)).await?;
         }
         if let Some(counts) = routed {
-            self.count_routed(address, counts);
+            self.count_routed(address, &counts);
         }
         Ok(Prepared { view, plan })
     }

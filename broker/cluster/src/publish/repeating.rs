@@ -34,6 +34,7 @@ use crate::base::caller::Caller;
 use crate::catalogue::memory_queue::home_of;
 use crate::publish::PublishLayer;
 use crate::publish::prepare::{Entrance, Prepared, PublishRights};
+use crate::publish::routed_counts::IfUnroutable;
 use confirmation::{Receipt, StoredSender};
 use held_back::HeldBack;
 use lane::WaitingCopy;
@@ -138,13 +139,26 @@ impl RepeatingPublisher {
     pub async fn send_routed(
         &self,
         exchange: &Address,
+        message: v1::Message,
+        more_keys: &[String],
+    ) -> Confirmation {
+        let unroutable = IfUnroutable::Drop;
+        (self.send_routed_or(exchange, message, more_keys, unroutable)).await
+    }
+
+    /// Like `send_routed`, for a front that says what becomes of a message without a route.
+    #[crate::boxed]
+    pub async fn send_routed_or(
+        &self,
+        exchange: &Address,
         mut message: v1::Message,
         more_keys: &[String],
+        unroutable: IfUnroutable,
     ) -> Confirmation {
         if exchange.is_queue() {
             return Confirmation::refused(invalid("address", format!("{exchange} is no topic")));
         }
-        let sending = Sending::Keys(more_keys);
+        let sending = Sending::Routed(more_keys, unroutable);
         let prepared = self.prepare(exchange, &mut message, sending, Payment::InParts);
         self.dispatch(prepared.await).await
     }
@@ -188,9 +202,7 @@ impl RepeatingPublisher {
         let (cluster, rights) = (&self.0.cluster, Arc::clone(&self.0.rights.lock()));
         let entrance = &mut match sending {
             Sending::Live(..) => Entrance::Live(&rights),
-            Sending::Keys(_) | Sending::Rest(..) | Sending::Memory(_) => {
-                Entrance::Repeating(&rights)
-            }
+            _ => Entrance::Repeating(&rights),
         };
         let single = SingleMessage {
             address,

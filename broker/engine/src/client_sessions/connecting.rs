@@ -17,6 +17,7 @@ use super::{
     ClientAnswer, ClientConnect, ClientHost, ClientLink, ClientTable, ConnectionEnd, Farewell,
     SessionStart, StoredSession, Takeover, Work,
 };
+use crate::balance::Fate;
 use crate::refusal::invalid;
 
 impl ClientTable {
@@ -120,7 +121,7 @@ impl ClientTable {
             self.edit(number, |session| session.cancel_will(work));
         }
         if !is_kept {
-            self.end_session(number, work);
+            self.end_session(number, Fate::SessionEnded, work);
         }
         is_kept
     }

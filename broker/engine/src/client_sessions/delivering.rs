@@ -10,6 +10,7 @@ use super::index::{ClientUsage, Subscriber};
 use super::limits::{CLIENT_WORK_MAX, NAMESPACE_REFERENCES_MAX, OFFERS_MAX, REFERENCES_ASSURED};
 use super::stored::{DeliveredUpTo, forgettable};
 use super::{ClientOutcome, ClientTable, Offer, Work};
+use crate::balance::Intake;
 use crate::refusal::invalid;
 
 impl ClientTable {
@@ -96,6 +97,7 @@ impl ClientTable {
         let (namespace, limit) = (exchange.namespace(), NAMESPACE_REFERENCES_MAX);
         let is_crowded = self.index.is_at(namespace, limit, ClientUsage::references);
         found.sort_unstable();
+        let mut copies = 0;
         for own in found.chunk_by(|a, b| a.session == b.session) {
             let Some(best) = own.iter().max_by_key(|it| it.qos).filter(|_| is_hit(own)) else {
                 continue;
@@ -118,8 +120,10 @@ impl ClientTable {
                 }
                 session.inbox.push(message, capacity, work);
                 session.fill_window(work);
+                copies += 1;
             });
         }
+        work.changes.enter(namespace, Intake::Copied, copies);
     }
 
     /// Records the last message of a source. Outboxes are never forgotten: a shard that has lacked

@@ -11,6 +11,7 @@ use super::limits::SESSION_WORK;
 use super::session::Will;
 use super::stored::HostLoss;
 use super::{ClientHost, ClientTable, ConnectionEnd, Farewell, StoredClients, StoredSession, Work};
+use crate::balance::Fate;
 use crate::outbox::Outgoing;
 use crate::shard::NUMBERS_PER_MS;
 
@@ -126,7 +127,7 @@ impl ClientTable {
             && let Some(exchange) = self.index.exchanges.get(key)
             && let Some((_, &number)) = exchange.clients.first_key_value()
         {
-            self.end_session(number, work);
+            self.end_session(number, Fate::SessionEnded, work);
         }
     }
 
@@ -172,7 +173,11 @@ impl ClientTable {
         let is_due = |at: Option<Elapsed>| at.is_some_and(|at| at <= now);
         if is_due(session.ends()) {
             work.counts.sessions_expired += u64::from(session.expiry_ms > 0);
-            return self.end_session(number, work);
+            let fate = match session.expiry_ms {
+                0 => Fate::SessionEnded,
+                _ => Fate::SessionExpired,
+            };
+            return self.end_session(number, fate, work);
         }
         let is_sweep_due = is_due(session.inbox.sweep_at());
         if is_due(session.will_due()) {
@@ -186,12 +191,17 @@ impl ClientTable {
         }
     }
 
-    /// Removes a session, with its connection if it has one, and sends its will.
-    pub(super) fn end_session(&mut self, number: u64, work: &mut Work<'_>) {
+    /// Removes a session, with its connection if it has one, and sends its will. The messages that
+    /// its client has not received get this fate.
+    pub(super) fn end_session(&mut self, number: u64, fate: Fate, work: &mut Work<'_>) {
         let Some(session) = self.stored.sessions.remove(&number) else {
             return;
         };
         self.limits.remove(&number);
+        let (all, received) = (session.inbox.len() as u64, session.inbox.received());
+        self.note_left(session.exchange, Fate::Acknowledged, received);
+        self.note_left(session.exchange, fate, all - received);
+        self.count_left(work);
         let deleted = ConnectionEnd::Deleted;
         let ended = session.link().map(|it| (it.host.node, it.epoch, deleted));
         work.news.ended.extend(ended);

@@ -80,6 +80,9 @@ pub(super) struct Inbox {
     /// Size of the messages in the window. Computed, not stored.
     #[serde(skip)]
     window_bytes: u64,
+    /// Messages that were acknowledged during the present change of the session.
+    #[serde(skip)]
+    pub(super) acknowledged: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,6 +119,12 @@ impl Inbox {
 
     pub(super) fn window_len(&self) -> usize {
         self.window.len()
+    }
+
+    /// Number of the messages that the client has, and of which only the release is left to send.
+    pub(super) fn received(&self) -> u64 {
+        let received = self.window.iter().filter(|it| it.stage == Stage::Received);
+        received.count() as u64
     }
 
     pub(super) const fn bytes(&self) -> u64 {
@@ -209,6 +218,7 @@ impl Inbox {
     pub(super) fn acknowledge(&mut self, number: u64, work: &mut Work<'_>) {
         let found = self.window.binary_search_by_key(&number, |it| it.number);
         let removed = found.ok().and_then(|at| self.window.remove(at));
+        self.acknowledged += u32::from(removed.is_some());
         if let Some(removed) = removed.filter(|it| it.stage != Stage::Received) {
             self.window_bytes -= u64::from(removed.message.bytes);
             self.release(&removed.message, work);

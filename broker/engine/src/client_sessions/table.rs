@@ -3,11 +3,13 @@
 use alloc::format;
 use alloc::string::ToString as _;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 use millrace_types::{Address, Elapsed, ErrorCode, Refusal, SessionLimits};
 
 use super::index::{Footprint, Index};
 use super::{ClientCommand, ClientOutcome, StoredClients, StoredSession, Work};
+use crate::balance::Fate;
 use crate::chunks::Chunks;
 use crate::codec::DecodeError;
 use crate::held::HeldBodies;
@@ -27,6 +29,8 @@ pub struct ClientTable {
     due: Option<Elapsed>,
     /// Stored with the shard.
     is_on_hold: bool,
+    /// The messages that have left inboxes during the present entry, with their exchanges' keys.
+    left: Vec<(u64, Fate, u64)>,
 }
 
 impl ClientTable {
@@ -53,7 +57,7 @@ impl ClientTable {
             } => {
                 let found = self.find(exchange, client_id).filter(|it| it <= upto);
                 if let Some(number) = found {
-                    self.end_session(number, &mut work);
+                    self.end_session(number, Fate::SessionEnded, &mut work);
                 }
                 Ok(ClientOutcome::Ended(found.is_some()))
             }
@@ -117,6 +121,7 @@ impl ClientTable {
             index,
             due: None,
             is_on_hold: false,
+            left: Vec::new(),
         };
         if !is_sound {
             return Err(DecodeError::Inconsistent(
@@ -130,7 +135,36 @@ impl ClientTable {
         Ok(table)
     }
 
-    pub(super) fn finish(&mut self, work: Work<'_>) {
+    /// Number of the messages in all inboxes.
+    pub(crate) const fn inbox_messages(&self) -> u64 {
+        self.index.total.inbox_messages
+    }
+
+    pub(crate) fn inbox_messages_by_namespace(&self) -> impl Iterator<Item = (&str, u64)> {
+        let all = self.index.namespaces.iter();
+        all.map(|(namespace, usage)| (namespace.as_str(), usage.inbox_messages))
+    }
+
+    /// Notes messages that have left an inbox of the exchange with this key.
+    pub(super) fn note_left(&mut self, exchange: u64, fate: Fate, messages: u64) {
+        match self.left.last_mut() {
+            _ if messages == 0 => {}
+            Some(last) if (last.0, last.1) == (exchange, fate) => last.2 += messages,
+            _ => self.left.push((exchange, fate, messages)),
+        }
+    }
+
+    /// Counts them in the balance, which has to be done before their exchange is forgotten.
+    pub(super) fn count_left(&mut self, work: &mut Work<'_>) {
+        for (exchange, fate, messages) in self.left.drain(..) {
+            if let Some(exchange) = self.stored.exchanges.get(&exchange) {
+                work.changes.leave(&exchange.address, fate, messages);
+            }
+        }
+    }
+
+    pub(super) fn finish(&mut self, mut work: Work<'_>) {
+        self.count_left(&mut work);
         self.stored.counts.add(work.finish());
         self.due = self.next_due();
     }
@@ -153,8 +187,17 @@ impl ClientTable {
     ) -> Option<T> {
         let session = Arc::make_mut(self.stored.sessions.get_mut(&number)?);
         let old = Footprint::of(session);
+        let (dropped, expired) = (session.dropped(), session.expired());
         let result = change(session);
         self.index.update(session, &old, &Footprint::of(session));
+        let (dropped, expired) = (session.dropped() - dropped, session.expired() - expired);
+        let acknowledged = u64::from(core::mem::take(&mut session.inbox.acknowledged));
+        if acknowledged + dropped + expired > 0 {
+            let exchange = session.exchange;
+            self.note_left(exchange, Fate::Acknowledged, acknowledged);
+            self.note_left(exchange, Fate::InboxFull, dropped);
+            self.note_left(exchange, Fate::InboxExpired, expired);
+        }
         Some(result)
     }
 

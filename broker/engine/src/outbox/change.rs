@@ -3,9 +3,10 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use millrace_types::{Address, LogId, ShardId, Wall};
+use millrace_types::{Address, BALANCE_LEVEL, LogId, ShardId, Wall};
 use serde::{Deserialize, Serialize};
 
+use crate::balance::Fate;
 use crate::codec::fields::Needs;
 use crate::command::{Command, Dedup, dead_letter_lane, outbox_source};
 use crate::commit::{self, CommitStep};
@@ -57,6 +58,15 @@ pub enum OutboxChange {
     },
     /// Drops the outbox of a deleted queue for a person. The outcome says how many letters.
     DiscardDeleted(LogId),
+    /// Removes messages from a lane that their target will never get.
+    Discard {
+        /// The lane.
+        log: LogId,
+        /// One past the lane's number for the last message.
+        end: u64,
+        /// The cause.
+        fate: Fate,
+    },
 }
 
 impl From<OutboxChange> for Command {
@@ -73,6 +83,10 @@ impl OutboxChange {
             Self::Commit(_) => return Some(commit::NEEDS),
             Self::RedirectDeleted { .. } | Self::DiscardDeleted(_) => {
                 return Some(crate::DeletedQueue::NEEDS);
+            }
+            Self::Discard { .. } => {
+                let (level, field) = (BALANCE_LEVEL, "discarding messages of an outbox");
+                return Some(Needs { level, field });
             }
             Self::HandOver(_) | Self::Evacuate(_) => "dead letters in the outbox",
             Self::Delay(_) | Self::ForgetDelayed(_) => "delayed messages of an exchange",

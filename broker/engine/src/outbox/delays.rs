@@ -10,6 +10,7 @@ use millrace_types::{Address, Count, Elapsed, ErrorCode, Offset, Stamp, Wall};
 use serde::{Deserialize, Serialize};
 
 use super::{Cause, DelayedBatch, Outbox, Unrouted, session_hash};
+use crate::balance::{Fate, Intake};
 use crate::chunks::Chunks;
 use crate::codec::DecodeError;
 use crate::dedup::{Attempt, Seen, Time};
@@ -65,9 +66,14 @@ impl Delays {
     /// Number of messages that wait.
     #[must_use]
     pub fn messages(&self) -> u64 {
-        let own = self.exchanges.values().map(|it| it.waiting.len() as u64);
-        own.chain(self.linked.values().map(LinkedExchange::messages))
-            .sum()
+        self.messages_by_exchange().map(|it| it.1).sum()
+    }
+
+    /// An exchange comes twice if it has a link's copies as well.
+    pub(crate) fn messages_by_exchange(&self) -> impl Iterator<Item = (&Address, u64)> {
+        let (own, linked) = (self.exchanges.iter(), self.linked.iter());
+        let own = own.map(|(exchange, it)| (exchange, it.waiting.len() as u64));
+        own.chain(linked.map(|(exchange, it)| (exchange, it.messages())))
     }
 
     /// The body of each message that waits.
@@ -123,6 +129,15 @@ impl Delays {
             own.insert((*due, first.plus(at)), *bytes);
         }
         held.drop_unheld(first..held.end(), changes);
+        let intake = match batch.is_moved {
+            true => Intake::Forwarded,
+            false => Intake::Confirmed,
+        };
+        changes.enter(
+            batch.exchange.namespace(),
+            intake,
+            batch.messages.len() as u64,
+        );
         Outcome::Appended(first..held.end())
     }
 
@@ -139,6 +154,7 @@ impl Delays {
         });
         gone.iter()
             .for_each(|(body, _)| held.release(*body, changes));
+        changes.leave(exchange, Fate::Deleted, gone.len() as u64);
         gone.len() as u64
     }
 

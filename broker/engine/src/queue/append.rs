@@ -8,6 +8,7 @@ use super::arrivals::ArrivalRefusal;
 use super::ledger::Entering;
 use super::{Arrivals, Queue};
 use crate::ahead::Ahead;
+use crate::balance::Intake;
 use crate::command::BatchHeader;
 use crate::dedup::Seen;
 use crate::limits::SOURCES_MAX;
@@ -55,7 +56,7 @@ impl Queue {
             None if self.is_resting() => return Outcome::Refused(refusal::orphaned(&self.address)),
             None => Outcome::Done,
             Some(batch) => match self.admit_moved(Way::Copy, batch) {
-                Ok(()) => self.enter(Way::Copy, batch, stamp, changes),
+                Ok(()) => self.enter(Way::Copy, Intake::Copied, batch, stamp, changes),
                 Err(refusal) => return Outcome::Refused(refusal),
             },
         };
@@ -93,7 +94,7 @@ impl Queue {
         }
         let next = number.saturating_add(u64::from(batch.count));
         self.arrivals.take(source, next);
-        self.enter(way, batch, stamp, changes)
+        self.enter(way, Intake::Forwarded, batch, stamp, changes)
     }
 
     pub(crate) fn recall_dead(&mut self, source: LogId, number: u64) -> Outcome {
@@ -129,6 +130,7 @@ impl Queue {
     fn enter(
         &mut self,
         way: Way,
+        intake: Intake,
         batch: &BatchHeader,
         stamp: Stamp,
         changes: &mut Changes,
@@ -143,6 +145,7 @@ impl Queue {
             semantics: self.semantics,
         });
         self.notes().woken = true;
+        changes.enter(self.address.namespace(), intake, batch.count.into());
         log::stored(self.log, first..self.ledger.end(), changes)
     }
 }
@@ -180,7 +183,7 @@ impl Log for Queue {
     }
 
     fn append(&mut self, batch: &BatchHeader, stamp: Stamp, changes: &mut Changes) -> Outcome {
-        self.enter(Way::Publish, batch, stamp, changes)
+        self.enter(Way::Publish, Intake::Confirmed, batch, stamp, changes)
     }
 
     fn check_publish(&self, batch: &BatchHeader) -> Result<(), Refusal> {

@@ -8,32 +8,37 @@ use millrace_types::{Offset, Refusal, Stamp};
 
 use super::Queue;
 use super::ledger::DeliveryState;
+use crate::balance::Fate;
 use crate::command::{Change, LeaseId, PurgeExtras};
 use crate::limits::PURGED_MAX;
 use crate::outcome::{DeathCause, Outcome};
 use crate::refusal;
-use crate::removed::Exit;
 use crate::rules::{Overflow, Paused};
 use crate::semantics::Semantics;
 use crate::spec::DeadLetters;
 
 impl Queue {
     /// Removes a message for good: a touched one, or one that `Ledger::pull` has returned.
-    pub(super) fn free(&mut self, offset: Offset, exit: Exit) {
+    pub(super) fn free(&mut self, offset: Offset, fate: Fate) {
         self.ledger.discard(offset);
         self.notes().settled.push(offset);
-        self.count(exit, 1);
+        self.count(fate, 1);
     }
 
     /// Frees the bodies of neighbours that the ledger has discarded together.
-    pub(super) fn free_run(&mut self, offsets: Range<Offset>, exit: Exit) {
-        self.count(exit, offsets.start.until(offsets.end));
+    pub(super) fn free_run(&mut self, offsets: Range<Offset>, fate: Fate) {
+        self.count(fate, offsets.start.until(offsets.end));
         self.notes().removed.push(offsets);
     }
 
-    fn count(&mut self, exit: Exit, messages: u64) {
+    fn count(&mut self, fate: Fate, messages: u64) {
         if self.semantics == Semantics::Current {
-            self.removed.add(exit, messages);
+            self.removed.add(fate.exit(), messages);
+        }
+        let left = &mut self.notes().left;
+        match left.iter_mut().find(|it| it.0 == fate) {
+            Some((_, sum)) => *sum += messages,
+            None => left.push((fate, messages)),
         }
     }
 
@@ -84,7 +89,7 @@ impl Queue {
         let before = self.ledger.unsettled();
         // These ranges have gaps, so their lengths are not the number of messages.
         let mut untouched = self.ledger.discard_untouched();
-        self.count(Exit::Purged, before - self.ledger.unsettled());
+        self.count(Fate::Purged, before - self.ledger.unsettled());
         self.notes().removed.append(&mut untouched);
         self.purging = Some(self.ledger.end());
         self.go_on_purging();
@@ -101,7 +106,7 @@ impl Queue {
             self.end_lease(offset, lease);
             let lost = self.notes().lost.entry(lease.owner).or_default();
             lost.push(LeaseId { offset, acquired });
-            self.free(offset, Exit::Purged);
+            self.free(offset, Fate::Purged);
         }
         if also.dedup_ids {
             self.seen.forget_messages();
@@ -125,7 +130,7 @@ impl Queue {
             if plain.is_empty() {
                 break;
             }
-            self.free_run(plain, Exit::Purged);
+            self.free_run(plain, Fate::Purged);
             budget -= 1;
         }
         let others = self.ledger.unheld(end, PURGED_MAX);
@@ -134,7 +139,7 @@ impl Queue {
         }
         for offset in others {
             if self.ledger.pull(offset).is_some() {
-                self.free(offset, Exit::Purged);
+                self.free(offset, Fate::Purged);
             }
         }
     }
@@ -155,7 +160,7 @@ impl Queue {
         if is_touched || self.ledger.pull(offset).is_none() {
             return Err(refusal::delivered(&self.address, offset));
         }
-        self.free(offset, Exit::Cancelled);
+        self.free(offset, Fate::Cancelled);
         // Later messages may have waited for this one.
         self.notes().woken = true;
         Ok(())
@@ -175,7 +180,7 @@ impl Queue {
             if !self.buries(DeathCause::Expired) && expired.start == self.ledger.next() {
                 let plain = self.ledger.discard_plain(expired.end);
                 if !plain.is_empty() {
-                    self.free_run(plain, Exit::Expired);
+                    self.free_run(plain, Fate::Expired);
                     continue;
                 }
             }
@@ -207,11 +212,12 @@ impl Queue {
         // Later messages may have waited for this one.
         self.notes().woken |= self.semantics == Semantics::Current;
         match cause {
-            _ if self.purging.is_some_and(|end| offset < end) => self.free(offset, Exit::Purged),
+            _ if self.purging.is_some_and(|end| offset < end) => self.free(offset, Fate::Purged),
             _ if self.buries(cause) => self.die(offset, exception, cause, "", stamp),
-            DeathCause::Expired => self.free(offset, Exit::Expired),
-            DeathCause::Displaced => self.free(offset, Exit::Displaced),
-            DeathCause::Failed | DeathCause::Rejected => self.free(offset, Exit::Dropped),
+            DeathCause::Expired => self.free(offset, Fate::Expired),
+            DeathCause::Displaced => self.free(offset, Fate::Overflow),
+            DeathCause::Failed => self.free(offset, Fate::MaxDeliveries),
+            DeathCause::Rejected => self.free(offset, Fate::Rejected),
         }
     }
 

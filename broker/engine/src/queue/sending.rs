@@ -10,10 +10,10 @@ use millrace_types::{LogId, Offset, Stamp};
 use super::Queue;
 use super::ledger::{DeliveryState, Exception};
 use super::outbox::{Dead, Outbox};
+use crate::balance::Fate;
 use crate::limits::{SENT_MAX, SOURCES_MAX};
 use crate::outcome::{DeadLetter, Outcome};
 use crate::refusal;
-use crate::removed::Exit;
 use crate::semantics::Semantics;
 
 impl Queue {
@@ -65,7 +65,7 @@ impl Queue {
         let gone = outbox.confirm(number, Some(to));
         let first = outbox.first();
         for dead in gone {
-            self.free(dead.offset, Exit::Moved);
+            self.free(dead.offset, Fate::Moved);
         }
         Outcome::Numbered(first)
     }

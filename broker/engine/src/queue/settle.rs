@@ -9,12 +9,12 @@ use super::Queue;
 use super::backoff::backoff_ms;
 use super::ledger::{DeliveryState, Exception, Lease, Sent};
 use super::outbox::Dead;
+use crate::balance::Fate;
 use crate::command::{Blame, LeaseId, Settle, Settlement};
 use crate::limits::{LEAVING_BYTES_MAX, LEAVING_MAX, RETRY_DELAY_MS_MAX, SETTLEMENTS_MAX};
 use crate::outcome::{DeathCause, Outcome};
 use crate::policy::FailurePolicy;
 use crate::refusal;
-use crate::removed::Exit;
 use crate::semantics::Semantics;
 use crate::spec::DeadLetters;
 
@@ -90,7 +90,7 @@ impl Queue {
         match settle {
             Settle::Accept => {
                 self.end_lease(offset, lease);
-                self.free(offset, Exit::Accepted);
+                self.free(offset, Fate::Acknowledged);
             }
             Settle::Release { delay_ms } => {
                 self.end_lease(offset, lease);
@@ -144,7 +144,7 @@ impl Queue {
         self.check_writable().map_err(|_| self.stale(held))?;
         let counts = |it: &Exception| it.policy == FailurePolicy::Count && !it.is_parked;
         match (settle, self.ledger.exception(held.offset).copied()) {
-            (Settle::Accept, Some(_)) => self.free(held.offset, Exit::Accepted),
+            (Settle::Accept, Some(_)) => self.free(held.offset, Fate::Acknowledged),
             (Settle::Reject { note }, Some(exception)) => {
                 self.reject(held.offset, exception, note, stamp);
             }
@@ -323,7 +323,7 @@ impl Queue {
 
     fn reject(&mut self, offset: Offset, exception: Exception, note: &str, stamp: Stamp) {
         if self.dead_letters == DeadLetters::Dropped && !self.spec.rules.drops_dead {
-            self.free(offset, Exit::Dropped);
+            self.free(offset, Fate::Rejected);
             return;
         }
         let exception = Exception {
@@ -346,7 +346,10 @@ impl Queue {
     ) {
         match self.spec.rules.parks_failed {
             true => self.park(offset, exception, note),
-            false if self.spec.rules.drops_dead => self.free(offset, Exit::Dropped),
+            false if self.spec.rules.drops_dead => match cause {
+                DeathCause::Rejected => self.free(offset, Fate::Rejected),
+                _ => self.free(offset, Fate::MaxDeliveries),
+            },
             false => self.die(offset, exception, cause, note, stamp),
         }
     }
@@ -382,7 +385,7 @@ impl Queue {
             }
             let second = self.outbox.first().saturating_add(1);
             for dead in self.outbox.confirm(second, self.dead_letters.target()) {
-                self.free(dead.offset, Exit::Dropped);
+                self.free(dead.offset, Fate::NoExchange);
             }
         }
     }
@@ -394,11 +397,11 @@ impl Queue {
         }
         let numbers = self.outbox.first()..number;
         for (number, dead) in numbers.zip(self.outbox.confirm(number, self.dead_letters.target())) {
-            let exit = match dropped.binary_search(&number) {
-                Ok(_) => Exit::Dropped,
-                Err(_) => Exit::Dead,
+            let fate = match dropped.binary_search(&number) {
+                Ok(_) => Fate::DeadLetterUnroutable,
+                Err(_) => Fate::DeadLettered,
             };
-            self.free(dead.offset, exit);
+            self.free(dead.offset, fate);
         }
         Outcome::Numbered(self.outbox.first())
     }
@@ -411,7 +414,7 @@ impl Queue {
         }
         if self.outbox.target() == Some(from) && self.outbox.first() == first {
             for dead in self.outbox.confirm(arrived, Some(from)) {
-                self.free(dead.offset, Exit::Dead);
+                self.free(dead.offset, Fate::DeadLettered);
             }
             self.outbox.redirect(self.dead_letters.target());
             self.drop_outbox();
@@ -425,7 +428,7 @@ impl Queue {
     pub(super) fn drop_outbox(&mut self) {
         if self.spec.rules.drops_dead && self.outbox.target().is_none() {
             for dead in self.outbox.confirm(self.outbox.end(), None) {
-                self.free(dead.offset, Exit::Dropped);
+                self.free(dead.offset, Fate::DeadLetterUnroutable);
             }
         }
     }

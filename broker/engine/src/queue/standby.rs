@@ -9,6 +9,7 @@ use millrace_types::{Elapsed, Offset, Refusal, Stamp, mutant};
 
 use super::ledger::{DeliveryState, Entering, Exception, Ledger};
 use super::{Queue, Way};
+use crate::balance::Fate;
 use crate::command::LeaseId;
 use crate::marks::Mark;
 use crate::mirror::{
@@ -16,7 +17,7 @@ use crate::mirror::{
     ProgressPage,
 };
 use crate::outcome::Outcome;
-use crate::removed::{Exit, ExitCounts};
+use crate::removed::ExitCounts;
 
 /// Upper bound of the single messages and runs that one command removes.
 const REMOVED_MAX: usize = 8_192;
@@ -245,9 +246,9 @@ impl Queue {
             if offset == self.ledger.next() {
                 let run = self.ledger.discard_plain(offsets.end);
                 offsets.start = offsets.start.max(run.end);
-                self.free_run(run, Exit::Accepted);
+                self.free_run(run, Fate::LeftAtSource);
             } else if self.ledger.pull(offset).is_some() {
-                self.free(offset, Exit::Accepted);
+                self.free(offset, Fate::LeftAtSource);
             } else {
                 continue;
             }

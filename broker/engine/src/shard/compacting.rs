@@ -2,8 +2,9 @@
 
 use millrace_types::LogId;
 
-use super::{Changes, Shard, own};
-use crate::command::CompactionStep;
+use super::{Changes, Shard};
+use crate::balance::Fate;
+use crate::command::{CompactionAction, CompactionStep};
 use crate::outcome::Outcome;
 use crate::refusal;
 
@@ -16,12 +17,19 @@ impl Shard {
         step: Option<&CompactionStep>,
         changes: &mut Changes,
     ) -> Outcome {
-        let Some(partition) = own(&mut self.partitions, log) else {
-            return Outcome::Refused(refusal::no_such_partition(log));
+        // A recount finds the messages that a trim has removed from a span with gaps.
+        let fate = match step.map(|it| &it.action) {
+            Some(CompactionAction::Recount { .. }) => Fate::Retention,
+            _ => Fate::Compacted,
         };
-        match step.map(|step| partition.compact(step, self.stamp.wall, changes)) {
+        let wall = self.stamp.wall;
+        let compacted = self.on_partition(log, fate, changes, |partition, changes| {
+            step.map_or(Ok(()), |step| partition.compact(step, wall, changes))
+        });
+        match compacted {
+            None => Outcome::Refused(refusal::no_such_partition(log)),
             Some(Err(refusal)) => Outcome::Refused(refusal),
-            Some(Ok(())) | None => Outcome::Done,
+            Some(Ok(())) => Outcome::Done,
         }
     }
 }

@@ -3,6 +3,7 @@
 use millrace_types::{LogId, Offset};
 
 use super::{Changes, Shard};
+use crate::balance::Fate;
 use crate::limits::DELETED_QUEUES_MAX;
 use crate::outcome::{BodyChange, Effect, Outcome};
 use crate::queue::{DeletedQueue, OutboxTarget, Queue, merge};
@@ -62,10 +63,16 @@ impl Shard {
         dropped: &[u64],
         changes: &mut Changes,
     ) -> Outcome {
-        let Some(first) = self.deleted.get(&log).map(DeletedQueue::first) else {
+        let Some(deleted) = self.deleted.get(&log) else {
             return self.on_queue(log, changes, |queue, _| queue.confirm_dead(number, dropped));
         };
-        Outcome::Numbered(first + self.free_deleted(log, number, changes))
+        let (first, address) = (deleted.first(), deleted.address().clone());
+        let gone = first..first + self.free_deleted(log, number, changes);
+        let lost = (gone.clone()).filter(|it| dropped.binary_search(it).is_ok());
+        let lost = lost.count() as u64;
+        changes.leave(&address, Fate::DeadLetterUnroutable, lost);
+        changes.leave(&address, Fate::DeadLettered, gone.end - first - lost);
+        Outcome::Numbered(gone.end)
     }
 
     /// Applies `OutboxChange::RedirectDeleted`.
@@ -91,6 +98,7 @@ impl Shard {
             return Outcome::Numbered(0);
         };
         changes.bodies.push(BodyChange::DiscardAll { log });
+        changes.leave(deleted.address(), Fate::Discarded, deleted.messages());
         // The pump finds nothing, and so forgets why it was blocked.
         changes.effects.push(Effect::DeadLettersDue { queue: log });
         Outcome::Numbered(deleted.messages())

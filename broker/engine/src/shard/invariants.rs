@@ -5,16 +5,17 @@ use alloc::collections::BTreeMap;
 
 use millrace_types::{Elapsed, Offset, Wall};
 
-use super::Shard;
+use super::{Changes, Shard};
 use crate::codec::DecodeError;
 
-/// Values that only grow.
+/// Values before an entry. All but the last only grow.
 #[derive(Clone, Copy)]
 pub(super) struct Watermarks {
     wall: Wall,
     elapsed: Elapsed,
     held_end: Offset,
     outbox_numbers: (u64, u64),
+    loose_messages: u64,
 }
 
 impl Shard {
@@ -34,6 +35,9 @@ impl Shard {
         if !self.delays.adds_up() {
             return wrong("the bytes of delayed messages do not add up");
         }
+        if self.balance().values().any(|it| it.unaccounted() != 0) {
+            return wrong("the balance of a namespace does not add up");
+        }
         let bodies = self.last_values.bodies().chain(self.clients.bodies());
         let mut references = BTreeMap::new();
         for body in bodies
@@ -48,16 +52,17 @@ impl Shard {
         Ok(())
     }
 
-    pub(super) const fn watermarks(&self) -> Watermarks {
+    pub(super) fn watermarks(&self) -> Watermarks {
         Watermarks {
             wall: self.wall(),
             elapsed: self.stamp.elapsed,
             held_end: self.held.end(),
             outbox_numbers: self.outbox.next_numbers(),
+            loose_messages: self.loose_messages(),
         }
     }
 
-    pub(super) fn assert_step(&self, before: Watermarks) {
+    pub(super) fn assert_step(&self, before: Watermarks, changes: &mut Changes) {
         let after = self.watermarks();
         debug_assert!(after.wall >= before.wall, "wall time goes back");
         debug_assert!(after.elapsed >= before.elapsed, "shard time goes back");
@@ -65,6 +70,12 @@ impl Shard {
         let (old, new) = (before.outbox_numbers, after.outbox_numbers);
         debug_assert!(new.0 >= old.0 && new.1 >= old.1, "outbox numbers go back");
         debug_assert!(self.held.is_settled(), "bodies without a reference stay");
+        changes.explain(before.loose_messages, after.loose_messages);
+        debug_assert!(
+            changes.unexplained == 0 || !self.balances.is_open(),
+            "{} messages have vanished without a cause",
+            changes.unexplained.cast_signed()
+        );
     }
 }
 
@@ -73,7 +84,6 @@ mod tests {
     use millrace_types::ShardId;
 
     use super::*;
-    use crate::shard::Changes;
 
     #[test]
     fn a_counter_that_has_drifted_is_found() {

@@ -168,6 +168,7 @@ impl Shard {
             return;
         }
         let dedup_ids = self.dedup_ids_of(log);
+        self.count_removed(log, outbox, changes);
         if let Some(queue) = self.queues.remove(&log) {
             self.topic_index.remove(log, queue.spec());
             for view in queue.sessions() {

@@ -9,11 +9,12 @@ use core::ops::Range;
 use millrace_types::{ErrorCode, LogId, Offset, Refusal, Wall, mutant};
 
 use super::{Changes, Shard, own};
+use crate::balance::Intake;
 use crate::command::Command;
 use crate::group::{GroupChange, GroupCursors, GroupFault};
 use crate::mirror::{
-    DelayChange, GroupProgress, LogLink, MirrorAppend, MirrorChange, MirrorFacts, ProgressPage,
-    QueueProgress, SourceMark,
+    DelayChange, GroupProgress, LogLink, MirrorAppend, MirrorChange, MirrorFacts, MirrorRun,
+    ProgressPage, QueueProgress, SourceMark,
 };
 use crate::outcome::{BodyChange, Effect, Outcome};
 use crate::refusal;
@@ -164,12 +165,17 @@ impl Shard {
             ));
         }
         let (holes, stored_end) = store_runs(append, stored_end, changes);
+        let copies = append.runs.iter().flat_map(MirrorRun::messages);
+        let copies: u64 = copies.map(|it| it.start.until(it.end)).sum();
         let note = |link: &mut LogLink| {
             link.stored_end = stored_end;
             link.note_source(&append.source);
         };
         if let Some(partition) = own(&mut self.partitions, log) {
+            let before = partition.messages();
             partition.append_mirrored(append);
+            changes.enter(partition.topic().namespace(), Intake::Mirrored, copies);
+            changes.explain(before, partition.messages());
             let link = partition.link.get_or_insert_default();
             note(link);
             let links = Arc::make_mut(self.links.get_or_insert_default());
@@ -188,8 +194,9 @@ impl Shard {
         }
         let discard = |offsets| BodyChange::Discard { log, offsets };
         changes.bodies.extend(holes.into_iter().map(discard));
-        Ok(self.on_queue(log, changes, |queue, _| {
+        Ok(self.on_queue(log, changes, |queue, changes| {
             queue.append_mirrored(append);
+            changes.enter(queue.address().namespace(), Intake::Mirrored, copies);
             note(queue.link.get_or_insert_default());
             Outcome::Done
         }))

@@ -42,7 +42,7 @@ impl Shard {
             Some(OutboxChange::DiscardDeleted(queue)) => self.discard_deleted(*queue, changes),
             _ => self.outbox.apply(change, now.wall, held, changes),
         };
-        if let Some(OutboxChange::Arrived { log, .. }) = change
+        if let Some(OutboxChange::Arrived { log, .. } | OutboxChange::Discard { log, .. }) = change
             && self.outbox.lane_end(*log).is_none()
         {
             self.commits.lanes.remove(log);
@@ -96,9 +96,12 @@ impl Shard {
         if first != Some(letters.first) {
             return Outcome::Done;
         }
+        // The outbox of a deleted queue ends with its last letter.
+        let from = self.queue(letters.queue).map(Queue::address);
+        let from = (from.or_else(|| Some(self.deleted_queue(letters.queue)?.address()))).cloned();
         let outcome = self.confirm_dead(letters.queue, letters.end, &letters.dropped, changes);
-        if let Outcome::Numbered(_) = outcome {
-            (self.outbox).take_over(letters, self.stamp.wall, &mut self.held, changes);
+        if let (Outcome::Numbered(_), Some(from)) = (&outcome, &from) {
+            (self.outbox).take_over(from, letters, self.stamp.wall, &mut self.held, changes);
         }
         outcome
     }

@@ -8,13 +8,14 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    BACKUP_LEVEL, DELETED_OUTBOX_LEVEL, EMPTY_SHARD_LEVEL, GROUPS_LEVEL, LIVE_LEVEL, LogId,
-    LogIndex, Offset, RULES_LEVEL, SESSION_LIMITS_LEVEL, STREAMS_LEVEL, SessionId, SessionLimits,
-    ShardId, Stamp, TRANSACTIONS_LEVEL,
+    BACKUP_LEVEL, BALANCE_LEVEL, DELETED_OUTBOX_LEVEL, EMPTY_SHARD_LEVEL, GROUPS_LEVEL, LIVE_LEVEL,
+    LogId, LogIndex, Offset, RULES_LEVEL, SESSION_LIMITS_LEVEL, STREAMS_LEVEL, SessionId,
+    SessionLimits, ShardId, Stamp, TRANSACTIONS_LEVEL,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{Logs, Shard};
+use crate::balance::Balances;
 use crate::chunks::Chunks;
 use crate::client_sessions::{ClientTable, StoredClients};
 use crate::codec::fields::numbered;
@@ -87,6 +88,8 @@ pub struct FrozenShard {
     pub(super) first_offset: Offset,
     #[serde(skip)]
     pub(super) links: Option<Arc<ShardLinks>>,
+    #[serde(skip)]
+    pub(super) balances: Balances,
 }
 
 numbered! { struct FrozenShard {
@@ -108,7 +111,8 @@ numbered! { struct FrozenShard {
     420: commits since TRANSACTIONS_LEVEL,
     500: transactions since TRANSACTIONS_LEVEL,
     501: participations since TRANSACTIONS_LEVEL,
-        600: links since LINKS_LEVEL,
+    600: links since LINKS_LEVEL,
+    700: balances since BALANCE_LEVEL,
     860: deleted since DELETED_OUTBOX_LEVEL,
 } }
 
@@ -148,7 +152,7 @@ impl FrozenShard {
         shard.delays = self.delays.thaw()?;
         shard.commits = self.commits.thaw();
         (shard.cuts, shard.links) = (self.cuts, self.links);
-        shard.first_offset = self.first_offset;
+        (shard.first_offset, shard.balances) = (self.first_offset, self.balances);
         self.producers.check()?;
         shard.producers = self.producers;
         shard.schedule_producers();

@@ -9,6 +9,7 @@ use core::ops::Range;
 use millrace_types::{ErrorCode, LogId, Offset, Refusal};
 
 use super::{Changes, Shard, own};
+use crate::balance::Fate;
 use crate::group::{Committer, GroupCursors, GroupName};
 use crate::outcome::{Effect, Outcome};
 use crate::transaction::{Decision, Participations, Ticket, TransactionChange, TransactionTable};
@@ -114,9 +115,9 @@ impl Shard {
             by_log.entry(*log).or_default().push(*first);
         }
         for (log, firsts) in by_log {
-            if let Some(partition) = own(&mut self.partitions, log) {
+            self.on_partition(log, Fate::Aborted, changes, |partition, changes| {
                 partition.finish_undecided(&firsts, decision, changes);
-            }
+            });
         }
         for group in ended.cursors.keys() {
             self.groups

@@ -198,6 +198,7 @@ impl Shard {
             cuts: self.cuts.clone(),
             first_offset: self.first_offset,
             links: self.links.clone(),
+            balances: self.balances.clone(),
         }
     }
 

@@ -10,6 +10,7 @@ mod model;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use millrace_engine::balance::{BalanceChange, Fate, Intake};
 use millrace_engine::client_sessions::{
     ClientAnswer, ClientChange, ClientCommand, ClientConnect, ClientHost, ClientNews,
     ClientOutcome, Farewell, InboxEntry, NewWill, Offer, SessionStart, StoredSession, Takeover,
@@ -97,6 +98,12 @@ impl Fleet {
             stored: BTreeSet::new(),
             news: ClientNews::default(),
         }
+    }
+
+    fn with_balance() -> Self {
+        let mut fleet = Self::new();
+        fleet.apply(BalanceChange::Open.into());
+        fleet
     }
 
     fn wall(&self) -> Wall {

@@ -6,6 +6,7 @@
 mod ahead;
 mod assignments;
 mod backups;
+mod balance;
 mod bindings;
 mod browsing;
 mod catalogue;

@@ -9,6 +9,7 @@ mod finding;
 mod homes;
 pub(crate) mod levels;
 mod outboxes;
+pub(crate) mod reporting;
 pub(crate) mod room;
 
 use std::sync::Arc;

@@ -77,6 +77,8 @@ pub(crate) struct DataWork {
     tick: bool,
     /// Whether this leader has proposed `Command::Upgrade`.
     upgrading: bool,
+    /// Whether it has proposed to open the balance.
+    opening_balance: bool,
     skips: Skips,
     /// Whether the log has said that messages are overdue, and not yet that none is.
     has_logged_overdue: bool,

@@ -1,7 +1,9 @@
 //! Routes messages of the protocol by a view of the catalogue.
 
+use millrace_engine::catalogue::ExchangeListener;
 use millrace_engine::exchange::{Envelope, HeaderValue, Passage};
 use millrace_engine::outbox::OUTBOX_LEVEL;
+use millrace_engine::spec::QueueRules;
 use millrace_proto::v1::header::Value;
 use millrace_proto::v1::{Header, Message};
 use millrace_types::{Address, Refusal, Wall};
@@ -10,6 +12,7 @@ use prost::Message as _;
 use super::catalogue_view::CatalogueView;
 use crate::base::message::has_header;
 use crate::base::selectable::Selectable;
+use crate::model::reach::{Reach, is_lasting};
 
 /// Where a message goes that is sent to an exchange.
 #[derive(Debug, Default)]
@@ -58,6 +61,30 @@ impl CatalogueView {
         Ok(self
             .routes(exchange, keys, message, Passage::Direct)?
             .targets)
+    }
+
+    /// Who gets a message with these routes.
+    #[must_use]
+    pub fn reach(&self, routes: &MessageRoutes<'_>) -> Reach {
+        let Ok(topology) = self.topology() else {
+            return Reach::Nobody;
+        };
+        if routes.targets.iter().any(|it| is_lasting(topology, it)) {
+            return Reach::Lasting;
+        }
+        let reach = match (routes.targets.is_empty(), routes.listened.is_empty()) {
+            (false, _) => Reach::TemporaryQueues,
+            (true, false) => Reach::Watchers,
+            (true, true) => return Reach::Nobody,
+        };
+        let is_shared = |it: &&Address| topology.rules(it).is_some_and(QueueRules::is_of_group);
+        // Sessions come first among the listeners.
+        let has_sessions =
+            |it: &&Address| topology.listeners(it).next() == Some(ExchangeListener::Sessions);
+        match routes.targets.iter().any(is_shared) || routes.listened.iter().any(has_sessions) {
+            true => reach.among_subscribers(),
+            false => reach,
+        }
     }
 
     /// How a message passes delayed exchanges. One that has a due time is not delayed again.

@@ -15,6 +15,7 @@ use millrace_proto::v1::verdict::Kind;
 use millrace_types::{Address, Refusal, ShardId};
 
 use super::activities::{conceal_figures, keep_inflows, without_leader};
+use super::balances;
 use super::brokers::ClusterVitals;
 use super::census::ObjectCounts;
 use super::report::{ReportRequest, ReportShards, ReportedObject, ShardReport, busiest};
@@ -130,6 +131,9 @@ impl<'a> Assembly<'a> {
             Reverse((it.activity.recent_dead_letters, it.dead_letters))
         });
         report.topics = busiest(std::mem::take(&mut report.topics), objects_max);
+        let is_complete = report.balanced.len() == topology.data_shards() as usize;
+        let parts = std::mem::take(&mut report.balances);
+        report.balances = balances::sum(parts, is_complete, objects_max);
         let shards = (0..=topology.data_shards()).map(ShardId::new);
         let silent =
             shards.filter(|it| !reporters.is_led(*it) || report.damaged.contains(&it.get()));
@@ -165,6 +169,7 @@ impl<'a> Assembly<'a> {
             groups,
             topics: pick(&rows, &topics),
             dead_letters,
+            balances: self.report.balances.clone(),
             ..v1::OverviewResponse::default()
         }
     }

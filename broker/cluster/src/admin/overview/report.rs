@@ -11,6 +11,7 @@ use millrace_types::{Refusal, ShardId};
 use prost::Message;
 
 use super::activities::ReplyBudget;
+use super::balances;
 use super::filter::samples;
 use super::sight::{RESOURCES, Sight, VisibleNames};
 use crate::admin::AdminLayer;
@@ -66,6 +67,11 @@ pub(crate) struct ShardReport {
     pub(super) topics: Vec<ReportedTopic>,
     #[prost(btree_map = "string, uint64", tag = "10")]
     pub(super) connections: BTreeMap<String, u64>,
+    /// The shards whose parts are in `balances`.
+    #[prost(uint32, repeated, tag = "20")]
+    pub(super) balanced: Vec<u32>,
+    #[prost(message, repeated, tag = "21")]
+    pub(super) balances: Vec<v1::NamespaceBalance>,
 }
 
 /// A queue or group.
@@ -119,6 +125,11 @@ impl Operation for ReportShards {
         request: ReportRequest,
     ) -> Result<ShardReport, Refusal> {
         let mut report = report(cluster, &request);
+        let shards = Vec::from_iter(request.shards.iter().copied().map(ShardId::new));
+        let all = cluster.broker().balances(&shards).await;
+        let sight = request.sight.narrowed(&request.namespace);
+        report.balances = balances::visible(&all, &sight, request.objects_max as usize);
+        report.balanced = all.shards.iter().map(|shard| shard.get()).collect();
         if report.sampled.len() < request.shards.len() {
             let replicas = cluster.broker().replicas().await;
             report.damaged = request.shards;
@@ -181,6 +192,8 @@ impl ShardReport {
     pub(super) fn add(&mut self, other: Self) {
         self.sampled.extend(other.sampled);
         self.damaged.extend(other.damaged);
+        self.balanced.extend(other.balanced);
+        self.balances.extend(other.balances);
         if let Some(totals) = other.totals {
             self.add_totals(totals);
         }

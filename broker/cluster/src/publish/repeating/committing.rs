@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Buf as _;
+use millrace_engine::balance::Intake;
 use millrace_engine::commit::ExchangeWay;
 use millrace_engine::outbox::{LaneTarget, TargetKind};
-use millrace_node::{CatalogueView, CommitCopies, LiveMessage, PlannedCommit, WhenFull};
+use millrace_node::{CatalogueView, CommitCopies, LiveMessage, PlannedCommit, Reach, WhenFull};
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Qos, Refusal};
 use prost::Message as _;
@@ -18,6 +19,7 @@ use crate::base::caller::Caller;
 use crate::base::reply_subject::ReplySubject;
 use crate::publish::fanout::unroutable;
 use crate::publish::prepare::{Entrance, Lookup, PublishRights, Publishable, Router};
+use crate::publish::routed_counts::{IfUnroutable, missing_queue};
 use crate::publish::{Amount, PublishLayer};
 
 /// A message that a commit publishes.
@@ -35,6 +37,8 @@ pub struct CommitMessage {
     pub requires_route: bool,
     /// True if a queue that does not exist counts as no route, and does not refuse the commit.
     pub is_optional: bool,
+    /// What becomes of the message if it has no route.
+    pub unroutable: IfUnroutable,
     /// Queues that a client has bound to the exchange with this key get this message instead.
     /// Routing and their limits of size see the original.
     pub substitute: Option<(String, v1::Message)>,
@@ -51,6 +55,7 @@ impl CommitMessage {
             partition: None,
             requires_route: false,
             is_optional: false,
+            unroutable: IfUnroutable::Drop,
             substitute: None,
         }
     }
@@ -63,9 +68,23 @@ pub(crate) struct CommitRoutes {
     pub(crate) counts: Vec<u32>,
     /// The index of the first publish for each target.
     first: BTreeMap<Address, usize>,
+    /// Who gets each publish to an exchange or a missing queue.
+    reached: Vec<(Address, Reach)>,
 }
 
 impl CommitRoutes {
+    /// Counts the messages in the balance, when the commit is decided.
+    pub(crate) fn count(&self, cluster: &PublishLayer) {
+        for (address, reach) in &self.reached {
+            // The outbox has counted the messages for subscribers as confirmed.
+            let intake = match reach {
+                Reach::Watchers | Reach::Subscribers => Intake::Forwarded,
+                _ => Intake::Confirmed,
+            };
+            cluster.count_reach(address, intake, *reach);
+        }
+    }
+
     /// Names the publish that the refusal of a target is about.
     pub(crate) fn name_part(&self, refusal: Refusal) -> Refusal {
         let address = refusal.metadata.get("address");
@@ -88,7 +107,7 @@ impl Committing {
         SingleMessage {
             address: &self.wanted.address,
             message: &mut self.wanted.message,
-            sending: Sending::Keys(&self.wanted.more_keys),
+            sending: Sending::Committed(&self.wanted.more_keys),
             spread: self.spread,
         }
     }
@@ -174,12 +193,15 @@ impl PublishLayer {
         let mut costs: BTreeMap<String, (Address, Amount)> = BTreeMap::new();
         for (at, wanted) in messages.into_iter().enumerate() {
             let (address, is_optional) = (wanted.address.clone(), wanted.is_optional);
+            let unroutable = wanted.unroutable;
             let one = Committing { wanted, spread };
             let prepared = self.prepare(entrance, &address, one, Payment::InParts);
             let ((all, amount), view) = match prepared.await {
                 Ok(prepared) => prepared.into_parts(),
                 Err(refusal) if is_optional && is_missing_queue(&refusal) => {
                     routes.counts.push(0);
+                    let reach = unroutable.reach(missing_queue(&address));
+                    routes.reached.push((address, reach));
                     continue;
                 }
                 Err(refusal) => return Err(of_publish(refusal, at)),
@@ -189,6 +211,9 @@ impl PublishLayer {
                 let (_, sum) = cost.or_insert((address.clone(), Amount::default()));
                 sum.messages += amount.messages;
                 sum.bytes += amount.bytes;
+            }
+            if let Some(reach) = all.reach {
+                routes.reached.push((address, unroutable.reach(reach)));
             }
             for copy in &all.shards.copies {
                 routes.first.entry(copy.log.address.clone()).or_insert(at);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_node::{CatalogueView, LiveExchange, LiveMessage, delayed_record};
+use millrace_node::{CatalogueView, LiveExchange, LiveMessage, Reach, delayed_record};
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, NodeId, Refusal, ShardId};
 use prost::Message as _;
@@ -18,6 +18,7 @@ use crate::base::reply_subject::ReplySubject;
 use crate::publish::live::LiveOptions;
 use crate::publish::plan::AddressRules;
 use crate::publish::prepare::{Lookup, Publishable, Router};
+use crate::publish::routed_counts::IfUnroutable;
 use crate::publish::{Amount, Partitioning, PublishLayer};
 
 /// Name of the message in refusals.
@@ -36,6 +37,10 @@ pub(super) struct SingleMessage<'a> {
 pub(crate) enum Sending<'a> {
     /// An exchange routes it by these keys as well as by its subject.
     Keys(&'a [String]),
+    /// As `Keys`, but with what becomes of the message if it has no route.
+    Routed(&'a [String], IfUnroutable),
+    /// As `Keys`, but it counts in the balance only when its commit is decided.
+    Committed(&'a [String]),
     /// As `Keys`, but only these targets still lack it.
     Rest(&'a [String], &'a [Address]),
     /// Its queue may be in the memory of this node.
@@ -66,6 +71,8 @@ pub(crate) struct Destinations {
     /// The message for `listened`, unless `live` has it.
     pub(super) message: Option<Box<v1::Message>>,
     pub(crate) live: Option<LiveCopy>,
+    /// Set for the message of a commit that an exchange has routed.
+    pub(super) reach: Option<Reach>,
 }
 
 /// The message for the subscribers and the last values of the exchange that it was published to.
@@ -103,10 +110,10 @@ impl Publishable for SingleMessage<'_> {
 
     fn lookup(&self) -> Lookup {
         match self.sending {
-            Sending::Keys(_) | Sending::Rest(..) => Lookup::Catalogue(None),
             Sending::Memory(_) => Lookup::Memory,
             Sending::Live(target, _) if target.is_found => Lookup::Exchange,
             Sending::Live(..) => Lookup::Watchable,
+            _ => Lookup::Catalogue(None),
         }
     }
 
@@ -136,7 +143,10 @@ impl Publishable for SingleMessage<'_> {
         router: &mut Router<'_>,
     ) -> Result<(Destinations, Amount), Refusal> {
         let (more_keys, name) = match self.sending {
-            Sending::Keys(keys) | Sending::Rest(keys, _) => (keys, None),
+            Sending::Keys(keys)
+            | Sending::Routed(keys, _)
+            | Sending::Committed(keys)
+            | Sending::Rest(keys, _) => (keys, None),
             Sending::Memory(_) => (&[][..], None),
             Sending::Live(target, _) => (&[][..], Some(target.exchange.address_text())),
         };
@@ -155,6 +165,10 @@ impl Publishable for SingleMessage<'_> {
             ));
         }
         let (mut all, mut is_taken) = (Destinations::default(), !routes.listened.is_empty());
+        match (&self.sending, router.view.reach(&routes)) {
+            (Sending::Committed(_), reach) => all.reach = Some(reach),
+            (sending, reach) => router.counts.reached.count(sending.reach(reach)),
+        }
         all.shards = self.copies(cluster, router.view, &routes.targets, more_keys);
         let bytes = all.shards.bytes(cluster, self.message);
         if let Sending::Live(target, options) = self.sending {
@@ -179,6 +193,18 @@ impl Publishable for SingleMessage<'_> {
         // A message that goes back to its publisher for want of a route is free.
         let messages = u32::from(is_taken || all.live.is_some() || !all.shards.copies.is_empty());
         Ok((all, Amount { messages, bytes }))
+    }
+}
+
+impl Sending<'_> {
+    /// What the reach of a message means for a publisher that sends in this way.
+    const fn reach(&self, reach: Reach) -> Reach {
+        match (self, reach) {
+            (Self::Routed(_, unroutable), reach) => unroutable.reach(reach),
+            (Self::Live(_, options), Reach::Nobody) if options.retain => Reach::Subscribers,
+            (Self::Live(..), reach) => reach.among_subscribers(),
+            (_, reach) => reach,
+        }
     }
 }
 

@@ -9,6 +9,7 @@ use millrace_types::{Address, ErrorCode, Offset, Refusal};
 use serde::{Deserialize, Serialize};
 
 use super::Delays;
+use crate::balance::{Fate, Intake};
 use crate::chunks::Chunks;
 use crate::held::HeldBodies;
 use crate::limits::PURGED_MAX;
@@ -170,6 +171,8 @@ impl Delays {
                 }
                 copies.end = *to;
                 copies.append(messages, held, changes);
+                let namespace = change.exchange.namespace();
+                changes.enter(namespace, Intake::Mirrored, messages.len() as u64);
             }
             DelayStep::Remove { source, first, end } => {
                 let copies = linked.copies.get_mut(source);
@@ -183,6 +186,7 @@ impl Delays {
             }
         }
         gone.iter().for_each(|body| held.release(*body, changes));
+        changes.leave(&change.exchange, Fate::LeftAtSource, gone.len() as u64);
         Some(match gone.len() < PURGED_MAX {
             true => Outcome::Done,
             false => Outcome::Cursor(Offset::default()),

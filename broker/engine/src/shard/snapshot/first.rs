@@ -56,6 +56,7 @@ pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenShard, &[u8])> {
         commits: Default::default(),
         cuts: Default::default(),
         first_offset: Default::default(),
+        balances: Default::default(),
     };
     Ok((now, left))
 }

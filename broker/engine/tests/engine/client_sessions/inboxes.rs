@@ -198,3 +198,20 @@ fn a_session_keeps_the_limits_of_its_last_connect() {
         SessionLimits::FIXED
     );
 }
+
+#[test]
+fn the_balance_has_what_an_inbox_has_delivered_dropped_and_lost_with_its_session() {
+    let mut fleet = Fleet::with_balance();
+    let epoch = fleet.subscriber("c", vec![subscription("a", Qos::ExactlyOnce)]);
+    fleet.deliver_sizes(1..=5);
+    fleet.take(epoch);
+    fleet.disconnect(epoch, Farewell::Normal, None);
+    fleet.deliver_sizes(1..=1_200);
+    fleet.pass(HOUR_MS + 1);
+
+    let balance = &fleet.shard.balance()["test"];
+    assert_eq!(balance.entered_by(Intake::Copied), 1_205);
+    let fates = [Fate::Acknowledged, Fate::InboxFull, Fate::SessionExpired];
+    assert_eq!(fates.map(|it| balance.left_by(it)), [5, 200, 1_000]);
+    assert_eq!((balance.held.len(), balance.objects.len()), (0, 1));
+}

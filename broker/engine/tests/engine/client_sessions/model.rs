@@ -113,7 +113,7 @@ fn any_step() -> impl Strategy<Value = Step> {
 
 impl Run {
     fn new() -> Self {
-        let mut fleet = Fleet::new();
+        let mut fleet = Fleet::with_balance();
         // An exchange without sessions forgets the numbers that it has passed.
         fleet.connect_at(host(9, 1), lasting("anchor"));
         Self {

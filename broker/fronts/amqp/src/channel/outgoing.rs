@@ -8,7 +8,8 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use millrace_cluster::argument::{Destination, destination, invalid};
 use millrace_cluster::{
-    AnswerAddress, CommitMessage, CopyCount, Entries, ReplySubject, Shortfall, is_requester_behind,
+    AnswerAddress, CommitMessage, CopyCount, Entries, IfUnroutable, ReplySubject, Shortfall,
+    is_requester_behind,
 };
 use millrace_proto::v1;
 use millrace_types::{Address, Refusal};
@@ -122,7 +123,8 @@ impl Outgoing {
                 routed.await.by_target().boxed()
             }
             Target::Exchange(exchange, more_keys) => {
-                let routed = client.publisher.send_routed(exchange, message, more_keys);
+                let (publisher, unroutable) = (&client.publisher, self.if_unroutable());
+                let routed = publisher.send_routed_or(exchange, message, more_keys, unroutable);
                 routed.await.by_target().boxed()
             }
             Target::Queues(_) if !self.missing.is_empty() => {
@@ -148,10 +150,31 @@ impl Outgoing {
             Some(CommitMessage {
                 more_keys: more_keys.to_vec(),
                 is_optional: true,
+                unroutable: self.if_unroutable(),
                 ..CommitMessage::new(address.clone(), self.message.as_deref()?.clone())
             })
         };
         addresses.iter().filter_map(publish).collect()
+    }
+
+    /// Counts a message to the default exchange that no queue has taken.
+    pub(super) fn count_without_queue(&self, client: &Client) {
+        let queue = match &self.target {
+            Target::Exchange(..) | Target::Inbox(_) => return,
+            // No queue can have the routing key as its name, so only the namespace counts it.
+            target => target.address().cloned().unwrap_or_else(|| Address::Queue {
+                namespace: client.terms.namespace.clone(),
+                name: String::new(),
+            }),
+        };
+        (client.cluster).count_missing_queue(&queue, self.if_unroutable());
+    }
+
+    const fn if_unroutable(&self) -> IfUnroutable {
+        match self.incoming.publish.mandatory {
+            true => IfUnroutable::Return,
+            false => IfUnroutable::Drop,
+        }
     }
 
     fn message_again(&self, client: &Client) -> Result<v1::Message, Fault> {

@@ -202,6 +202,9 @@ impl Publishes {
         match Shortfall::sum(Ok(outgoing.taken), copies) {
             Ok(copies) => {
                 self.client.link.count_published(1, outgoing.since);
+                if copies == 0 {
+                    outgoing.count_without_queue(&self.client);
+                }
                 if copies == 0 && outgoing.incoming.publish.mandatory {
                     self.give_back(&outgoing);
                 }

@@ -7,7 +7,7 @@ use fe2o3_amqp_types::messaging::{Accepted, DeliveryState};
 use fe2o3_amqp_types::transaction::{
     Coordinator, Declare, Declared, Discharge, TransactionId, TxnCapability,
 };
-use millrace_cluster::{Commit, CommitMessage, Settle};
+use millrace_cluster::{Commit, CommitMessage, IfUnroutable, Settle};
 use millrace_types::{Applied, ErrorCode, Refusal};
 use tokio::time::{Instant, sleep};
 
@@ -107,6 +107,7 @@ async fn commit(container: &Container, mut work: Work) -> Result<(), Refusal> {
                     // The client has been told `accepted`, and would not learn of the loss.
                     requires_route: matches!(node, Node::Exchange(..)),
                     is_optional: node.is_temporary(),
+                    unroutable: IfUnroutable::Ignore,
                     ..CommitMessage::new(address.clone(), message)
                 })),
         }

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use millrace_cluster::{Commit, CommitMessage, WhenFull};
+use millrace_cluster::{Commit, CommitMessage, IfUnroutable, WhenFull};
 use millrace_front::Purpose;
 use millrace_proto::v1;
 use millrace_proto::v1::header::Value as HeaderValue;
@@ -174,6 +174,7 @@ fn prepare(
     let envelope = message(envelope.to_string(), Attributes::new())?;
     Ok(CommitMessage {
         substitute: Some((ENVELOPE_KEY.to_owned(), envelope)),
+        unroutable: IfUnroutable::Ignore,
         ..CommitMessage::new(topic.address.clone(), raw)
     })
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use millrace_storage::Times;
 
+use super::reporting::Unreported;
 use crate::model::activity::tallies::NewlyMissed;
 use crate::model::dedup_windows::DedupWindows;
 use crate::model::missed::Missed;
@@ -50,6 +51,7 @@ pub(crate) struct Figures {
     /// Messages that were deleted with their queue since the last sample, by queue and cause.
     pub(crate) deletion_losses: NewlyMissed<(millrace_types::Address, &'static str)>,
     pub(crate) attendance: Attendance,
+    pub(crate) unreported: Unreported,
     /// Durations of the workers' turns. During a turn, nothing else happens in the worker's shards.
     pub(crate) worker_turns: Times,
     /// Durations of checkpoints, from the snapshot of the state to the release of the journal.

@@ -28,7 +28,7 @@ impl DataShard {
         }
         self.log_kept_expired();
         self.work.tick = false;
-        self.work.upgrading = false;
+        (self.work.upgrading, self.work.opening_balance) = (false, false);
         self.work.skips = self.skips_at_election(now);
         self.work.has_logged_overdue = false;
         self.work.trims = 0;

@@ -49,6 +49,7 @@ impl DataShard {
             return proposal.caller.refuse(refusal);
         }
         if !is_configuration(&proposal.command)
+            && !proposal.command.opens_balance()
             && let Err(refusal) = self.core.check_level(proposal.command.needs())
         {
             return proposal.caller.refuse(refusal);
@@ -124,6 +125,7 @@ impl DataShard {
         match command {
             Command::Tick => self.work.tick = false,
             Command::Upgrade { .. } => self.work.upgrading = false,
+            Command::Balance { .. } if command.opens_balance() => self.work.opening_balance = false,
             Command::Trim { .. } => self.work.trims = self.work.trims.saturating_sub(1),
             Command::NoteSent { .. } | Command::DetachSession { .. }
                 if refusal.retry_after_ms.is_some() =>

@@ -1,10 +1,12 @@
-//! Switches a shard to the rules of feature level 4 as soon as the cluster has that level.
+//! Switches a shard to the rules of feature level 4, and opens its balance at level 6, as soon as
+//! the cluster has that level.
 
 use std::time::Instant;
 
 use millrace_engine::Semantics;
+use millrace_engine::balance::BalanceChange;
 use millrace_engine::command::Command;
-use millrace_types::RULES_LEVEL;
+use millrace_types::{BALANCE_LEVEL, RULES_LEVEL};
 
 use super::DataShard;
 use super::proposing::is_configuration;
@@ -20,19 +22,21 @@ impl DataShard {
     }
 
     pub(super) fn is_upgrade_due(&self) -> bool {
-        self.semantics() == Semantics::Legacy && self.core.has_level(RULES_LEVEL)
+        (self.semantics() == Semantics::Legacy && self.core.has_level(RULES_LEVEL))
+            || (!self.has_balance() && self.core.has_level(BALANCE_LEVEL))
     }
 
-    /// Proposes the switch if it is due, so that it comes before the command `next`.
+    /// Proposes the switches that are due, so that they come before the command `next`.
     pub(super) fn upgrade(&mut self, next: Option<&Command>, now: Instant) {
         // `Lead` is the first command of each leader.
-        if self.semantics() == Semantics::Current || matches!(next, Some(Command::Lead)) {
+        let is_current = self.semantics() == Semantics::Current;
+        if (is_current && self.has_balance()) || matches!(next, Some(Command::Lead)) {
             return;
         }
         // A configuration can show the new level before this node's view of the catalogue does.
         let needs = next.filter(|next| is_configuration(next));
-        let needs = needs.and_then(Command::needs);
-        if self.is_upgrade_due() || needs.is_some_and(|needs| needs.level >= RULES_LEVEL) {
+        let shown = needs.and_then(Command::needs).map_or(0, |it| it.level);
+        if !is_current && (shown >= RULES_LEVEL || self.core.has_level(RULES_LEVEL)) {
             self.work.upgrading = true;
             let semantics = Semantics::Current;
             self.put_on_its_way(
@@ -40,5 +44,14 @@ impl DataShard {
                 now,
             );
         }
+        if !self.has_balance() && (shown >= BALANCE_LEVEL || self.core.has_level(BALANCE_LEVEL)) {
+            self.work.opening_balance = true;
+            self.put_on_its_way(Proposal::silent(self.id, BalanceChange::Open.into()), now);
+        }
+    }
+
+    /// True if the next command of this leader will count in the balance.
+    const fn has_balance(&self) -> bool {
+        self.work.opening_balance || self.state.shard.balances().is_open()
     }
 }

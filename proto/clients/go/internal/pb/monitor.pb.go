@@ -124,7 +124,10 @@ type OverviewResponse struct {
 	// Restored queues and topics that are frozen until a resource or topology file declares them.
 	AwaitingResources uint64 `protobuf:"varint,24,opt,name=awaiting_resources,json=awaitingResources,proto3" json:"awaiting_resources,omitempty"`
 	// Empty unless the caller may browse all namespaces.
-	Links         []*LinkStatus `protobuf:"bytes,30,rep,name=links,proto3" json:"links,omitempty"`
+	Links []*LinkStatus `protobuf:"bytes,30,rep,name=links,proto3" json:"links,omitempty"`
+	// Of the first 100 namespaces whose queues and topics the caller may all browse. Empty below
+	// feature level 6.
+	Balances      []*NamespaceBalance `protobuf:"bytes,40,rep,name=balances,proto3" json:"balances,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -334,6 +337,13 @@ func (x *OverviewResponse) GetLinks() []*LinkStatus {
 	return nil
 }
 
+func (x *OverviewResponse) GetBalances() []*NamespaceBalance {
+	if x != nil {
+		return x.Balances
+	}
+	return nil
+}
+
 // Sums over queues, topics and groups.
 type Totals struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -431,6 +441,220 @@ func (x *Totals) GetLag() uint64 {
 	return 0
 }
 
+// Where the messages of a namespace are: `entered` = `held` + `left`. A message counts once for
+// each queue, topic, inbox or outbox that takes it, and once if none does. Lists have only what
+// has occurred.
+type NamespaceBalance struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// When counting began. What was held then has entered as `opening`.
+	Since *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=since,proto3" json:"since,omitempty"`
+	// False if the part of a shard is missing, because its leader did not answer.
+	Complete bool           `protobuf:"varint,3,opt,name=complete,proto3" json:"complete,omitempty"`
+	Entered  []*BalanceItem `protobuf:"bytes,4,rep,name=entered,proto3" json:"entered,omitempty"`
+	Held     []*BalanceItem `protobuf:"bytes,5,rep,name=held,proto3" json:"held,omitempty"`
+	Left     []*BalanceItem `protobuf:"bytes,6,rep,name=left,proto3" json:"left,omitempty"`
+	// Messages that a reader has not got. They have another fate too, and are no part of the sum.
+	Missed []*BalanceItem `protobuf:"bytes,7,rep,name=missed,proto3" json:"missed,omitempty"`
+	// The latest losses and missed messages, by object and cause.
+	Objects []*BalanceItem `protobuf:"bytes,8,rep,name=objects,proto3" json:"objects,omitempty"`
+	// `entered` less `held` and `left`. Anything but 0 is a fault of the broker.
+	Unaccounted   int64 `protobuf:"zigzag64,9,opt,name=unaccounted,proto3" json:"unaccounted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NamespaceBalance) Reset() {
+	*x = NamespaceBalance{}
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NamespaceBalance) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NamespaceBalance) ProtoMessage() {}
+
+func (x *NamespaceBalance) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NamespaceBalance.ProtoReflect.Descriptor instead.
+func (*NamespaceBalance) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_monitor_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *NamespaceBalance) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *NamespaceBalance) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *NamespaceBalance) GetComplete() bool {
+	if x != nil {
+		return x.Complete
+	}
+	return false
+}
+
+func (x *NamespaceBalance) GetEntered() []*BalanceItem {
+	if x != nil {
+		return x.Entered
+	}
+	return nil
+}
+
+func (x *NamespaceBalance) GetHeld() []*BalanceItem {
+	if x != nil {
+		return x.Held
+	}
+	return nil
+}
+
+func (x *NamespaceBalance) GetLeft() []*BalanceItem {
+	if x != nil {
+		return x.Left
+	}
+	return nil
+}
+
+func (x *NamespaceBalance) GetMissed() []*BalanceItem {
+	if x != nil {
+		return x.Missed
+	}
+	return nil
+}
+
+func (x *NamespaceBalance) GetObjects() []*BalanceItem {
+	if x != nil {
+		return x.Objects
+	}
+	return nil
+}
+
+func (x *NamespaceBalance) GetUnaccounted() int64 {
+	if x != nil {
+		return x.Unaccounted
+	}
+	return 0
+}
+
+// The messages that have entered in one way, are held in one place, or have left for one cause.
+type BalanceItem struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// For programs, such as `confirmed`, `queues` or `unroutable`. Later versions add names.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// For people: the words that follow the number.
+	Text     string `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
+	Messages uint64 `protobuf:"varint,3,opt,name=messages,proto3" json:"messages,omitempty"`
+	// Unset for messages that are held.
+	First *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=first,proto3" json:"first,omitempty"`
+	Last  *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=last,proto3" json:"last,omitempty"`
+	// Somebody has not got these messages, and nobody has asked for their removal.
+	Lost bool `protobuf:"varint,6,opt,name=lost,proto3" json:"lost,omitempty"`
+	// In `objects`: an address, or `group/NAMESPACE/NAME`. The object may have been deleted since.
+	Object        string `protobuf:"bytes,7,opt,name=object,proto3" json:"object,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BalanceItem) Reset() {
+	*x = BalanceItem{}
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BalanceItem) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BalanceItem) ProtoMessage() {}
+
+func (x *BalanceItem) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BalanceItem.ProtoReflect.Descriptor instead.
+func (*BalanceItem) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_monitor_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *BalanceItem) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *BalanceItem) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *BalanceItem) GetMessages() uint64 {
+	if x != nil {
+		return x.Messages
+	}
+	return 0
+}
+
+func (x *BalanceItem) GetFirst() *timestamppb.Timestamp {
+	if x != nil {
+		return x.First
+	}
+	return nil
+}
+
+func (x *BalanceItem) GetLast() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Last
+	}
+	return nil
+}
+
+func (x *BalanceItem) GetLost() bool {
+	if x != nil {
+		return x.Lost
+	}
+	return false
+}
+
+func (x *BalanceItem) GetObject() string {
+	if x != nil {
+		return x.Object
+	}
+	return ""
+}
+
 type VerdictCount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          Verdict_Kind           `protobuf:"varint,1,opt,name=kind,proto3,enum=millrace_go_client.v1.Verdict_Kind" json:"kind,omitempty"`
@@ -442,7 +666,7 @@ type VerdictCount struct {
 
 func (x *VerdictCount) Reset() {
 	*x = VerdictCount{}
-	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -454,7 +678,7 @@ func (x *VerdictCount) String() string {
 func (*VerdictCount) ProtoMessage() {}
 
 func (x *VerdictCount) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -467,7 +691,7 @@ func (x *VerdictCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerdictCount.ProtoReflect.Descriptor instead.
 func (*VerdictCount) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_monitor_proto_rawDescGZIP(), []int{3}
+	return file_millrace_go_client_v1_monitor_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *VerdictCount) GetKind() Verdict_Kind {
@@ -501,7 +725,7 @@ type ProtocolCount struct {
 
 func (x *ProtocolCount) Reset() {
 	*x = ProtocolCount{}
-	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -513,7 +737,7 @@ func (x *ProtocolCount) String() string {
 func (*ProtocolCount) ProtoMessage() {}
 
 func (x *ProtocolCount) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -526,7 +750,7 @@ func (x *ProtocolCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProtocolCount.ProtoReflect.Descriptor instead.
 func (*ProtocolCount) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_monitor_proto_rawDescGZIP(), []int{4}
+	return file_millrace_go_client_v1_monitor_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ProtocolCount) GetProtocol() string {
@@ -551,7 +775,7 @@ type BrokersRequest struct {
 
 func (x *BrokersRequest) Reset() {
 	*x = BrokersRequest{}
-	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -563,7 +787,7 @@ func (x *BrokersRequest) String() string {
 func (*BrokersRequest) ProtoMessage() {}
 
 func (x *BrokersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -576,7 +800,7 @@ func (x *BrokersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokersRequest.ProtoReflect.Descriptor instead.
 func (*BrokersRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_monitor_proto_rawDescGZIP(), []int{5}
+	return file_millrace_go_client_v1_monitor_proto_rawDescGZIP(), []int{7}
 }
 
 type BrokersResponse struct {
@@ -589,7 +813,7 @@ type BrokersResponse struct {
 
 func (x *BrokersResponse) Reset() {
 	*x = BrokersResponse{}
-	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -601,7 +825,7 @@ func (x *BrokersResponse) String() string {
 func (*BrokersResponse) ProtoMessage() {}
 
 func (x *BrokersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -614,7 +838,7 @@ func (x *BrokersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokersResponse.ProtoReflect.Descriptor instead.
 func (*BrokersResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_monitor_proto_rawDescGZIP(), []int{6}
+	return file_millrace_go_client_v1_monitor_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *BrokersResponse) GetBrokers() []*BrokerState {
@@ -648,7 +872,7 @@ type BrokerState struct {
 
 func (x *BrokerState) Reset() {
 	*x = BrokerState{}
-	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -660,7 +884,7 @@ func (x *BrokerState) String() string {
 func (*BrokerState) ProtoMessage() {}
 
 func (x *BrokerState) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -673,7 +897,7 @@ func (x *BrokerState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokerState.ProtoReflect.Descriptor instead.
 func (*BrokerState) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_monitor_proto_rawDescGZIP(), []int{7}
+	return file_millrace_go_client_v1_monitor_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *BrokerState) GetId() string {
@@ -731,7 +955,7 @@ type ShardState struct {
 
 func (x *ShardState) Reset() {
 	*x = ShardState{}
-	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -743,7 +967,7 @@ func (x *ShardState) String() string {
 func (*ShardState) ProtoMessage() {}
 
 func (x *ShardState) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -756,7 +980,7 @@ func (x *ShardState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardState.ProtoReflect.Descriptor instead.
 func (*ShardState) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_monitor_proto_rawDescGZIP(), []int{8}
+	return file_millrace_go_client_v1_monitor_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ShardState) GetShard() uint32 {
@@ -796,7 +1020,7 @@ type BrokerState_Figures struct {
 
 func (x *BrokerState_Figures) Reset() {
 	*x = BrokerState_Figures{}
-	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -808,7 +1032,7 @@ func (x *BrokerState_Figures) String() string {
 func (*BrokerState_Figures) ProtoMessage() {}
 
 func (x *BrokerState_Figures) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -821,7 +1045,7 @@ func (x *BrokerState_Figures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokerState_Figures.ProtoReflect.Descriptor instead.
 func (*BrokerState_Figures) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_monitor_proto_rawDescGZIP(), []int{7, 0}
+	return file_millrace_go_client_v1_monitor_proto_rawDescGZIP(), []int{9, 0}
 }
 
 func (x *BrokerState_Figures) GetDraining() bool {
@@ -881,7 +1105,7 @@ const file_millrace_go_client_v1_monitor_proto_rawDesc = "" +
 	"\x0fOverviewRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1f\n" +
 	"\vobjects_max\x18\x02 \x01(\rR\n" +
-	"objectsMax\"\x9f\t\n" +
+	"objectsMax\"\xe4\t\n" +
 	"\x10OverviewResponse\x126\n" +
 	"\x06queues\x18\x01 \x03(\v2\x1e.millrace_go_client.v1.SummaryR\x06queues\x12;\n" +
 	"\x06groups\x18\x02 \x03(\v2#.millrace_go_client.v1.GroupSummaryR\x06groups\x126\n" +
@@ -915,7 +1139,8 @@ const file_millrace_go_client_v1_monitor_proto_rawDesc = "" +
 	"full_disks\x18\x16 \x01(\rR\tfullDisks\x12'\n" +
 	"\x0ffull_namespaces\x18\x17 \x03(\tR\x0efullNamespaces\x12-\n" +
 	"\x12awaiting_resources\x18\x18 \x01(\x04R\x11awaitingResources\x127\n" +
-	"\x05links\x18\x1e \x03(\v2!.millrace_go_client.v1.LinkStatusR\x05linksB\x0e\n" +
+	"\x05links\x18\x1e \x03(\v2!.millrace_go_client.v1.LinkStatusR\x05links\x12C\n" +
+	"\bbalances\x18( \x03(\v2'.millrace_go_client.v1.NamespaceBalanceR\bbalancesB\x0e\n" +
 	"\f_group_count\"\xf8\x01\n" +
 	"\x06Totals\x122\n" +
 	"\x05rates\x18\x01 \x01(\v2\x1c.millrace_go_client.v1.RatesR\x05rates\x128\n" +
@@ -924,7 +1149,25 @@ const file_millrace_go_client_v1_monitor_proto_rawDesc = "" +
 	"\tin_flight\x18\x04 \x01(\x04R\binFlight\x12\x18\n" +
 	"\adelayed\x18\x05 \x01(\x04R\adelayed\x12!\n" +
 	"\fdead_letters\x18\x06 \x01(\x04R\vdeadLetters\x12\x10\n" +
-	"\x03lag\x18\a \x01(\x04R\x03lag\"w\n" +
+	"\x03lag\x18\a \x01(\x04R\x03lag\"\xc8\x03\n" +
+	"\x10NamespaceBalance\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x120\n" +
+	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x1a\n" +
+	"\bcomplete\x18\x03 \x01(\bR\bcomplete\x12<\n" +
+	"\aentered\x18\x04 \x03(\v2\".millrace_go_client.v1.BalanceItemR\aentered\x126\n" +
+	"\x04held\x18\x05 \x03(\v2\".millrace_go_client.v1.BalanceItemR\x04held\x126\n" +
+	"\x04left\x18\x06 \x03(\v2\".millrace_go_client.v1.BalanceItemR\x04left\x12:\n" +
+	"\x06missed\x18\a \x03(\v2\".millrace_go_client.v1.BalanceItemR\x06missed\x12<\n" +
+	"\aobjects\x18\b \x03(\v2\".millrace_go_client.v1.BalanceItemR\aobjects\x12 \n" +
+	"\vunaccounted\x18\t \x01(\x12R\vunaccounted\"\xdf\x01\n" +
+	"\vBalanceItem\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\x12\x1a\n" +
+	"\bmessages\x18\x03 \x01(\x04R\bmessages\x120\n" +
+	"\x05first\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05first\x12.\n" +
+	"\x04last\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x04last\x12\x12\n" +
+	"\x04lost\x18\x06 \x01(\bR\x04lost\x12\x16\n" +
+	"\x06object\x18\a \x01(\tR\x06object\"w\n" +
 	"\fVerdictCount\x127\n" +
 	"\x04kind\x18\x01 \x01(\x0e2#.millrace_go_client.v1.Verdict.KindR\x04kind\x12\x16\n" +
 	"\x06queues\x18\x02 \x01(\x04R\x06queues\x12\x16\n" +
@@ -973,57 +1216,68 @@ func file_millrace_go_client_v1_monitor_proto_rawDescGZIP() []byte {
 	return file_millrace_go_client_v1_monitor_proto_rawDescData
 }
 
-var file_millrace_go_client_v1_monitor_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_millrace_go_client_v1_monitor_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_millrace_go_client_v1_monitor_proto_goTypes = []any{
 	(*OverviewRequest)(nil),       // 0: millrace_go_client.v1.OverviewRequest
 	(*OverviewResponse)(nil),      // 1: millrace_go_client.v1.OverviewResponse
 	(*Totals)(nil),                // 2: millrace_go_client.v1.Totals
-	(*VerdictCount)(nil),          // 3: millrace_go_client.v1.VerdictCount
-	(*ProtocolCount)(nil),         // 4: millrace_go_client.v1.ProtocolCount
-	(*BrokersRequest)(nil),        // 5: millrace_go_client.v1.BrokersRequest
-	(*BrokersResponse)(nil),       // 6: millrace_go_client.v1.BrokersResponse
-	(*BrokerState)(nil),           // 7: millrace_go_client.v1.BrokerState
-	(*ShardState)(nil),            // 8: millrace_go_client.v1.ShardState
-	(*BrokerState_Figures)(nil),   // 9: millrace_go_client.v1.BrokerState.Figures
-	(*Summary)(nil),               // 10: millrace_go_client.v1.Summary
-	(*GroupSummary)(nil),          // 11: millrace_go_client.v1.GroupSummary
-	(*BackupStatus)(nil),          // 12: millrace_go_client.v1.BackupStatus
-	(*Loss)(nil),                  // 13: millrace_go_client.v1.Loss
-	(*LinkStatus)(nil),            // 14: millrace_go_client.v1.LinkStatus
-	(*Rates)(nil),                 // 15: millrace_go_client.v1.Rates
-	(*History)(nil),               // 16: millrace_go_client.v1.History
-	(Verdict_Kind)(0),             // 17: millrace_go_client.v1.Verdict.Kind
-	(*durationpb.Duration)(nil),   // 18: google.protobuf.Duration
+	(*NamespaceBalance)(nil),      // 3: millrace_go_client.v1.NamespaceBalance
+	(*BalanceItem)(nil),           // 4: millrace_go_client.v1.BalanceItem
+	(*VerdictCount)(nil),          // 5: millrace_go_client.v1.VerdictCount
+	(*ProtocolCount)(nil),         // 6: millrace_go_client.v1.ProtocolCount
+	(*BrokersRequest)(nil),        // 7: millrace_go_client.v1.BrokersRequest
+	(*BrokersResponse)(nil),       // 8: millrace_go_client.v1.BrokersResponse
+	(*BrokerState)(nil),           // 9: millrace_go_client.v1.BrokerState
+	(*ShardState)(nil),            // 10: millrace_go_client.v1.ShardState
+	(*BrokerState_Figures)(nil),   // 11: millrace_go_client.v1.BrokerState.Figures
+	(*Summary)(nil),               // 12: millrace_go_client.v1.Summary
+	(*GroupSummary)(nil),          // 13: millrace_go_client.v1.GroupSummary
+	(*BackupStatus)(nil),          // 14: millrace_go_client.v1.BackupStatus
+	(*Loss)(nil),                  // 15: millrace_go_client.v1.Loss
+	(*LinkStatus)(nil),            // 16: millrace_go_client.v1.LinkStatus
+	(*Rates)(nil),                 // 17: millrace_go_client.v1.Rates
+	(*History)(nil),               // 18: millrace_go_client.v1.History
 	(*timestamppb.Timestamp)(nil), // 19: google.protobuf.Timestamp
+	(Verdict_Kind)(0),             // 20: millrace_go_client.v1.Verdict.Kind
+	(*durationpb.Duration)(nil),   // 21: google.protobuf.Duration
 }
 var file_millrace_go_client_v1_monitor_proto_depIdxs = []int32{
-	10, // 0: millrace_go_client.v1.OverviewResponse.queues:type_name -> millrace_go_client.v1.Summary
-	11, // 1: millrace_go_client.v1.OverviewResponse.groups:type_name -> millrace_go_client.v1.GroupSummary
-	10, // 2: millrace_go_client.v1.OverviewResponse.topics:type_name -> millrace_go_client.v1.Summary
-	10, // 3: millrace_go_client.v1.OverviewResponse.dead_letters:type_name -> millrace_go_client.v1.Summary
+	12, // 0: millrace_go_client.v1.OverviewResponse.queues:type_name -> millrace_go_client.v1.Summary
+	13, // 1: millrace_go_client.v1.OverviewResponse.groups:type_name -> millrace_go_client.v1.GroupSummary
+	12, // 2: millrace_go_client.v1.OverviewResponse.topics:type_name -> millrace_go_client.v1.Summary
+	12, // 3: millrace_go_client.v1.OverviewResponse.dead_letters:type_name -> millrace_go_client.v1.Summary
 	2,  // 4: millrace_go_client.v1.OverviewResponse.totals:type_name -> millrace_go_client.v1.Totals
-	3,  // 5: millrace_go_client.v1.OverviewResponse.verdicts:type_name -> millrace_go_client.v1.VerdictCount
-	4,  // 6: millrace_go_client.v1.OverviewResponse.connections:type_name -> millrace_go_client.v1.ProtocolCount
-	12, // 7: millrace_go_client.v1.OverviewResponse.backups:type_name -> millrace_go_client.v1.BackupStatus
-	13, // 8: millrace_go_client.v1.OverviewResponse.deletion_losses:type_name -> millrace_go_client.v1.Loss
-	14, // 9: millrace_go_client.v1.OverviewResponse.links:type_name -> millrace_go_client.v1.LinkStatus
-	15, // 10: millrace_go_client.v1.Totals.rates:type_name -> millrace_go_client.v1.Rates
-	16, // 11: millrace_go_client.v1.Totals.history:type_name -> millrace_go_client.v1.History
-	17, // 12: millrace_go_client.v1.VerdictCount.kind:type_name -> millrace_go_client.v1.Verdict.Kind
-	7,  // 13: millrace_go_client.v1.BrokersResponse.brokers:type_name -> millrace_go_client.v1.BrokerState
-	8,  // 14: millrace_go_client.v1.BrokersResponse.shards:type_name -> millrace_go_client.v1.ShardState
-	9,  // 15: millrace_go_client.v1.BrokerState.figures:type_name -> millrace_go_client.v1.BrokerState.Figures
-	18, // 16: millrace_go_client.v1.BrokerState.Figures.sync_p99:type_name -> google.protobuf.Duration
-	19, // 17: millrace_go_client.v1.BrokerState.Figures.started_at:type_name -> google.protobuf.Timestamp
-	0,  // 18: millrace_go_client.v1.Monitor.Overview:input_type -> millrace_go_client.v1.OverviewRequest
-	5,  // 19: millrace_go_client.v1.Monitor.Brokers:input_type -> millrace_go_client.v1.BrokersRequest
-	1,  // 20: millrace_go_client.v1.Monitor.Overview:output_type -> millrace_go_client.v1.OverviewResponse
-	6,  // 21: millrace_go_client.v1.Monitor.Brokers:output_type -> millrace_go_client.v1.BrokersResponse
-	20, // [20:22] is the sub-list for method output_type
-	18, // [18:20] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	5,  // 5: millrace_go_client.v1.OverviewResponse.verdicts:type_name -> millrace_go_client.v1.VerdictCount
+	6,  // 6: millrace_go_client.v1.OverviewResponse.connections:type_name -> millrace_go_client.v1.ProtocolCount
+	14, // 7: millrace_go_client.v1.OverviewResponse.backups:type_name -> millrace_go_client.v1.BackupStatus
+	15, // 8: millrace_go_client.v1.OverviewResponse.deletion_losses:type_name -> millrace_go_client.v1.Loss
+	16, // 9: millrace_go_client.v1.OverviewResponse.links:type_name -> millrace_go_client.v1.LinkStatus
+	3,  // 10: millrace_go_client.v1.OverviewResponse.balances:type_name -> millrace_go_client.v1.NamespaceBalance
+	17, // 11: millrace_go_client.v1.Totals.rates:type_name -> millrace_go_client.v1.Rates
+	18, // 12: millrace_go_client.v1.Totals.history:type_name -> millrace_go_client.v1.History
+	19, // 13: millrace_go_client.v1.NamespaceBalance.since:type_name -> google.protobuf.Timestamp
+	4,  // 14: millrace_go_client.v1.NamespaceBalance.entered:type_name -> millrace_go_client.v1.BalanceItem
+	4,  // 15: millrace_go_client.v1.NamespaceBalance.held:type_name -> millrace_go_client.v1.BalanceItem
+	4,  // 16: millrace_go_client.v1.NamespaceBalance.left:type_name -> millrace_go_client.v1.BalanceItem
+	4,  // 17: millrace_go_client.v1.NamespaceBalance.missed:type_name -> millrace_go_client.v1.BalanceItem
+	4,  // 18: millrace_go_client.v1.NamespaceBalance.objects:type_name -> millrace_go_client.v1.BalanceItem
+	19, // 19: millrace_go_client.v1.BalanceItem.first:type_name -> google.protobuf.Timestamp
+	19, // 20: millrace_go_client.v1.BalanceItem.last:type_name -> google.protobuf.Timestamp
+	20, // 21: millrace_go_client.v1.VerdictCount.kind:type_name -> millrace_go_client.v1.Verdict.Kind
+	9,  // 22: millrace_go_client.v1.BrokersResponse.brokers:type_name -> millrace_go_client.v1.BrokerState
+	10, // 23: millrace_go_client.v1.BrokersResponse.shards:type_name -> millrace_go_client.v1.ShardState
+	11, // 24: millrace_go_client.v1.BrokerState.figures:type_name -> millrace_go_client.v1.BrokerState.Figures
+	21, // 25: millrace_go_client.v1.BrokerState.Figures.sync_p99:type_name -> google.protobuf.Duration
+	19, // 26: millrace_go_client.v1.BrokerState.Figures.started_at:type_name -> google.protobuf.Timestamp
+	0,  // 27: millrace_go_client.v1.Monitor.Overview:input_type -> millrace_go_client.v1.OverviewRequest
+	7,  // 28: millrace_go_client.v1.Monitor.Brokers:input_type -> millrace_go_client.v1.BrokersRequest
+	1,  // 29: millrace_go_client.v1.Monitor.Overview:output_type -> millrace_go_client.v1.OverviewResponse
+	8,  // 30: millrace_go_client.v1.Monitor.Brokers:output_type -> millrace_go_client.v1.BrokersResponse
+	29, // [29:31] is the sub-list for method output_type
+	27, // [27:29] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_monitor_proto_init() }
@@ -1043,7 +1297,7 @@ func file_millrace_go_client_v1_monitor_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_monitor_proto_rawDesc), len(file_millrace_go_client_v1_monitor_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
-use millrace_cluster::CopyCount;
+use millrace_cluster::{CopyCount, IfUnroutable};
 use millrace_proto::v1::{self, queue_rules::Ordering};
 use millrace_types::Address;
 use parking_lot::Mutex;
@@ -106,7 +106,15 @@ impl LinkTarget {
             }
             Node::Queue(queue) | Node::JmsQueue(queue) => publisher.send(queue, message).await,
             Node::Exchange(exchange, _) | Node::JmsTopic(exchange, _) => match missing {
-                [] => publisher.send_routed(exchange, message, &[]).await,
+                [] => {
+                    let unroutable = match node {
+                        Node::Exchange(..) => IfUnroutable::Return,
+                        _ => IfUnroutable::Ignore,
+                    };
+                    publisher
+                        .send_routed_or(exchange, message, &[], unroutable)
+                        .await
+                }
                 _ => publisher.send_rest(exchange, message, &[], missing).await,
             },
         };

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_engine::balance::Fate;
 use millrace_engine::command::DedupId;
 use millrace_engine::outbox::{LaneTarget, OutboxChange, TargetKind};
 use millrace_engine::{Shard, Way};
 use millrace_proto::v1;
-use millrace_types::{LogId, ShardId};
+use millrace_types::{BALANCE_LEVEL, LogId, ShardId};
 use prost::Message as _;
 
 use super::{confirm, read_records, refused, undecodable};
@@ -32,8 +33,12 @@ pub(super) async fn step(pumps: &Arc<Pumps>, shard: ShardId, log: LogId) -> Resu
         return Err(PumpEnd::CaughtUp);
     };
     if is_removed(pumps, target.log).await? {
-        let end = last.number + 1;
-        return confirm(pumps, shard, OutboxChange::Arrived { log, end }).await;
+        let (end, fate) = (last.number + 1, Fate::TargetDeleted);
+        let change = match pumps.has_level(BALANCE_LEVEL) {
+            true => OutboxChange::Discard { log, end, fate },
+            false => OutboxChange::Arrived { log, end },
+        };
+        return confirm(pumps, shard, change).await;
     }
     let bodies = Vec::from_iter(waiting.iter().map(|it| (it.body, it.bytes))).into_iter();
     let lane = Some(log);

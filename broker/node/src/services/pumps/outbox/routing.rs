@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
+use millrace_engine::balance::Intake;
 use millrace_engine::catalogue::Object;
 use millrace_engine::command::outbox_source;
 use millrace_engine::commit::ExchangeWay;
@@ -18,6 +19,7 @@ use millrace_types::{Address, LiveSource, Refusal, ShardId, Wall};
 use super::{confirm, read, refused};
 use crate::base::death_counts::{for_routing, is_cycle};
 use crate::base::options::STEP_MESSAGES_MAX;
+use crate::model::reach::{Reach, ReachCounts};
 use crate::services::delays::{delayed_record, wake};
 use crate::services::live::message::LiveMessage;
 use crate::services::pumps::{PumpEnd, Pumps, numbered};
@@ -41,6 +43,7 @@ struct Routes<'a> {
     delayed: Vec<(&'a Address, u64, Bytes)>,
     /// The exchange of each due message without a route.
     dropped: Vec<&'a Address>,
+    reached: BTreeMap<&'a Address, ReachCounts>,
     now: Wall,
     copies: usize,
     /// One past the number of the last message.
@@ -101,6 +104,9 @@ pub(super) async fn step(pumps: &Arc<Pumps>, shard: ShardId) -> Result<(), PumpE
     for exchange in routes.dropped {
         figures.due_unroutable.add(exchange.clone(), 1);
     }
+    for (exchange, counts) in routes.reached {
+        pumps.note_reach(exchange, Intake::Forwarded, &counts);
+    }
     Ok(())
 }
 
@@ -117,6 +123,10 @@ impl<'a> Routes<'a> {
         }
     }
 
+    fn count(&mut self, exchange: &'a Address, reach: Reach) {
+        self.reached.entry(exchange).or_default().count(reach);
+    }
+
     fn add(
         &mut self,
         view: &'a CatalogueView,
@@ -129,6 +139,9 @@ impl<'a> Routes<'a> {
         if !view.require(exchange).is_ok_and(|it| it.is_exchange()) {
             // It was removed, and its bindings and last values with it.
             self.dropped.extend(entry.was_delayed().then_some(exchange));
+            if entry.committed() != Some(ExchangeWay::Listeners) {
+                self.count(exchange, Reach::MissingExchange);
+            }
             return Ok(());
         }
         if let Some(way) = entry.committed() {
@@ -159,6 +172,7 @@ impl<'a> Routes<'a> {
         let is_unroutable = routes.targets.is_empty() && routes.listened.is_empty();
         self.dropped
             .extend((entry.was_delayed() && is_unroutable).then_some(exchange));
+        self.count(exchange, reach(view, entry, &message, &routes));
         for target in routes.targets.iter().filter(|it| view.is_exchange(it)) {
             self.delayed
                 .push((target, number, delayed_record(&decoded, &[])));
@@ -184,6 +198,20 @@ impl<'a> Routes<'a> {
             messages.push((number, message));
         }
         Ok(())
+    }
+}
+
+/// Who gets a message. Unless it has waited in its exchange, it is from a client of MQTT.
+fn reach(
+    view: &CatalogueView,
+    entry: &Unrouted,
+    it: &LiveMessage,
+    to: &MessageRoutes<'_>,
+) -> Reach {
+    match view.reach(to) {
+        reach if entry.was_delayed() => reach,
+        Reach::Nobody if it.retain || entry.will_due().is_some() => Reach::Subscribers,
+        reach => reach.among_subscribers(),
     }
 }
 

@@ -5,7 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use millrace_types::{LogId, Offset};
+use bytes::Bytes;
+use millrace_engine::balance::{BalanceChange, BalanceObject, MissedRange};
+use millrace_types::{BALANCE_LEVEL, LogId, Offset};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{Lane, SKIPPED_MIN, Source, TransferStep};
@@ -51,6 +53,17 @@ impl Lane<'_> {
             figures
                 .missed
                 .add(self.address, &self.bound.topic, missed, now);
+            if self.pumps.has_level(BALANCE_LEVEL) {
+                let change = BalanceChange::Missed(MissedRange {
+                    reader: BalanceObject::Address(self.address.clone()),
+                    partition: self.partition,
+                    end: first,
+                    messages: missed,
+                });
+                // If the shard refuses this, it refuses the step too, and the pump comes here again.
+                let counted = self.pumps.start(self.shard, change.into(), Bytes::new());
+                counted.answer().await.ok();
+            }
         }
         TransferStep::skip(first)
     }

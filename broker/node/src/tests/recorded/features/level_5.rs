@@ -91,7 +91,10 @@ fn outbox(kinds: &mut Kinds, change: &OutboxChange) {
             OutboxChange::HandOver(_), OutboxChange::Delay(_), OutboxChange::ForgetDelayed(_),
             OutboxChange::Evacuate(_), OutboxChange::Commit(_),
         ],
-        6: [OutboxChange::RedirectDeleted { .. }, OutboxChange::DiscardDeleted(_)],
+        6: [
+            OutboxChange::RedirectDeleted { .. }, OutboxChange::DiscardDeleted(_),
+            OutboxChange::Discard { .. },
+        ],
     );
     let OutboxChange::Commit(step) = change else {
         return;

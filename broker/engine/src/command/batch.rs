@@ -1,0 +1,45 @@
+//! The header of a batch of records.
+
+use alloc::boxed::Box;
+
+use millrace_types::{
+    Count, DedupKey, PATTERNS_LEVEL, RULES_LEVEL, STREAMS_LEVEL, TRANSACTIONS_LEVEL,
+};
+use serde::{Deserialize, Serialize};
+
+use super::ProducedTimes;
+use crate::codec::fields::numbered;
+use crate::marks::{Details, Marks};
+
+/// What the engine knows of the records in a batch, without decoding them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BatchHeader {
+    /// Number of records, at least 1.
+    pub count: Count,
+    /// Bytes of all records, as stored.
+    pub bytes: u64,
+    /// What single messages request from their queue, such as a priority or a delay. A partition of
+    /// a topic ignores this: the marks are computed again when a message moves into a queue.
+    #[serde(skip)]
+    pub marks: Marks,
+    /// More facts for a queue, such as the size of each message.
+    #[serde(skip)]
+    pub details: Details,
+    /// For a partition: the times that producers gave the messages; `None` if none has one.
+    #[serde(skip)]
+    pub produced: Option<ProducedTimes>,
+    /// For a partition: the body is one batch of Kafka, and not a record for each message.
+    #[serde(skip)]
+    pub is_packed: bool,
+    /// In `AcceptDead`: the messages with dedup ids, by their ascending index in the batch.
+    #[serde(skip)]
+    pub dedup_ids: Box<[(Count, DedupKey)]>,
+}
+
+numbered! { struct BatchHeader {
+    1: marks since PATTERNS_LEVEL,
+    20: details since RULES_LEVEL,
+    90: produced since STREAMS_LEVEL,
+    140: is_packed since STREAMS_LEVEL,
+    420: dedup_ids since TRANSACTIONS_LEVEL,
+} }
