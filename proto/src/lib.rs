@@ -20,6 +20,7 @@ pub mod encoded {
 }
 
 mod backups;
+mod balance;
 mod links;
 mod list_order;
 pub mod membership;

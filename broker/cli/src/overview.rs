@@ -1,5 +1,6 @@
 //! `millrace overview`: says whether all is well, and if not, why.
 
+mod balance;
 mod findings;
 mod json;
 mod tables;

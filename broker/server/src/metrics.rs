@@ -152,6 +152,7 @@ impl Metrics {
         if let (Some(broker), Some(stats)) = (broker, &stats) {
             let catalogue = broker.catalogue().borrow().clone();
             let sources = Sources {
+                balances: &broker.balances(&broker.led_shards()).await,
                 sampled: &sampled,
                 stats,
                 catalogue: &catalogue,

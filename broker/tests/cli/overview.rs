@@ -80,3 +80,57 @@ fn a_queue_without_consumers_is_a_finding_until_it_is_emptied() {
     text("purge queue/q");
     eventually("all is well", || json("overview -o json")["well"] == true);
 }
+
+#[test]
+fn the_balance_adds_up_and_outlasts_a_restart() {
+    let exchange = "\
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata: {name: x}
+spec: {storage: None}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: bound}
+spec: {bindings: [{topic: {name: x}, subject: right}]}
+";
+    let mut node = Node::new(&format!("{TOPOLOGY}{exchange}"));
+    node.start();
+    let publish = |subject, lines| {
+        node.text(
+            &["publish", "topic/x", "--lines", "--subject", subject],
+            lines,
+        );
+    };
+    publish("right", b"a\nb\n");
+    node.text(&["purge", "queue/bound"], b"");
+    publish("right", b"c\n");
+    publish("wrong", b"d\ne\nf\ng\n");
+    node.stop();
+    node.start();
+
+    let mut balance = Value::Null;
+    eventually("every shard has answered", || {
+        let text = node.text(&["overview", "-o", "json"], b"");
+        balance = serde_json::from_str::<Value>(&text).unwrap()["balances"][0].take();
+        balance["complete"] == true
+    });
+    for (pointer, messages) in [
+        ("/entered/confirmed/messages", 7),
+        ("/held/queues", 1),
+        ("/left/purged/messages", 2),
+        ("/left/unroutable/messages", 4),
+        ("/unaccounted", 0),
+    ] {
+        assert_eq!(
+            balance.pointer(pointer),
+            Some(&messages.into()),
+            "{balance}"
+        );
+    }
+    let shown = node.text(&["overview"], b"");
+    for part in ["7 entered, 1 held, 6 left", "of these at topic/default/x"] {
+        assert!(shown.contains(part), "no {part} in {shown}");
+    }
+}

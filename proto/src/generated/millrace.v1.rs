@@ -15222,6 +15222,10 @@ pub struct OverviewResponse {
     /// Empty unless the caller may browse all namespaces.
     #[prost(message, repeated, tag = "30")]
     pub links: ::prost::alloc::vec::Vec<LinkStatus>,
+    /// Of the first 100 namespaces whose queues and topics the caller may all browse. Empty below
+    /// feature level 6.
+    #[prost(message, repeated, tag = "40")]
+    pub balances: ::prost::alloc::vec::Vec<NamespaceBalance>,
 }
 /// Sums over queues, topics and groups.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -15244,6 +15248,58 @@ pub struct Totals {
     /// Of all groups.
     #[prost(uint64, tag = "7")]
     pub lag: u64,
+}
+/// Where the messages of a namespace are: `entered` = `held` + `left`. A message counts once for
+/// each queue, topic, inbox or outbox that takes it, and once if none does. Lists have only what
+/// has occurred.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NamespaceBalance {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// When counting began. What was held then has entered as `opening`.
+    #[prost(message, optional, tag = "2")]
+    pub since: ::core::option::Option<::prost_types::Timestamp>,
+    /// False if the part of a shard is missing, because its leader did not answer.
+    #[prost(bool, tag = "3")]
+    pub complete: bool,
+    #[prost(message, repeated, tag = "4")]
+    pub entered: ::prost::alloc::vec::Vec<BalanceItem>,
+    #[prost(message, repeated, tag = "5")]
+    pub held: ::prost::alloc::vec::Vec<BalanceItem>,
+    #[prost(message, repeated, tag = "6")]
+    pub left: ::prost::alloc::vec::Vec<BalanceItem>,
+    /// Messages that a reader has not got. They have another fate too, and are no part of the sum.
+    #[prost(message, repeated, tag = "7")]
+    pub missed: ::prost::alloc::vec::Vec<BalanceItem>,
+    /// The latest losses and missed messages, by object and cause.
+    #[prost(message, repeated, tag = "8")]
+    pub objects: ::prost::alloc::vec::Vec<BalanceItem>,
+    /// `entered` less `held` and `left`. Anything but 0 is a fault of the broker.
+    #[prost(sint64, tag = "9")]
+    pub unaccounted: i64,
+}
+/// The messages that have entered in one way, are held in one place, or have left for one cause.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BalanceItem {
+    /// For programs, such as `confirmed`, `queues` or `unroutable`. Later versions add names.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// For people: the words that follow the number.
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub messages: u64,
+    /// Unset for messages that are held.
+    #[prost(message, optional, tag = "4")]
+    pub first: ::core::option::Option<::prost_types::Timestamp>,
+    #[prost(message, optional, tag = "5")]
+    pub last: ::core::option::Option<::prost_types::Timestamp>,
+    /// Somebody has not got these messages, and nobody has asked for their removal.
+    #[prost(bool, tag = "6")]
+    pub lost: bool,
+    /// In `objects`: an address, or `group/NAMESPACE/NAME`. The object may have been deleted since.
+    #[prost(string, tag = "7")]
+    pub object: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VerdictCount {
@@ -15402,7 +15458,7 @@ pub mod monitor_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// The objects that need a look and the busiest ones, with sums. Its cost does not depend on the
+        /// The objects that need a look and the busiest ones, with sums. Its size does not depend on the
         /// number of idle objects.
         pub async fn overview(
             &mut self,
@@ -15468,7 +15524,7 @@ pub mod monitor_server {
     /// Generated trait containing gRPC methods that should be implemented for use with MonitorServer.
     #[async_trait]
     pub trait Monitor: std::marker::Send + std::marker::Sync + 'static {
-        /// The objects that need a look and the busiest ones, with sums. Its cost does not depend on the
+        /// The objects that need a look and the busiest ones, with sums. Its size does not depend on the
         /// number of idle objects.
         async fn overview(
             &self,

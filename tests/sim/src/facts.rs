@@ -163,6 +163,11 @@ pub(crate) struct Facts {
     pub jumped_ms: u64,
     /// What queues have reported about the messages that left them.
     pub exits: BTreeMap<LogId, ExitCounts>,
+    /// Number of the messages that were sent to queues outside of `batches`.
+    pub sent_besides: u64,
+    /// Numbers of the messages that nodes have counted as without a route, and as returned.
+    pub unrouted: u64,
+    pub returned: u64,
     /// Number of times that a node has stopped.
     pub stops: u64,
     /// Upper bound for the error of a clock's speed, in percent.

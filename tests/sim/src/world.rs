@@ -1,6 +1,7 @@
 //! Runs a plan: the processes of the nodes, the network between them, and the clients. At the end,
 //! all faults stop, and every promise must be fulfilled within a limited time.
 
+mod accounts;
 mod ask;
 mod backups;
 pub(crate) mod balance;

@@ -37,6 +37,7 @@ pub(super) fn overview(
         "queue_count": overview.queue_count,
         "topic_count": overview.topic_count,
         "group_count": overview.group_count,
+        "balances": overview.balances.iter().map(super::balance::json).collect::<Value>(),
         "verdicts": verdicts.collect::<Map<_, _>>(),
         "totals": overview.totals.as_ref().map(totals),
         "connections": connections.collect::<Map<_, _>>(),

@@ -31,6 +31,7 @@ pub(super) fn text(
         rows(queue_head, &overview.queues, queue_row),
         rows(group_head, &overview.groups, group_row),
         rows("TOPIC VERDICT IN/S MESSAGES", &overview.topics, topic_row),
+        super::balance::text(&overview.balances),
         rows(broker_head, brokers, broker_row),
     ];
     let parts = parts.into_iter().filter(|part| !part.is_empty());

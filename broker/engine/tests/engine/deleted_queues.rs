@@ -1,5 +1,6 @@
 //! The outbox of a deleted queue, and the settings of feature level 6 that remove messages.
 
+use millrace_engine::balance::{BalanceChange, Fate, HeldIn};
 use millrace_engine::command::{Command, Entry};
 use millrace_engine::outbox::OutboxChange;
 use millrace_engine::outcome::{BodyChange, DeathCause, Effect, Outcome};
@@ -38,6 +39,21 @@ fn with_letters() -> Bench {
     bench.kill_one();
     bench.kill_one();
     bench
+}
+
+#[test]
+fn the_letters_of_a_deleted_queue_stay_in_the_balance_until_they_leave() {
+    let mut bench = with_letters();
+    bench.apply(BalanceChange::Open.into());
+    bench.apply(remove());
+    assert_eq!(bench.shard.balance()["test"].held[&HeldIn::Outboxes], 2);
+
+    let (queue, number) = (QUEUE, 1);
+    bench.apply(Command::ConfirmDead { queue, number });
+    bench.apply(OutboxChange::DiscardDeleted(QUEUE).into());
+    let balance = &bench.shard.balance()["test"];
+    let fates = [Fate::Deleted, Fate::DeadLettered, Fate::Discarded];
+    assert_eq!(fates.map(|it| balance.left_by(it)), [3, 1, 1]);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod advice;
 mod backups;
+mod balance;
 mod brokers;
 mod chart;
 mod cluster_links;

@@ -4,6 +4,7 @@
 //! Counters begin at 0 under each leader. An idle object has them too while there is space, because
 //! `increase` does not see the first value of a series.
 
+mod balances;
 mod families;
 mod groups;
 mod queues;
@@ -15,7 +16,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use millrace_cluster::{Watched, WatchedName, WatchedNamespace, WatchedObject};
-use millrace_node::{CatalogueView, SeriesClaim, Stats};
+use millrace_node::{CatalogueView, SeriesClaim, ShardBalances, Stats};
 use millrace_proto::v1::QueueMetrics;
 use millrace_types::{Address, ShardId};
 use prometheus_client::collector::Collector;
@@ -50,6 +51,7 @@ pub(super) struct Sources<'a> {
     pub(super) sampled: &'a Sampled<'a>,
     pub(super) stats: &'a Stats,
     pub(super) catalogue: &'a CatalogueView,
+    pub(super) balances: &'a ShardBalances,
 }
 
 /// The series of one scrape.
@@ -99,6 +101,7 @@ impl Details {
         let history = sources.sampled.watched.history_bytes();
         details.add(Series::new(&HISTORY, &[], history as u64));
         verdicts::add(&mut details, sources);
+        balances::add(&mut details, sources);
         groups::add(&mut details, sources);
         topics::add(&mut details, sources);
         queues::add(&mut details, sources, counted);

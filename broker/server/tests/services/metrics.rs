@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use millrace_cluster::{Caller, DeclareQueue};
 use millrace_proto::v1;
 use millrace_proto::v1::settlement::Outcome;
+use millrace_server::config::ClientQuotas;
 
+use crate::exchanges::{X, about, bind, bound, exchange};
 use crate::listeners::metric;
 use crate::support::*;
 
@@ -100,4 +103,35 @@ async fn a_scrape_stays_bounded_and_queues_choose_whether_they_are_in_it() {
     assert!(!text.contains("hidden"));
     let bytes = text.len();
     assert!((1_400_000..2_000_000).contains(&bytes), "{bytes}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_balance_tells_a_temporary_queue_from_a_lasting_one() {
+    const TAP: &str = "queue/test/tap";
+    let node = Node::with(|config| config.client_quotas = ClientQuotas::everywhere(10)).await;
+    node.has_every_feature().await;
+    let direct = exchange("x", v1::exchange::Type::Direct);
+    node.declare(vec![direct, bound("orders", "a")]).await;
+    let tap = DeclareQueue {
+        address: TAP.parse().unwrap(),
+        asked: v1::QueueSpec::default(),
+        defaults: v1::QueueSpec {
+            auto_delete: true,
+            ..v1::QueueSpec::default()
+        },
+        exclusive: false,
+    };
+    let (cluster, anyone) = (node.running().cluster(), &Caller::anyone());
+    cluster.declare_queue(anyone, tap).await.unwrap();
+    (cluster.bind_exchange(anyone, bind(X, "b", TAP)).await).unwrap();
+    let messages = ["a", "b", "b", "c", "c", "c"].map(about);
+    node.publish(X, messages.into()).await;
+
+    let lines = [
+        r#"balance_entered_messages{namespace="test",way="confirmed"} 6.0"#,
+        r#"balance_held_messages{namespace="test",place="queues"} 3.0"#,
+        r#"balance_left_messages{namespace="test",cause="unroutable"} 3.0"#,
+        r#"balance_missed_messages{namespace="test",cause="only_temporary"} 2.0"#,
+    ];
+    scrape_with(&node, &lines).await;
 }

@@ -110,6 +110,7 @@ impl Client {
                     produced: None,
                     is_packed: false,
                 };
+                self.state.watch.with(|state| state.facts.sent_besides += 1);
                 let sent = broker.publish_as(&address, vec![batch], Acknowledge::Synced);
                 let mut results = sent.await;
                 results.pop().map_or(Ok(()), |result| result.map(drop))

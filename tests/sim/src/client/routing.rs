@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use millrace_engine::balance::Intake;
 use millrace_engine::catalogue::ExchangeCommand;
-use millrace_engine::exchange::{ExchangeBinding, Matching, Selector};
-use millrace_node::{Acknowledge, Batch, Peek, Wanted};
+use millrace_engine::exchange::{ExchangeBinding, Matching, Passage, Selector};
+use millrace_node::{Acknowledge, Batch, Peek, ReachCounts, Wanted};
 use millrace_storage::records::push_record;
 use millrace_types::{Address, Applied, Offset, Refusal};
 
@@ -112,6 +113,14 @@ impl Client {
             let node = self.place.node;
             self.misrouted(format!("node {node} routes the key {key} to {targets:?}"));
         }
+        // A second message has a key that no binding has.
+        let stray = view.routes(&exchange, &["none"], &Default::default(), Passage::Direct)?;
+        let counts = ReachCounts::one(view.reach(&stray));
+        (self.broker).note_reach(&exchange, Intake::Confirmed, &counts);
+        self.state.watch.with(|state| {
+            state.facts.sent_besides += targets.len() as u64;
+            state.facts.unrouted += 1;
+        });
         let send = |to: &&Address| {
             let batches = vec![batch(number)];
             self.broker.publish_as(to, batches, Acknowledge::Synced)

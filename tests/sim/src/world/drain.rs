@@ -121,6 +121,7 @@ impl World<'_> {
         }
         let finals = self.final_shapes();
         self.declare(finals)?;
+        self.return_messages();
         let mut calm = 0;
         for _ in 0..LOOKS_MAX {
             self.take_everything()?;
@@ -261,7 +262,7 @@ impl World<'_> {
             Some(rest) if !self.is_excused() && !self.has_catalogue_said() => {
                 Err(self.violated("settled", format!("after a clean restart: {rest}")))
             }
-            _ => self.begin_anew(),
+            _ => self.check_balance().and_then(|()| self.begin_anew()),
         }
     }
 

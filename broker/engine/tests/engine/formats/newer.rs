@@ -72,5 +72,6 @@ pub(super) fn commands() -> Vec<Command> {
             offsets: Vec::new(),
         },
         Command::Mirror { mirror: None },
+        Command::Balance { balance: None },
     ]
 }

@@ -16,7 +16,7 @@ use super::flow::{FLOW_ROWS_MAX, Flow, FlowRow, Tile};
 use super::parts::{
     Tone, aside, card, death_words, figure_above, keeps_letters, nothing, protocol_name, table,
 };
-use super::{Page, backups, brokers, tables};
+use super::{Page, backups, balance, brokers, tables};
 use crate::format::{count, counted, rate};
 use crate::links::Href;
 use crate::reply::Fault;
@@ -76,6 +76,7 @@ pub(super) async fn page(visit: &Visit<'_>) -> (Page, Option<v1::OverviewRespons
         (findings.boxes(namespace))
         @if is_new { (first_steps(namespace, &all)) }
         @if !is_empty { (figures(&all)) (objects(&all, namespace)) }
+        (balance::balance_card(&all.balances))
         div id="machines" class="two" { (broker_card(&machines)) (connections(&all, namespace)) }
         (backups::backup_card(all.backups.as_ref()))
     };

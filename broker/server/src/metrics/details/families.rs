@@ -20,7 +20,7 @@ const fn gauge(name: &'static str, help: &'static str) -> Family {
     Family { name, help, kind }
 }
 
-pub(super) const FAMILIES: [&Family; 24] = [
+pub(super) const FAMILIES: [&Family; 29] = [
     &QUEUES,
     &LEADERLESS,
     &QUEUE_VERDICT,
@@ -43,6 +43,11 @@ pub(super) const FAMILIES: [&Family; 24] = [
     &UNROUTABLE,
     &GROUP_READ,
     &GROUP_LATE,
+    &BALANCE_ENTERED,
+    &BALANCE_HELD,
+    &BALANCE_LEFT,
+    &BALANCE_MISSED,
+    &BALANCE_LAST,
     &OMITTED,
     &HISTORY,
 ];
@@ -132,6 +137,26 @@ pub(super) const GROUP_READ: Family = counter(
 pub(super) const GROUP_LATE: Family = gauge(
     "group_lag_seconds",
     "Age of the oldest message that the group has not read",
+);
+pub(super) const BALANCE_ENTERED: Family = gauge(
+    "balance_entered_messages",
+    "Messages that have entered the namespace in the shards that this node leads, by way",
+);
+pub(super) const BALANCE_HELD: Family = gauge(
+    "balance_held_messages",
+    "Those of them that are held, by place",
+);
+pub(super) const BALANCE_LEFT: Family = gauge(
+    "balance_left_messages",
+    "Those of them that have left, by cause",
+);
+pub(super) const BALANCE_MISSED: Family = gauge(
+    "balance_missed_messages",
+    "Messages that a reader has not got, by cause; they are held or have left as well",
+);
+pub(super) const BALANCE_LAST: Family = gauge(
+    "balance_last_loss_timestamp_seconds",
+    "When a message was last lost or missed for the cause",
 );
 pub(super) const OMITTED: Family = gauge(
     "omitted_details",
