@@ -36,7 +36,10 @@ pub(super) fn text(balances: &[NamespaceBalance]) -> String {
 }
 
 pub(super) fn json(balance: &NamespaceBalance) -> Value {
-    let total = |it: &BalanceItem| json!({"messages": it.messages, "first": moment(it.first), "last": moment(it.last)});
+    let total = |it: &BalanceItem| {
+        let (first, last) = (moment(it.first), moment(it.last));
+        json!({"messages": it.messages, "first": first, "last": last})
+    };
     let by_name = |items: &[BalanceItem]| {
         let named = items.iter().map(|it| (it.name.clone(), total(it)));
         named.collect::<Map<_, _>>()

@@ -60,7 +60,7 @@ impl Lane<'_> {
                     end: first,
                     messages: missed,
                 });
-                // If the shard refuses this, it refuses the step too, and the pump comes here again.
+                // A shard that refuses this refuses the step too, so the pump comes here again.
                 let counted = self.pumps.start(self.shard, change.into(), Bytes::new());
                 counted.answer().await.ok();
             }
