@@ -55,9 +55,9 @@ use crate::{ClusterRef, DeadLetter, ExpiryAction, Overflow, QueueAlerts, Size, S
 #[serde(rename_all = "camelCase")]
 #[x_kube(
     validation = Rule::new(
-        "self.applyTo != 'Groups' || !(has(self.defaults) || has(self.ceilings))"
+        "!(self.applyTo in ['Groups', 'Exchanges']) || !(has(self.defaults) || has(self.ceilings))"
     )
-    .message("Groups take only alerts")
+    .message("Groups and Exchanges take only alerts")
     .field_path(".applyTo")
 )]
 #[x_kube(
@@ -88,7 +88,7 @@ pub struct QueuePolicySpec {
     pub priority: i32,
 
     /// `Queues` of any protocol, only the `ClassicQueues` or `QuorumQueues` of RabbitMQ's clients,
-    /// or consumer `Groups`. Default: Queues.
+    /// consumer `Groups`, or `Exchanges`. Default: Queues.
     #[serde(default)]
     pub apply_to: PolicyTarget,
 
@@ -101,7 +101,7 @@ pub struct QueuePolicySpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ceilings: Option<PolicySettings>,
 
-    /// Alerts for groups, and for queues that have none of their own.
+    /// Alerts for groups and exchanges, and for queues that have none of their own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alerts: Option<QueueAlerts>,
 }
@@ -118,6 +118,8 @@ pub enum PolicyTarget {
     QuorumQueues,
     /// Consumer groups of topics.
     Groups,
+    /// Exchanges, also those of resources. They take only `alerts.disabled: [Dropping]`.
+    Exchanges,
 }
 
 /// The fields of a Queue that a policy can set. None has a default.

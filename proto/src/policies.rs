@@ -114,7 +114,16 @@ impl QueuePolicy {
             Target::ClassicQueues => "classic queues",
             Target::QuorumQueues => "quorum queues",
             Target::Groups => "consumer groups",
+            Target::Exchanges => "exchanges",
         }
+    }
+}
+
+impl Target {
+    /// False for groups and exchanges, which take only alerts.
+    #[must_use]
+    pub const fn is_for_queues(self) -> bool {
+        !matches!(self, Self::Groups | Self::Exchanges)
     }
 }
 

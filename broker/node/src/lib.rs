@@ -42,7 +42,9 @@ pub use api::nodes::NodeState;
 pub use api::packed::PackedAnswer;
 pub use api::publish::PublishFuture;
 pub use api::route::{Map, MapChanges, NodePlace, Peer, Route, ShardLeader};
-pub use api::sampling::{CursorLag, CursorMove, LogSample, QueueSample, RunningPoll};
+pub use api::sampling::{
+    CursorLag, CursorMove, HeldPartition, Holdup, LogSample, QueueSample, RunningPoll,
+};
 pub use api::tag_queues::TagGroup;
 pub use api::topology::TopologyDelta;
 pub use api::work::{GroupProbe, PartitionProbe, WorkCursors, WorkFound, WorkProbe, WorkSubject};
@@ -124,7 +126,7 @@ pub use services::mirrors::{LinkEndpoint, LinkFrames, LinkRight, LinkRights, Lin
 pub use services::pumps::deleted::{DeletedOutbox, LetterWait};
 pub use services::transactions::TransactionSearch;
 pub use services::usage::{ClientUsage, NodeUsage};
-pub use shards::consumer::attendance::{Audience, ConsumerExit};
+pub use shards::consumer::attendance::{Audience, ConsumerExit, ConsumerProgress};
 pub use shards::consumer::handover::Handover;
 pub use shards::consumer::{Consumer, ConsumerEvent, ConsumerEvents, SettleResults};
 pub use shards::core::attempts::is_elsewhere;

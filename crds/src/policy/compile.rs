@@ -27,6 +27,7 @@ impl QueuePolicy {
                 PolicyTarget::ClassicQueues => Target::ClassicQueues,
                 PolicyTarget::QuorumQueues => Target::QuorumQueues,
                 PolicyTarget::Groups => Target::Groups,
+                PolicyTarget::Exchanges => Target::Exchanges,
             }),
             defaults: spec.defaults.as_ref().map(compiled).transpose()?,
             ceilings: spec.ceilings.as_ref().map(compiled).transpose()?,

@@ -731,11 +731,11 @@ pub mod verdict {
         BindingStalled = 5,
         /// Messages wait, and there is neither a consumer nor a poller.
         NobodyConsumes = 6,
-        /// A group cannot read on until an open transaction ends.
+        /// A group, or the readers of a topic, cannot read on until an open transaction ends.
         WaitsForTransaction = 13,
-        /// Consumers hold messages and settle none.
+        /// A consumer holds messages and settles none, or a group does not move in a partition.
         ConsumersStuck = 7,
-        /// Most deliveries fail, or keys are parked.
+        /// Most deliveries fail, keys are parked, or a message returns again and again.
         Failing = 8,
         /// The backlog keeps growing, or its oldest message is too old.
         FallsBehind = 9,
@@ -965,6 +965,10 @@ pub struct Activity {
     /// Set while the object drops messages, and for an hour afterwards.
     #[prost(message, repeated, tag = "10")]
     pub losses: ::prost::alloc::vec::Vec<Loss>,
+    /// With `losses`: the YAML that declares them as intended. A QueuePolicy, or for the queue of a
+    /// resource or file the part to add to it.
+    #[prost(string, tag = "11")]
+    pub drop_policy: ::prost::alloc::string::String,
 }
 /// Confirmed messages that were dropped for one cause.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3832,7 +3836,7 @@ pub struct QueuePolicy {
     /// Limits only. The ceilings of all matching policies hold.
     #[prost(message, optional, tag = "7")]
     pub ceilings: ::core::option::Option<PolicySettings>,
-    /// For queues without alerts of their own, and for groups.
+    /// For queues without alerts of their own, and for groups and exchanges.
     #[prost(message, optional, tag = "8")]
     pub alerts: ::core::option::Option<QueueAlerts>,
     /// Set by the broker alone.
@@ -3863,6 +3867,8 @@ pub mod queue_policy {
         QuorumQueues = 2,
         /// Consumer groups, which take only `alerts`.
         Groups = 3,
+        /// Exchanges, which take only `alerts`. Needs feature level 6.
+        Exchanges = 4,
     }
     impl Target {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -3875,6 +3881,7 @@ pub mod queue_policy {
                 Self::ClassicQueues => "CLASSIC_QUEUES",
                 Self::QuorumQueues => "QUORUM_QUEUES",
                 Self::Groups => "GROUPS",
+                Self::Exchanges => "EXCHANGES",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -3884,6 +3891,7 @@ pub mod queue_policy {
                 "CLASSIC_QUEUES" => Some(Self::ClassicQueues),
                 "QUORUM_QUEUES" => Some(Self::QuorumQueues),
                 "GROUPS" => Some(Self::Groups),
+                "EXCHANGES" => Some(Self::Exchanges),
                 _ => None,
             }
         }
@@ -13424,7 +13432,8 @@ pub struct GroupTopic {
     /// `topic/NAMESPACE/NAME`.
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
-    /// The sum over the partitions that have a cursor; unset if one of them does not answer.
+    /// The sum over the partitions that have a cursor. Unset if one of them does not answer, or if a
+    /// member has a partition with messages and without a cursor.
     #[prost(uint64, optional, tag = "2")]
     pub lag: ::core::option::Option<u64>,
 }

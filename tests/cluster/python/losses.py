@@ -30,7 +30,7 @@ EXPECTED = {
     "short": ": 3 made way",
     "brief": ": 4 expired unread",
     "stray": ": 4 found no route",
-    "held": "4 dead letters cannot leave: topic/default/missing is not declared.",
+    "held": "4 dead letters cannot leave: topic/default/missing is not declared",
     "failing": ": 4 failed too often",
     "later": ": 4 matched no binding",
     "unbound": ": 4 matched no binding",

@@ -51,8 +51,9 @@ impl Diagnosis {
         let unlisted = counted.saturating_sub(objects.len() as u64);
         let mut listed = of_cluster(overview);
         let topics = overview.topics.iter();
-        let dropping = topics.filter(|it| kind(it.activity.as_ref()) == Kind::Dropping);
-        listed.extend(dropping.map(|it| of_verdict(it.address.clone(), it.activity.as_ref())));
+        let is_own = |kind| needs_a_look(kind) && kind != Kind::NoLeader;
+        let troubled = topics.filter(|it| is_own(kind(it.activity.as_ref())));
+        listed.extend(troubled.map(|it| of_verdict(it.address.clone(), it.activity.as_ref())));
         listed.extend(objects.into_iter().map(|(about, it)| of_verdict(about, it)));
         listed.extend(overview.backups.iter().flat_map(of_backups));
         listed.extend(overview.links.iter().filter_map(of_link));

@@ -9,14 +9,14 @@ use std::slice;
 
 use futures::future::{join_all, try_join_all};
 use millrace_access::ConsumerGroup;
-use millrace_engine::group::GroupName;
+use millrace_engine::group::{GroupCursor, GroupName};
 use millrace_node::{GroupFacts, GroupSearch, PartitionEnds, Route};
 use millrace_proto::v1;
-use millrace_types::{Address, GROUPS_LEVEL, Offset, Refusal, ShardId};
+use millrace_types::{Address, GROUPS_LEVEL, LogId, Offset, Refusal, ShardId};
 use prost::Message;
 
 use crate::admin::AdminLayer;
-use crate::admin::health::{ActivityDetail, INFLOWS_MAX, WatchedName};
+use crate::admin::health::{ActivityDetail, INFLOWS_MAX, Uncommitted, WatchedName, uncommitted};
 use crate::admin::overview::{ReplyBudget, conceal_figures, keep_inflows, unreported};
 use crate::base::argument::{self, PAGE_SIZE, invalid};
 use crate::base::caller::Caller;
@@ -56,7 +56,9 @@ impl Operation for DescribeGroup {
         let (shard, facts) = (broker.group_shard(&name).await?, broker.group(&name).await?);
         let view = broker.current_catalogue().await?;
         let live = live_cursors(&facts.group, &view);
-        let ends = broker.partition_ends(partitions(live.iter())).await;
+        let unread = uncommitted(&name, &facts.group, &view);
+        let ends = partitions(live.iter(), unread.iter());
+        let ends = broker.partition_ends(ends).await;
         let cursor = |live: &LiveCursor<'_>| v1::GroupCursor {
             end: ends.end(live.cursor).map(Offset::get),
             lag: ends.lag(live.cursor),
@@ -67,7 +69,7 @@ impl Operation for DescribeGroup {
         Ok(v1::DescribeGroupResponse {
             summary: Some(v1::GroupSummary {
                 activity: Some(activity.unwrap_or_else(unreported)),
-                ..summary(&facts, shard, topics(&live, &ends))
+                ..summary(&facts, shard, topics(&live, &unread, &ends))
             }),
             members: members(&facts),
             cursors: live.iter().map(cursor).collect(),
@@ -214,7 +216,9 @@ impl AdminLayer {
             found.sort_by_key(|it| it.group.member_count() == 0);
             let omitted = found.len().saturating_sub(share);
             found.truncate(share);
-            (self.with_lag(shard, &found).await, omitted)
+            // Alerts need the lag behind the cursors also if a partition has none.
+            let none = Vec::from_iter(found.iter().map(|_| Vec::new()));
+            (self.summaries_of(shard, &found, &none).await, omitted)
         };
         let found = join_all(shards.into_iter().map(of_shard)).await;
         let omitted = found.iter().map(|(_, omitted)| omitted).sum();
@@ -305,13 +309,28 @@ impl AdminLayer {
 
     async fn with_lag(&self, shard: ShardId, groups: &[GroupFacts]) -> Vec<v1::GroupSummary> {
         let view = self.broker().catalogue().borrow().clone();
+        let unread = groups
+            .iter()
+            .map(|it| uncommitted(&it.name, &it.group, &view));
+        let unread: Vec<_> = unread.collect();
+        self.summaries_of(shard, groups, &unread).await
+    }
+
+    /// `unread` has an entry for each group.
+    async fn summaries_of(
+        &self,
+        shard: ShardId,
+        groups: &[GroupFacts],
+        unread: &[Vec<Uncommitted>],
+    ) -> Vec<v1::GroupSummary> {
+        let view = self.broker().catalogue().borrow().clone();
         let live = groups.iter().map(|it| live_cursors(&it.group, &view));
         let live: Vec<_> = live.collect();
-        let partitions = partitions(live.iter().flatten());
+        let partitions = partitions(live.iter().flatten(), unread.iter().flatten());
         let ends = self.broker().partition_ends(partitions).await;
-        let groups = groups.iter().zip(&live);
-        let summaries = groups.map(|(it, live)| summary(it, shard, topics(live, &ends)));
-        summaries.collect()
+        let topics = (live.iter().zip(unread)).map(|(live, unread)| topics(live, unread, &ends));
+        let groups = groups.iter().zip(topics);
+        Vec::from_iter(groups.map(|(it, topics)| summary(it, shard, topics)))
     }
 }
 
@@ -330,16 +349,32 @@ fn after(token: &str) -> Result<Option<GroupName>, Refusal> {
 
 fn partitions<'a>(
     live: impl Iterator<Item = &'a LiveCursor<'a>>,
-) -> BTreeSet<(ShardId, millrace_types::LogId)> {
-    live.map(|it| (it.shard, it.cursor.log)).collect()
+    uncommitted: impl Iterator<Item = &'a Uncommitted>,
+) -> BTreeSet<(ShardId, LogId)> {
+    let live = live.map(|it| (it.shard, it.cursor.log));
+    live.chain(uncommitted.map(|it| it.place)).collect()
 }
 
-fn topics(live: &[LiveCursor<'_>], ends: &PartitionEnds) -> Vec<v1::GroupTopic> {
+/// The lag in a topic is not known if a member has messages there, and no cursor for them.
+fn topics(
+    live: &[LiveCursor<'_>],
+    uncommitted: &[Uncommitted],
+    ends: &PartitionEnds,
+) -> Vec<v1::GroupTopic> {
     let mut lags = BTreeMap::<&Address, Option<u64>>::new();
     for one in live {
         let sum = lags.entry(one.topic).or_insert(Some(0));
         let both = sum.zip(ends.lag(one.cursor));
         *sum = both.map(|(sum, lag)| sum.saturating_add(lag));
+    }
+    for one in uncommitted.iter().filter(|_| !live.is_empty()) {
+        let beginning = GroupCursor {
+            log: one.place.1,
+            ..GroupCursor::default()
+        };
+        if ends.lag(&beginning) != Some(0) {
+            lags.insert(&one.topic, None);
+        }
     }
     let topic = |(address, lag): (&Address, _)| v1::GroupTopic {
         address: address.to_string(),

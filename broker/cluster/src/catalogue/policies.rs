@@ -46,11 +46,11 @@ impl CatalogueLayer {
         settings.is_ok_and(|it| it == object.spec)
     }
 
-    /// The alerts that a policy gives a consumer group.
+    /// The alerts that a policy gives a group, an exchange, or a queue that does not exist.
     #[must_use]
-    pub fn group_alerts(&self, namespace: &str, name: &str) -> AlertRules {
+    pub fn policy_alerts(&self, target: Target, namespace: &str, name: &str) -> AlertRules {
         let found = self.local_policies(namespace).and_then(|set| {
-            let mut matching = set.matching(Target::Groups, name).into_iter();
+            let mut matching = set.matching(target, name).into_iter();
             rules::alerts(matching.find_map(|it| it.alerts.as_ref())?).ok()
         });
         found.unwrap_or_default()

@@ -293,6 +293,11 @@ impl Ledger {
             })
     }
 
+    /// The messages that were delivered or delayed, in order of offset.
+    pub(crate) fn touched(&self) -> impl Iterator<Item = Offset> {
+        self.exceptions.iter().map(|(offset, _)| *offset)
+    }
+
     /// The first unsettled offset; all messages below it are settled.
     pub(crate) fn head(&self) -> Offset {
         if self.aside.is_some() {

@@ -249,6 +249,11 @@ impl Queue {
         self.ledger.views(from)
     }
 
+    /// Like `unsettled`, but passes over messages that have never been delivered at no cost.
+    pub fn touched(&self) -> impl Iterator<Item = MessageView> {
+        self.ledger.touched().filter_map(|it| self.ledger.view(it))
+    }
+
     /// All leases with their owners, in order of offset.
     pub fn lease_holders(&self) -> impl Iterator<Item = (SessionId, LeaseId)> {
         self.ledger.leases().map(|(offset, exception, lease)| {

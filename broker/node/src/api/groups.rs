@@ -72,10 +72,9 @@ impl PartitionEnds {
         self.0.get(&cursor.log).map(|facts| facts.offsets.end)
     }
 
-    /// True if an open transaction hides messages of the cursor's partition.
-    #[must_use]
-    pub fn is_held_up(&self, cursor: &GroupCursor) -> bool {
-        self.0.get(&cursor.log).is_some_and(|it| it.unstable > 0)
+    /// The number of offsets that an open transaction hides in a partition.
+    pub(super) fn unstable(&self, log: LogId) -> u64 {
+        self.0.get(&log).map_or(0, |it| it.unstable)
     }
 
     /// The first offset that a partition keeps.

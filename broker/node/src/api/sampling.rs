@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millrace_engine::group::{Group, GroupCursor, GroupName};
-use millrace_engine::outcome::QueueStats;
+use millrace_engine::outcome::{MessageState, MessageView, QueueStats};
 use millrace_engine::spec::{Paused, QueueSpec};
 use millrace_engine::{Queue, Shard, Way};
 use millrace_types::{Address, LogId, Offset, Refusal, ShardId, Wall};
@@ -28,6 +28,9 @@ use crate::view::leaders::Led;
 const SAMPLED_SLICE: usize = 250;
 /// Upper bound of the sources of a queue that are searched for one of dead letters.
 const SOURCES_MAX: usize = 16;
+/// Upper bound of the delivered messages of a queue that are searched for one that keeps returning.
+/// Such a message soon is among the oldest.
+const RETURNED_MAX: usize = 128;
 
 /// What a log is, and what it holds.
 #[derive(Clone, Debug)]
@@ -69,6 +72,33 @@ pub struct QueueSample {
     pub dead_letters: u64,
     /// The recent ones among these messages.
     pub recent_dead_letters: u64,
+    /// The message that has returned most often without coming closer to a limit of deliveries,
+    /// and that number.
+    pub most_returned: Option<(Offset, u32)>,
+}
+
+/// The part of a partition that its oldest open transaction hides.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Holdup {
+    /// The first offset of the transaction.
+    pub first: Offset,
+    /// Number of the offsets from there on.
+    pub offsets: u64,
+}
+
+/// A partition with an open transaction, and a replica on this node.
+#[derive(Clone, Debug)]
+pub struct HeldPartition {
+    /// What the transaction hides.
+    pub holdup: Holdup,
+    /// The partition, and its bound queues in the shards that this node leads.
+    pub logs: Vec<(ShardId, LogId)>,
+}
+
+impl Holdup {
+    fn new(first: Offset, offsets: u64) -> Option<Self> {
+        (offsets > 0).then_some(Self { first, offsets })
+    }
 }
 
 /// A cursor of a group or binding, now and at an earlier time.
@@ -95,8 +125,8 @@ pub struct CursorLag {
     pub lag: u64,
     /// About when the first kept one was stored; `None` also without a replica on this node.
     pub oldest: Option<Wall>,
-    /// True if an open transaction hides further messages.
-    pub is_held_up: bool,
+    /// Set if an open transaction hides further messages.
+    pub holdup: Option<Holdup>,
 }
 
 /// Counts a `Receive` call as a poller of its queue, until it is dropped.
@@ -273,10 +303,26 @@ impl Broker {
                 lost: if lost < SKIPPED_MIN { lost } else { 0 },
                 lag,
                 oldest: None,
-                is_held_up: ends.is_held_up(&at(one.to)),
+                holdup: Holdup::new(ends.end(&at(one.to))?, ends.unstable(one.log)),
             })
         };
         moves.iter().map(measure).collect()
+    }
+
+    /// The partitions on this node that have an open transaction.
+    #[must_use]
+    pub fn held_partitions(&self) -> BTreeMap<LogId, HeldPartition> {
+        let (all, led) = (&self.core.catalogue.logs, self.led_shards());
+        let held = all.undecided().into_iter().filter_map(|(log, extent)| {
+            let mut logs = vec![(all.shard(log)?, log)];
+            for shard in &led {
+                let queues = all.cursors_of(log, *shard).into_iter();
+                logs.extend(queues.map(|(queue, _)| (*shard, queue)));
+            }
+            let holdup = Holdup::new(extent.end, extent.unstable)?;
+            Some((log, HeldPartition { holdup, logs }))
+        });
+        held.collect()
     }
 
     /// The queues of a shard whose bindings cannot copy, with the reasons.
@@ -362,7 +408,20 @@ fn sample(shard: &Shard, view: &CatalogueView, log: LogId, recent: Wall) -> LogS
         takes_dead_letters: sources.iter().any(has_died),
         dead_letters: dead_since(Wall::default()),
         recent_dead_letters: dead_since(recent),
+        most_returned: most_returned(queue),
     }))
+}
+
+fn most_returned(queue: &Queue) -> Option<(Offset, u32)> {
+    let has_limit = queue.spec().deliveries_max != millrace_proto::DELIVERIES_UNLIMITED;
+    let returns = |it: MessageView| {
+        let ended = (it.acquired).saturating_sub((it.state == MessageState::InFlight).into());
+        let counted = if has_limit { it.attempts } else { 0 };
+        (it.offset, ended.saturating_sub(counted))
+    };
+    let oldest = queue.touched().take(RETURNED_MAX);
+    let live = oldest.filter(|it| !matches!(it.state, MessageState::Dying | MessageState::Parked));
+    live.map(returns).max_by_key(|it| it.1)
 }
 
 fn measure(shard: &Shard, cursor: &CursorMove) -> Option<CursorLag> {
@@ -370,12 +429,13 @@ fn measure(shard: &Shard, cursor: &CursorMove) -> Option<CursorLag> {
     // A follower may not have the messages yet that a cursor has passed.
     let to = cursor.to.min(partition.end());
     let kept = to.max(partition.first());
-    let lag = partition.count(kept..partition.stable_end());
+    let stable_end = partition.stable_end();
+    let lag = partition.count(kept..stable_end);
     Some(CursorLag {
         passed: partition.count(cursor.from.min(to)..to),
         lost: partition.count(to..kept),
         lag,
         oldest: partition.stored_at(kept).filter(|_| lag > 0),
-        is_held_up: partition.stable_end() < partition.end(),
+        holdup: Holdup::new(stable_end, stable_end.until(partition.end())),
     })
 }

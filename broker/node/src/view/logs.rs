@@ -241,11 +241,18 @@ impl Logs {
         let behind = |partition: &LogId| {
             let key = (*partition, *maps.shards.get(&queue)?);
             let cursor = *maps.bound.get(&key)?.get(&queue)?;
-            let end = maps.extents.get(partition).map(|it| it.borrow().end);
-            (end.is_none_or(|end| cursor < end)).then_some((*partition, cursor))
+            let extent = maps.extents.get(partition).map(|it| it.borrow().written());
+            (extent.is_none_or(|it| cursor < it.end)).then_some((*partition, cursor))
         };
         let partitions = maps.bindings.get(&queue).into_iter().flatten();
         partitions.filter_map(behind).collect()
+    }
+
+    /// The partitions with undecided messages. Looks at all.
+    pub(crate) fn undecided(&self) -> Vec<(LogId, Extent)> {
+        let maps = self.read();
+        let extents = maps.extents.iter().map(|(log, it)| (*log, *it.borrow()));
+        extents.filter(|(_, it)| it.unstable > 0).collect()
     }
 
     /// Number of queues that are bound to a partition.

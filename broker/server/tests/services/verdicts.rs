@@ -141,6 +141,41 @@ async fn a_dropped_message_is_a_loss_once_unless_it_was_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_message_that_is_released_again_and_again_is_a_finding_until_it_is_done() {
+    let node = declaring(vec![queue("orders")]).await;
+    node.publish(QUEUE, vec![message("m")]).await;
+    for _ in 0..20 {
+        settle(&node, Outcome::Release, &node.receive(QUEUE, 1).await).await;
+    }
+    let (orders, held) = (named(QUEUE), node.receive(QUEUE, 1).await);
+    let said = "offset 0 has returned 20 times";
+    shown(&node, &orders, |it| is(it, Kind::Failing, said)).await;
+    settle(&node, Outcome::Accept, &held).await;
+    shown(&node, &orders, |it| is(it, Kind::Idle, "")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dead_letters_count_at_a_shared_target_and_stall_their_source_when_it_is_full() {
+    let source = queue_with("orders", |spec| {
+        spec.dead_letter.get_or_insert_default().queue = "queue/test/failed".to_owned();
+    });
+    let target = queue_with("failed", |it| it.limits.as_mut().unwrap().max_messages = 2);
+    let node = declaring(vec![source, target]).await;
+    node.publish(QUEUE, vec![message("m"); 5]).await;
+    for letter in node.receive(QUEUE, 5).await {
+        settle(&node, Outcome::Reject, &[letter]).await;
+    }
+    let said = "3 dead letters cannot leave: their target is full";
+    shown(&node, &named(QUEUE), |it| {
+        is(it, Kind::BindingStalled, said)
+    })
+    .await;
+    let watched = node.running().cluster().watched();
+    let totals = (watched.namespaces()).map(|(_, it)| it.totals(ActivityDetail::List));
+    assert_eq!(totals.map(|it| it.dead_letters).sum::<u64>(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_binding_stalls_without_its_topic_waits_for_room_and_misses_messages() {
     let node = declaring(vec![queue_with("orders", |spec| {
         spec.bindings.push(binding(TOPIC, "#"));

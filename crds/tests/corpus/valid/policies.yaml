@@ -17,3 +17,8 @@ apiVersion: millrace.dev/v1alpha1
 kind: QueuePolicy
 metadata: {name: groups}
 spec: {pattern: "", applyTo: Groups, alerts: {oldest: 26h}}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: QueuePolicy
+metadata: {name: only-errors-are-kept}
+spec: {pattern: ^logs$, applyTo: Exchanges, alerts: {disabled: [Dropping]}}

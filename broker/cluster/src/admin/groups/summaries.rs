@@ -74,7 +74,7 @@ impl Operation for SummarizeGroups {
             );
             let without_lag = found.iter().map(|facts| {
                 let live = live_cursors(&facts.group, &view);
-                summary(facts, shard, topics(&live, &ends))
+                summary(facts, shard, topics(&live, &[], &ends))
             });
             without_lag.collect()
         });

@@ -5,10 +5,11 @@ use millrace_node::{ConsumerExit, Counted, LEFTOVERS_MAX};
 use millrace_types::Wall;
 
 use super::flows::Flows;
+use super::holders::Holders;
 use super::losses::RecentLosses;
 use super::observation::{BindingBlockage, ObjectRole, Observation, SampleTime};
 use super::queues::Lifetime;
-use super::rhythm::Rhythm;
+use super::rhythm::{EndedWaits, Rhythm};
 use super::timing::HOUR_MS;
 
 /// The arrivals of so long a time share an entry.
@@ -40,6 +41,12 @@ pub(super) struct Course {
     pub(super) settling: Rhythm,
     /// Of polls, and of consumers that come and go.
     pub(super) visiting: Rhythm,
+    pub(super) holders: Holders,
+    /// When an empty queue that had never had a consumer got its first messages.
+    pub(super) begun: Option<Wall>,
+    /// Since when the same transaction has held it up.
+    held_since: Option<Wall>,
+    pub(super) transactions: EndedWaits,
     /// Messages that have come since a consumer or poller was last there.
     unattended: u64,
     pub(super) losses: RecentLosses,
@@ -125,6 +132,12 @@ impl Course {
         self.add_failures(seen, flows, time);
         self.add_backlog(seen.waiting(), time);
         self.add_blockage(seen, time);
+        (self.holders).add(&seen.audience.sessions, self.settled, time);
+        let held_since = seen.transaction.as_ref().map(|it| it.since);
+        let before = std::mem::replace(&mut self.held_since, held_since);
+        if let Some(since) = before.filter(|_| before != held_since) {
+            self.transactions.add(since, time);
+        }
         if seen.role == ObjectRole::Group {
             let before = self.generation.replace(seen.generation);
             (self.rebalances).retain(|at| !timing.has_passed(timing.growth, *at, now));
@@ -157,6 +170,8 @@ impl Course {
         self.unattended = self.unattended.saturating_add(flows.received);
         if seen.was_consumed || self.polled.or(self.settled).is_some() {
             self.visiting.add_silence(time);
+        } else if seen.role == ObjectRole::Queue && (1..=flows.received).contains(&seen.held()) {
+            self.begun.get_or_insert(time.now);
         }
     }
 

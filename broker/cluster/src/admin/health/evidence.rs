@@ -30,9 +30,12 @@ pub(super) fn of_cause(kind: Kind, it: &Situation<'_>) -> String {
         Kind::Full => [Some(full(it)), behind(it), unattended(it)],
         Kind::BindingStalled => [stalled(it), behind(it), None],
         Kind::NobodyConsumes => [waiting(it).or(in_flight(it)), unattended(it), forecast(it)],
-        Kind::WaitsForTransaction => [Some(transactions(it)), waiting(it), None],
-        Kind::ConsumersStuck => [Some(stuck(it)), lapsed(it).or(usual_pause(it)), waiting(it)],
-        Kind::Failing => [failures(it), parked(it), None],
+        Kind::WaitsForTransaction => [held_partitions(it), transaction(it), waiting(it)],
+        Kind::ConsumersStuck if it.is_stuck() => {
+            [Some(stuck(it)), lapsed(it).or(usual_pause(it)), waiting(it)]
+        }
+        Kind::ConsumersStuck => [stuck_partition(it), stuck_consumer(it), waiting(it)],
+        Kind::Failing => [failures(it), returning(it), parked(it)],
         Kind::FallsBehind => [beyond_limit(it), pace(it), forecast(it)],
         Kind::Rebalancing => [Some(rebalances(it)), waiting(it), None],
         Kind::Unspecified | Kind::NoLeader | Kind::KeepsUp | Kind::Idle => return of_calm(it),
@@ -43,6 +46,11 @@ pub(super) fn of_cause(kind: Kind, it: &Situation<'_>) -> String {
 
 /// The evidence of an object without a cause.
 pub(super) fn of_calm(it: &Situation<'_>) -> String {
+    let held = transaction(it).filter(|_| it.seen.behind_transactions > 0);
+    join([Some(traffic(it)), doubtful(it), held])
+}
+
+fn traffic(it: &Situation<'_>) -> String {
     let seen = it.seen;
     if seen.is_standby {
         return "It stands by for a linked cluster, and needs no consumer here.".into();
@@ -69,7 +77,9 @@ pub(super) fn of_calm(it: &Situation<'_>) -> String {
     };
     let backlog = match waiting(it) {
         None if seen.in_flight > 0 && it.is_silent_for(it.time.timing.quiet) => Some(stuck(it)),
-        None if !is_idle => Some("Nothing waits.".to_owned()),
+        None if !is_idle && seen.doubtful + seen.behind_transactions == 0 => {
+            Some("Nothing waits.".to_owned())
+        }
         backlog => backlog,
     };
     join([traffic, backlog, None])
@@ -270,6 +280,9 @@ fn stuck(it: &Situation<'_>) -> String {
     let time = since(it, it.course.stalled_since.unwrap_or(it.time.now));
     let (consumers, held) = (consumers(it), counted(it.seen.in_flight, MESSAGES));
     match it.seen.in_flight {
+        _ if it.seen.role == ObjectRole::Group && it.seen.partitions == 0 => {
+            format!("It has never committed, with {consumers} and messages for {time}.")
+        }
         _ if it.seen.role == ObjectRole::Group => {
             format!("No committed offset has moved for {time}, with {consumers}.")
         }
@@ -278,10 +291,72 @@ fn stuck(it: &Situation<'_>) -> String {
     }
 }
 
-fn transactions(it: &Situation<'_>) -> String {
+fn stuck_partition(it: &Situation<'_>) -> Option<String> {
+    let still = it.stuck_partition()?;
+    let (number, topic, time) = (still.number, &still.topic, since(it, still.since));
+    let unread = counted(still.unread, ["unread message", "unread messages"]);
+    Some(format!(
+        "It has committed nothing for {time} in partition {number} of {topic}, which has {unread}."
+    ))
+}
+
+fn stuck_consumer(it: &Situation<'_>) -> Option<String> {
+    let ((worst, begin), others) = it.course.holders.stuck.split_first()?;
+    let name = match words::plain(&worst.name) {
+        name if name.is_empty() => "A consumer".to_owned(),
+        name => format!("The consumer {name}"),
+    };
+    let others = match others.len() as u64 {
+        0 => String::new(),
+        count => format!(" {} stuck too.", counted(count, ["other is", "others are"])),
+    };
+    let (held, time) = (counted(worst.held, MESSAGES), since(it, *begin));
+    Some(format!(
+        "{name} holds {held}, and has settled nothing for {time}.{others}"
+    ))
+}
+
+fn doubtful(it: &Situation<'_>) -> Option<String> {
+    let count = Some(it.seen.doubtful).filter(|count| *count > 0)?;
+    let messages = counted(count, ["earlier message", "earlier messages"]);
+    let partitions = counted(it.seen.uncommitted, ["partition", "partitions"]);
+    Some(format!(
+        "In {partitions} without a commit, it may have skipped {messages}, or be stuck there."
+    ))
+}
+
+fn returning(it: &Situation<'_>) -> Option<String> {
+    let (offset, returns) = it.returning()?;
+    let (offset, returns) = (offset.get(), number(returns.into()));
+    Some(format!(
+        "The message at offset {offset} has returned {returns} times, and no limit of deliveries \
+         ends that."
+    ))
+}
+
+fn held_partitions(it: &Situation<'_>) -> Option<String> {
     let held = number(it.seen.behind_transactions);
-    let all = counted(it.seen.partitions, ["partition", "partitions"]);
-    format!("An open transaction holds it up in {held} of {all}.")
+    let all = it.seen.partitions + it.seen.uncommitted;
+    let all = counted(all, ["partition", "partitions"]);
+    (it.seen.role == ObjectRole::Group)
+        .then(|| format!("An open transaction holds it up in {held} of {all}."))
+}
+
+fn transaction(it: &Situation<'_>) -> Option<String> {
+    let open = it.seen.transaction.as_ref()?;
+    let name = match &open.id {
+        Some(id) => format!("The open transaction {}", words::plain(id)),
+        None => "An open transaction".to_owned(),
+    };
+    let topic = match it.seen.role {
+        ObjectRole::Topic => String::new(),
+        _ => format!(" of {}", open.topic),
+    };
+    let (hidden, time) = (counted(open.offsets, MESSAGES), since(it, open.since));
+    let number = open.partition;
+    Some(format!(
+        "{name} has held back {hidden} in partition {number}{topic} for {time}."
+    ))
 }
 
 fn lapsed(it: &Situation<'_>) -> Option<String> {

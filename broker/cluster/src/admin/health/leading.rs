@@ -8,9 +8,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use millrace_engine::group::GroupName;
 use millrace_node::{
-    Broker, CatalogueView, Counted, CursorLag, CursorMove, DropTotals, EventCounts, LogSample,
-    LogTally, Problem,
+    Broker, CatalogueView, Counted, CursorLag, CursorMove, DropTotals, EventCounts, HeldPartition,
+    LogSample, LogTally, Problem,
 };
+use millrace_proto::v1::queue_policy::Target;
 use millrace_types::{Address, LogId, Offset, Refusal, ShardId, Wall};
 use tokio::time::timeout;
 
@@ -21,6 +22,7 @@ use super::observation::{Observation, SampleTime};
 use super::queues::{self, FoundQueue};
 use super::shard::ShardTrackers;
 use super::timing::{HOUR_MS, Timing};
+use super::transactions::{OpenTransactions, PartitionName};
 use super::{WatchedShard, earlier, wall_now, words};
 use crate::admin::AdminLayer;
 
@@ -39,6 +41,7 @@ pub(super) struct SampleRound<'a> {
     pub(super) parts: usize,
     /// A sentence for each namespace whose quota is used up.
     pub(super) quotas: BTreeMap<String, String>,
+    pub(super) held: BTreeMap<LogId, HeldPartition>,
 }
 
 /// What this node knows of a shard since it leads it.
@@ -48,6 +51,7 @@ pub(super) struct LedShard {
     /// The events that no sample has counted yet.
     tallies: BTreeMap<LogId, LogTally>,
     marks: BTreeMap<GroupName, GroupMarks>,
+    transactions: OpenTransactions,
     /// As of the last sample of each object.
     dropped: DropTotals,
     /// False if the totals at the beginning are not known, so that a missing entry does not mean 0.
@@ -119,6 +123,7 @@ impl LedShard {
             trackers: ShardTrackers::of_shard(wall_now()),
             tallies: BTreeMap::new(),
             marks: BTreeMap::new(),
+            transactions: OpenTransactions::default(),
             dropped: DropTotals::default(),
             knows_dropped: false,
         }
@@ -129,6 +134,7 @@ impl LedShard {
         self.trackers = ShardTrackers::of_shard(since);
         self.tallies.clear();
         self.marks.clear();
+        self.transactions = OpenTransactions::default();
     }
 
     /// # Errors
@@ -152,6 +158,8 @@ impl LedShard {
         let (mut logs, topics) = self.trackers.due(time.now);
         let problems = broker.blocked_bindings(id);
         logs.extend(self.tallies.keys().chain(problems.keys()));
+        let held = round.held.values().flat_map(|it| &it.logs);
+        logs.extend(held.filter(|it| it.0 == id).map(|it| it.1));
         if self.trackers.is_new() {
             logs.extend(broker.occupied_queues(id).await?);
             logs.extend(round.troubled_queues(id).await);
@@ -171,6 +179,7 @@ impl LedShard {
         let found: Vec<(GroupName, FoundGroup)> = found.collect();
         self.observe_groups(round, found, &time).await;
         self.tallies.clear();
+        self.transactions.finish(broker, time.now).await;
         Ok(self.trackers.publish(&time, round.parts))
     }
 
@@ -199,15 +208,25 @@ impl LedShard {
     ) {
         let due = due.into_iter().map(|topic| (topic, EventCounts::default()));
         let mut topics: BTreeMap<Address, EventCounts> = due.collect();
-        for (log, tally) in &self.tallies {
-            if let Some(LogSample::Partition(topic)) = samples.get(log) {
-                *topics.entry(topic.clone()).or_default() += &tally.counts;
+        for (log, sample) in samples {
+            if let LogSample::Partition(topic) = sample {
+                let tally = self.tallies.get(log);
+                *topics.entry(topic.clone()).or_default() +=
+                    &tally.map(|it| it.counts).unwrap_or_default();
             }
         }
         let mut removed = BTreeSet::new();
         for (topic, counts) in topics {
             let mut seen = Observation::of_topic(counts);
             seen.gets_routed = queues::gets_routed(&topic, &round.view);
+            let partitions = round.view.require_topic(&topic).unwrap_or_default();
+            for (number, &(shard, log)) in (0..).zip(partitions) {
+                if let Some(held) = round.held.get(&log).filter(|_| shard == self.id) {
+                    let (topic, open) = (&topic, &mut self.transactions);
+                    let partition = PartitionName { topic, number, log };
+                    open.note(&mut seen, partition, held.holdup, time.now);
+                }
+            }
             match round.is_removed(&topic) {
                 true => removed.extend([WatchedName::Address(topic)]),
                 false => (self.trackers).observe(WatchedName::Address(topic), seen, time),
@@ -257,7 +276,7 @@ impl LedShard {
                 lost: begun.filter_map(|at| Some(lags[at]?.lost)).sum(),
                 lags: own.map(|at| (moves[at].log, lags[at])).collect(),
             };
-            let mut seen = found.observation(&round.view);
+            let mut seen = found.observation(&round.view, &mut self.transactions, time.now);
             seen.dropped = if is_known { dropped } else { [0; 3] };
             if self.trackers.is_new() {
                 seen.earlier_losses = round.cluster.samples().losses.lock().get(&log).cloned();
@@ -275,14 +294,15 @@ impl LedShard {
     ) {
         let mut moves = Vec::new();
         for (_, group) in &found {
-            moves.extend_from_slice(&group.moves);
+            moves.extend(group.moves());
         }
         let (lags, mut first) = (round.measure(&moves).await, 0);
         for (at, (name, group)) in found.into_iter().enumerate() {
-            let own = first..first + group.moves.len();
+            let own = first..first + group.moves().count();
             first = own.end;
-            let (mut seen, marks) = group.observation(&lags[own]);
-            seen.alerts = round.cluster.group_alerts(name.namespace(), name.name());
+            let (mut seen, marks) = group.observation(&lags[own], &mut self.transactions, time.now);
+            seen.alerts =
+                (round.cluster).policy_alerts(Target::Groups, name.namespace(), name.name());
             seen.is_on_hold = round.view.is_held();
             self.marks.insert(name.clone(), marks);
             self.trackers.observe(WatchedName::Group(name), seen, time);

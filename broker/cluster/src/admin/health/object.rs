@@ -63,6 +63,8 @@ pub struct WatchedObject {
     pub losses: Vec<v1::Loss>,
     /// The time of the oldest message of a queue, or of the oldest one that a group has not read.
     pub(crate) oldest: Option<Wall>,
+    /// The dead letters of other queues that wait here.
+    pub(super) kept_dead_letters: u64,
     pub(super) evidence: String,
     pub(super) since: Option<Wall>,
     /// The part of the received rate that clients have published here directly.
@@ -114,6 +116,7 @@ impl WatchedObject {
             is_recent: false,
             losses: Vec::new(),
             oldest: None,
+            kept_dead_letters: 0,
             evidence: super::evidence::NO_TRAFFIC.to_owned(),
             since: None,
             published: 0.0,
@@ -147,6 +150,7 @@ impl WatchedObject {
             inflows: self.inflows.clone(),
             consumers: self.kinds.clone(),
             losses: self.losses.clone(),
+            drop_policy: String::new(),
             last_departure: self.departure.as_deref().cloned(),
         }
     }
@@ -173,7 +177,7 @@ impl WatchedObject {
             ready: self.ready,
             in_flight: self.in_flight,
             delayed: self.delayed,
-            dead_letters: self.dead_letters,
+            dead_letters: self.dead_letters + self.kept_dead_letters,
             lag: self.lag.unwrap_or(0),
         }
     }

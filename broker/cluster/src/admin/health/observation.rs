@@ -3,11 +3,13 @@
 use millrace_engine::spec::{AlertRules, Paused};
 use millrace_node::{Audience, EventCounts};
 use millrace_proto::v1;
-use millrace_types::{LogId, Wall};
+use millrace_types::{LogId, Offset, Wall};
 
 use super::elsewhere::{Matches, ReportedLosses};
+use super::groups::StillPartition;
 use super::queues::Lifetime;
 use super::timing::Timing;
+use super::transactions::OpenTransaction;
 use super::unrouted::Routing;
 
 /// Upper bound of the topics and exchanges that are shown for one queue or group.
@@ -112,9 +114,18 @@ pub(super) struct Observation {
     pub(super) generation: u32,
     /// Partitions in which a group has a cursor.
     pub(super) partitions: u64,
-    /// The part of `partitions` in which an open transaction has kept the cursor from moving since
-    /// the previous sample.
+    /// Partitions of its members in which it has none.
+    pub(super) uncommitted: u64,
+    /// Messages there that are older than the members, which may have skipped them on purpose.
+    pub(super) doubtful: u64,
+    /// The partition of a member in which unread messages have waited longest for a commit.
+    pub(super) still: Option<StillPartition>,
+    /// Partitions in which an open transaction has held it up since the previous sample.
     pub(super) behind_transactions: u64,
+    /// The transaction that has held it up for longest, if its messages are in the way.
+    pub(super) transaction: Option<OpenTransaction>,
+    /// The message that has returned most often without progress, and that number.
+    pub(super) most_returned: Option<(Offset, u32)>,
     /// Their `copied` counts from the previous sample; `rate` is set if that count is known.
     pub(super) inflows: Vec<v1::Inflow>,
     /// The topics of a group that have no place in `inflows`.
@@ -178,6 +189,7 @@ impl Observation {
             || self.paused != Paused::Nothing
             || self.is_frozen
             || self.blockage.is_some()
+            || self.transaction.is_some()
             || !self.elsewhere.is_empty()
     }
 }

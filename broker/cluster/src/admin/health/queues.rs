@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 
 use millrace_engine::Exit;
-use millrace_engine::catalogue::Topology;
+use millrace_engine::catalogue::{ProblemKind, Topology};
 use millrace_engine::mirror::Demotion;
 use millrace_engine::spec::{BoundTopic, Overflow, QueueRules};
 use millrace_node::{
     Audience, CatalogueView, Counted, CursorLag, CursorMove, LogTally, Problem, QueueSample,
 };
 use millrace_proto::v1;
-use millrace_types::{Address, LogId, Offset};
+use millrace_types::{Address, LogId, Offset, Wall};
 
+use super::flows::Flows;
 use super::observation::{BindingBlockage, INFLOWS_MAX, ObjectRole, Observation};
+use super::transactions::{OpenTransactions, PartitionName};
 use super::words;
 
 /// Upper bound of the patterns that are shown for one topic.
@@ -106,8 +108,14 @@ pub(super) fn stands_by(address: &Address, view: &CatalogueView) -> bool {
 }
 
 impl FoundQueue {
-    pub(super) fn observation(self, view: &CatalogueView) -> Observation {
+    pub(super) fn observation(
+        self,
+        view: &CatalogueView,
+        open: &mut OpenTransactions,
+        now: Wall,
+    ) -> Observation {
         let (sample, mut seen) = (&self.sample, Observation::default());
+        self.add_transactions(&mut seen, open, now);
         if let Ok(topology) = view.topology() {
             self.add_bindings(&mut seen, view, topology);
             seen.blockage = (seen.blockage.take()).or_else(|| self.stuck_letters(topology));
@@ -142,6 +150,7 @@ impl FoundQueue {
             oldest: stats.waiting_since,
             consumers: stats.consumers,
             was_consumed: stats.removed.by(Exit::Accepted) > 0,
+            most_returned: sample.most_returned,
             waits_for_matches: sample.waits_for_matches,
             audience: self.audience,
             paused: sample.paused,
@@ -162,13 +171,28 @@ impl FoundQueue {
         }
     }
 
-    /// A target that is full or has no leader is a finding itself.
+    fn add_transactions(&self, seen: &mut Observation, open: &mut OpenTransactions, now: Wall) {
+        let bindings = self.sample.spec.bindings.iter();
+        for bound in bindings.filter(|it| it.end().is_none() && !self.lags.is_empty()) {
+            for (number, &log) in (0..).zip(bound.partitions.iter()) {
+                let (topic, lag) = (&bound.topic, self.lags.get(&log).copied().flatten());
+                if let Some(holdup) = lag.filter(|it| it.lag == 0).and_then(|it| it.holdup) {
+                    open.note(seen, PartitionName { topic, number, log }, holdup, now);
+                }
+            }
+        }
+    }
+
+    /// Dead letters of which none has left since the previous sample, whatever the reason.
     fn stuck_letters(&self, topology: &Topology) -> Option<BindingBlockage> {
-        let letters = Some(self.sample.stats.dying).filter(|it| *it > 0)?;
+        let has_moved = Flows::of(&self.tally.counts).dead > 0;
+        let letters = Some(self.sample.stats.dying).filter(|it| *it > 0 && !has_moved)?;
         let mut problems = topology.problems(&self.sample.address).into_iter();
-        let problem = problems.find(|it| it.message.contains("dead letters"))?;
-        let why = problem.message.split(';').next().unwrap_or_default();
-        Some(BindingBlockage::DeadLetters(letters, words::plain(why)))
+        let why = match problems.find(|it| stops_letters(it.kind)) {
+            Some(problem) => words::plain(&problem.message),
+            None => "their target is full, paused or without a leader".to_owned(),
+        };
+        Some(BindingBlockage::DeadLetters(letters, why))
     }
 
     fn add_bindings(&self, seen: &mut Observation, view: &CatalogueView, topology: &Topology) {
@@ -240,6 +264,16 @@ impl FoundQueue {
         };
         Some(BindingBlockage::Stalled(inflow.stalled.clone()))
     }
+}
+
+/// The missing topic of a binding is reported first, so here it is that of the dead letters.
+const fn stops_letters(problem: ProblemKind) -> bool {
+    matches!(
+        problem,
+        ProblemKind::DeadLetterQueueNotFound
+            | ProblemKind::DeadLetterCycle
+            | ProblemKind::TopicNotFound
+    )
 }
 
 /// The topics and exchanges that an object is bound to, each with its first patterns.

@@ -8,6 +8,30 @@ use super::timing::Timing;
 
 /// Number of the pauses that are remembered.
 const PAUSES_MAX: usize = 8;
+/// A wait is remembered for so many times its length, so that two outages make no habit.
+const WAIT_MEMORY: u64 = 4;
+
+/// The last long waits that have ended by themselves: the length and the end of each.
+#[derive(Clone, Debug, Default)]
+pub(super) struct EndedWaits(Vec<(u64, Wall)>);
+
+impl EndedWaits {
+    pub(super) fn add(&mut self, since: Wall, time: &SampleTime) {
+        let length = time.now.millis_since(since);
+        if length > time.timing.quiet {
+            self.0.push((length, time.now));
+            self.0.drain(..self.0.len().saturating_sub(PAUSES_MAX));
+        }
+    }
+
+    /// Twice the longest wait that has occurred twice of late, or 0.
+    pub(super) fn allowance_ms(&self, now: Wall) -> u64 {
+        let is_recent = |it: &&(u64, Wall)| now.millis_since(it.1) < WAIT_MEMORY * it.0;
+        let mut lengths = Vec::from_iter(self.0.iter().filter(is_recent).map(|it| it.0));
+        lengths.sort_unstable();
+        2 * lengths.into_iter().nth_back(1).unwrap_or(0)
+    }
+}
 
 /// The pauses between signs of one kind, such as settlements.
 #[derive(Clone, Debug, Default)]

@@ -98,6 +98,7 @@ impl NodeSampler {
             timing: self.timing,
             parts: led.len() + 1,
             quotas: cluster.full_quotas(),
+            held: broker.held_partitions(),
         };
         if is_due {
             self.watched.exchanges = self.sample_exchanges(&round, now);

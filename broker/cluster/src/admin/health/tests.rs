@@ -2,6 +2,7 @@
 
 mod everyday;
 mod history;
+mod parts;
 mod verdicts;
 
 use std::sync::Arc;

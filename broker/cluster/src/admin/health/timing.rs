@@ -24,6 +24,8 @@ pub(super) struct Timing {
     pub(super) patience: u64,
     /// 5 min: a backlog has to grow.
     pub(super) growth: u64,
+    /// 30 min: a consumer may work on one message. This is RabbitMQ's consumer timeout.
+    pub(super) job: u64,
     /// 1 h: missed and dropped messages stay a verdict.
     pub(super) missed: u64,
 }
@@ -39,6 +41,7 @@ impl Timing {
             recent: hold * 2,
             patience: hold * 5 / 2,
             growth: hold * 10,
+            job: hold * 60,
             missed: hold * 120,
         }
     }

@@ -105,6 +105,7 @@ impl ObjectTracker {
             WatchedName::Address(Address::DeadLetter { .. }) => 0,
             _ => situation.recent_dead_letters(),
         };
+        let kept_dead_letters = situation.kept_dead_letters();
         self.plan(&seen, judgement.kind, time);
         let before = &self.object;
         let mut object = WatchedObject {
@@ -121,6 +122,7 @@ impl ObjectTracker {
             is_recent: timing.is_within(HOUR_MS, self.used, now),
             losses: self.course.losses.wire(),
             oldest: seen.first_stored.or(late_since),
+            kept_dead_letters,
             evidence: judgement.evidence,
             since: judgement.since,
             published,
@@ -146,6 +148,7 @@ impl ObjectTracker {
         self.is_restless = self.causes.is_changing()
             || self.step != Flows::default()
             || seen.audience.pollers > 0
+            || seen.transaction.is_some()
             || self.course.settling.is_pausing(time)
             || (seen.waiting() > 0 && self.course.visiting.is_pausing(time))
             || (is_good && seen.alerts.oldest_ms > 0 && seen.waiting() > 0)

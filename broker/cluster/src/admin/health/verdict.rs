@@ -4,9 +4,10 @@
 use millrace_engine::spec::Paused;
 use millrace_proto::v1;
 use millrace_proto::v1::verdict::Kind;
-use millrace_types::Wall;
+use millrace_types::{Offset, Wall};
 
 use super::course::{BacklogGrowth, Course};
+use super::groups::StillPartition;
 use super::observation::{BindingBlockage, ObjectRole, Observation, SampleTime};
 use super::timing::HOUR_MS;
 
@@ -26,6 +27,8 @@ pub(super) const CAUSES: [Kind; 11] = [
 ];
 /// Fewer failed deliveries say nothing about most of them.
 const FAILURES_MIN: u64 = 5;
+/// A message that has returned so often makes no progress. This is the default of `maxDeliveries`.
+const RETURNS_MIN: u32 = 20;
 /// A consumer that holds more messages is taken to buffer some, rather than to work on all.
 const AT_WORK_MAX: u64 = 32;
 /// Rebalances within a minute, and within five, that are more than the start of some members.
@@ -57,9 +60,9 @@ impl Situation<'_> {
             Kind::Full => is_open && (self.is_at_limit() || self.shortage().is_some()),
             Kind::BindingStalled => blockage.is_some_and(|it| *it != BindingBlockage::Waits),
             Kind::NobodyConsumes => delivers && (self.lacks_consumers() || self.is_unmatched()),
-            Kind::WaitsForTransaction => seen.behind_transactions > 0 && self.has_consumers(),
-            Kind::ConsumersStuck => delivers && self.is_stuck(),
-            Kind::Failing => seen.parked > 0 || self.fails_mostly(),
+            Kind::WaitsForTransaction => self.waits_for_transaction(),
+            Kind::ConsumersStuck => delivers && (self.is_stuck() || self.has_stuck_part()),
+            Kind::Failing => seen.parked > 0 || self.fails_mostly() || self.returning().is_some(),
             Kind::FallsBehind => {
                 delivers && (self.is_too_old() || self.is_too_long() || self.growth().is_some())
             }
@@ -72,13 +75,49 @@ impl Situation<'_> {
     pub(super) fn calm(&self) -> Kind {
         let (seen, recent) = (self.seen, self.time.timing.recent);
         let is_working = seen.waiting() + seen.in_flight > 0 && self.has_consumers();
-        if seen.is_lag_unknown {
+        if seen.is_lag_unknown || self.may_be_stuck() {
             Kind::Unspecified
         } else if is_working || self.is_within(recent, self.course.moved) {
             Kind::KeepsUp
         } else {
             Kind::Idle
         }
+    }
+
+    /// True for a group without any commit, which has either skipped old messages or hangs at them.
+    pub(super) const fn may_be_stuck(&self) -> bool {
+        let seen = self.seen;
+        seen.partitions == 0 && seen.doubtful > 0 && !seen.is_disabled(Kind::ConsumersStuck)
+    }
+
+    /// The partition in which a group has not moved for too long, whatever it does in the others.
+    pub(super) fn stuck_partition(&self) -> Option<&StillPartition> {
+        let still = self.seen.still.as_ref();
+        still.filter(|it| !self.is_within(self.long_patience_ms(), Some(it.since)))
+    }
+
+    fn has_stuck_part(&self) -> bool {
+        self.stuck_partition().is_some() || !self.course.holders.stuck.is_empty()
+    }
+
+    /// Transactions of a usual length, such as those between Flink's checkpoints, are no cause. And
+    /// the warning must not hide consumers that are stuck for another reason.
+    fn waits_for_transaction(&self) -> bool {
+        let (seen, usual) = (self.seen, &self.course.transactions);
+        let since = seen.transaction.as_ref().map(|it| it.since);
+        let is_the_cause = match seen.role {
+            ObjectRole::Group => self.has_consumers(),
+            _ => !self.is_stuck(),
+        };
+        seen.behind_transactions > 0
+            && is_the_cause
+            && !self.has_stuck_part()
+            && !self.is_within(usual.allowance_ms(self.time.now), since)
+    }
+
+    /// A message that keeps returning although no limit of deliveries will end that, and how often.
+    pub(super) fn returning(&self) -> Option<(Offset, u32)> {
+        self.seen.most_returned.filter(|it| it.1 >= RETURNS_MIN)
     }
 
     /// True if a consumer is connected, or a client has just polled, settled or committed.
@@ -108,6 +147,15 @@ impl Situation<'_> {
         visiting.is_pausing(self.time) && !has_crashed && !visiting.is_steady(self.time.timing)
     }
 
+    /// True while the first consumer or poller of a new queue may still be on its way. With the
+    /// hold, this is the time for which any client may be silent.
+    fn expects_first_visit(&self) -> bool {
+        let (course, timing) = (self.course, self.time.timing);
+        course.exit.is_none()
+            && course.polled.or(course.settled).is_none()
+            && self.is_within(timing.patience - timing.hold, course.begun)
+    }
+
     /// The time for which a backlog may grow, or lie in a buffer, before the hold begins.
     fn long_patience_ms(&self) -> u64 {
         let (timing, course) = (self.time.timing, self.course);
@@ -116,6 +164,16 @@ impl Situation<'_> {
             .patience_ms(timing)
             .max(course.visiting.patience_ms(timing));
         patience.max(timing.growth - timing.hold)
+    }
+
+    /// The dead letters of other queues that it holds, unless it passes them on or works on them.
+    pub(super) fn kept_dead_letters(&self) -> u64 {
+        let seen = self.seen;
+        let is_passage = seen.forwards_expired || self.course.has_buried || seen.consumers > 0;
+        match self.keeps_dead_letters() && !is_passage {
+            true => seen.held(),
+            false => 0,
+        }
     }
 
     /// The dead letters of the last hour in its own dead-letter queue. If that is empty, those of
@@ -221,12 +279,13 @@ impl Situation<'_> {
             && !is_heard
             && !needs_none
             && !self.expects_visit()
+            && !self.expects_first_visit()
     }
 
     /// Long work is no cause as long as no message waits behind it, and no lease lapses. Messages
     /// also wait in the buffer of a consumer. These count later, since a client may hold them on
     /// purpose, as Celery does with tasks that are not due.
-    fn is_stuck(&self) -> bool {
+    pub(super) fn is_stuck(&self) -> bool {
         let (seen, timing) = (self.seen, self.time.timing);
         // Messages may wait behind one with their key that is parked or delayed.
         let could_move = (seen.in_flight > 0 || seen.delayed == 0) && !seen.waits_for_matches;

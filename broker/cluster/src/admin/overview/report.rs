@@ -269,7 +269,7 @@ impl<'a> Shortlists<'a> {
                 namespace: topic.name.namespace().to_owned(),
                 name: topic.name.name().to_owned(),
                 received: topic.rates.map_or(0.0, |rates| rates.received),
-                is_dropping: !topic.losses.is_empty(),
+                is_dropping: topic.verdict.severity() >= v1::verdict::Severity::Warning,
             });
         }
     }

@@ -195,11 +195,14 @@ impl CatalogueLayer {
             let groups = ConsumerGroup { namespace, name };
             return self.admit_to(caller, verbs, &groups).await.map(drop);
         }
-        let queues = Address::Queue { namespace, name };
-        match self.admit_by(caller, verbs, &queues).await {
-            Err(hidden) if hidden.code == ErrorCode::NoSuchQueue => {
+        let objects = match policy.given.apply_to() {
+            Target::Exchanges => Address::Topic { namespace, name },
+            _ => Address::Queue { namespace, name },
+        };
+        match self.admit_by(caller, verbs, &objects).await {
+            Err(it) if matches!(it.code, ErrorCode::NoSuchQueue | ErrorCode::NoSuchTopic) => {
                 let principal = self.identity(caller).await?;
-                Err(forbidden(&principal, verbs[0], &queues))
+                Err(forbidden(&principal, verbs[0], &objects))
             }
             admitted => admitted.map(drop),
         }
@@ -214,6 +217,10 @@ impl CatalogueLayer {
         match policy.given.apply_to() {
             Target::Groups => {
                 self.may_know(caller, &ConsumerGroup { namespace, name })
+                    .await
+            }
+            Target::Exchanges => {
+                self.may_know(caller, &Address::Topic { namespace, name })
                     .await
             }
             _ => {

@@ -60,10 +60,10 @@ impl CheckedPolicy {
         }
     }
 
-    /// `target` is the narrowest one that covers the queue or group.
+    /// `target` is the narrowest one that covers the object.
     pub(super) fn matches(&self, target: Target, name: &str) -> bool {
         let own = self.given.apply_to();
-        (own == target || (own == Target::Queues && target != Target::Groups))
+        (own == target || (own == Target::Queues && target.is_for_queues()))
             && self.pattern.matches(name)
     }
 }
@@ -88,6 +88,7 @@ fn check(given: &v1::QueuePolicy) -> Result<(NamePattern, Declared), Refusal> {
         Ok(Target::Groups) if given.defaults.is_some() || given.ceilings.is_some() => {
             return Err(invalid("apply_to", "is GROUPS, which take only alerts"));
         }
+        Ok(Target::Exchanges) => check_for_exchanges(given)?,
         Ok(_) => {}
     }
     if let Some(it) = &given.ceilings {
@@ -105,6 +106,18 @@ fn check(given: &v1::QueuePolicy) -> Result<(NamePattern, Declared), Refusal> {
         return Err(invalid("defaults.dead_letter", "is in another namespace"));
     }
     Ok((pattern, sample))
+}
+
+/// An exchange has no other health status that a policy could change.
+fn check_for_exchanges(given: &v1::QueuePolicy) -> Result<(), Refusal> {
+    let mut others = given.alerts.clone().unwrap_or_default();
+    (others.disabled).retain(|it| *it != i32::from(v1::verdict::Kind::Dropping));
+    if given.defaults.is_some() || given.ceilings.is_some() || others != v1::QueueAlerts::default()
+    {
+        let text = "is EXCHANGES, which take only alerts that disable DROPPING";
+        return Err(invalid("apply_to", text));
+    }
+    Ok(())
 }
 
 fn sample(given: &v1::QueuePolicy, settings: &v1::PolicySettings) -> Result<Declared, Refusal> {

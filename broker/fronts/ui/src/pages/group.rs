@@ -102,6 +102,9 @@ fn picture(group: &v1::GroupSummary) -> Markup {
     flow.card("Flow")
 }
 
+/// Upper bound of the rows for partitions in which a member has not committed.
+const UNCOMMITTED_MAX: usize = 50;
+
 fn cursors(
     visit: &Visit<'_>,
     group: &v1::DescribeGroupResponse,
@@ -117,7 +120,19 @@ fn cursors(
             owners.extend(partitions.map(|it| ((assigned.topic.as_str(), *it), member)));
         }
     }
+    let mut uncommitted = owners.clone();
+    for cursor in &group.cursors {
+        uncommitted.remove(&(cursor.topic.as_str(), cursor.partition));
+    }
     let rows = html! {
+        @for ((topic, partition), owner) in uncommitted.iter().take(UNCOMMITTED_MAX) {
+            tr {
+                td.quiet { (address_link(topic, scope)) }
+                td { (partition) }
+                td.l { (or_dash(member_name(owner))) }
+                td { "–" } td { (known(None)) } td { "never" } td { (known(None)) } td.trend {}
+            }
+        }
         @for cursor in shown {
             @let owner = owners.get(&(cursor.topic.as_str(), cursor.partition));
             @let topic = cursor.topic.parse::<Address>().ok();
@@ -152,7 +167,7 @@ fn cursors(
         "Lag",
     ];
     columns.push("<Against the largest");
-    let body = match shown.is_empty() {
+    let body = match shown.is_empty() && uncommitted.is_empty() {
         true => nothing("The group has no committed offset in a topic that you may read."),
         false => html! { (table(&columns, rows)) (pages) },
     };

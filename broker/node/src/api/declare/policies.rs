@@ -1,10 +1,20 @@
 //! Proposes changes of queue policies, and of the settings that they give.
 
+use millrace_engine::Needs;
 use millrace_engine::catalogue::{CatalogueCommand, Declared, PolicyChange};
+use millrace_proto::v1::QueuePolicy;
+use millrace_proto::v1::queue_policy::Target;
 use millrace_types::Refusal;
+use prost::Message as _;
 
 use crate::api::Broker;
 use crate::shards::core::attempts::Attempts;
+
+/// An earlier broker could not read such a policy, and then none of its namespace.
+const FOR_EXCHANGES: Needs = Needs {
+    level: 6,
+    field: "a policy for exchanges",
+};
 
 impl Broker {
     /// Stores a change of a policy, and returns when every node that serves clients knows it.
@@ -14,7 +24,12 @@ impl Broker {
     #[crate::boxed]
     pub async fn change_policy(&self, change: PolicyChange) -> Result<(), Refusal> {
         let command = CatalogueCommand::Policy(Box::new(change.clone()));
-        self.core.await_level(command.needs()).await?;
+        let policy = QueuePolicy::decode(change.wire.clone().unwrap_or_default());
+        let needs = match policy.is_ok_and(|it| it.apply_to() == Target::Exchanges) {
+            true => Some(FOR_EXCHANGES),
+            false => command.needs(),
+        };
+        self.core.await_level(needs).await?;
         let attempts = Attempts::new(&self.core);
         let revision = loop {
             match self.core.order_catalogue(command.clone()).await {

@@ -31,6 +31,19 @@ pub struct ConsumerExit {
     pub is_lost: bool,
 }
 
+/// A connected consumer at one moment.
+#[derive(Clone, Debug)]
+pub struct ConsumerProgress {
+    /// Its session.
+    pub session: SessionId,
+    /// Name that the client gave.
+    pub name: String,
+    /// Messages that were sent to it, and are not settled.
+    pub held: u64,
+    /// Grows whenever it settles messages, also in a commit.
+    pub settlements: u64,
+}
+
 /// The consumers and pollers of a queue at one moment.
 #[derive(Clone, Debug, Default)]
 pub struct Audience {
@@ -42,6 +55,8 @@ pub struct Audience {
     pub last_poll: Option<Wall>,
     /// The last consumer that has left since the previous look.
     pub exit: Option<ConsumerExit>,
+    /// All connected consumers.
+    pub sessions: Vec<ConsumerProgress>,
 }
 
 /// The clients of all queues.
@@ -103,6 +118,16 @@ impl Attendee {
 
     pub(crate) fn closed(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
+    }
+
+    fn progress(&self) -> ConsumerProgress {
+        let (held, settlements) = self.connection.progress();
+        ConsumerProgress {
+            session: self.session,
+            name: self.name.clone(),
+            held,
+            settlements,
+        }
     }
 
     fn client(&self) -> ConsumerClient {
@@ -195,6 +220,7 @@ impl Attendance {
             pollers: attendees.hosts.iter().map(|it| it.peak.0).sum(),
             last_poll: last_polls.max(),
             exit: attendees.exit.take(),
+            sessions: Vec::from_iter(attendees.sessions.values().map(|it| it.progress())),
         }
     }
 

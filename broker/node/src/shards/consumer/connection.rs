@@ -101,6 +101,8 @@ struct ConnectionState {
     is_relayed: bool,
     /// Whether the client has disconnected.
     abandoned: bool,
+    /// Number of the commands in which the client has ended leases.
+    settlements: u64,
 }
 
 /// An event for the client that contains no messages.
@@ -195,6 +197,7 @@ impl Connection {
                 draining: false,
                 is_relayed: false,
                 abandoned: false,
+                settlements: 0,
             }),
             changed: Notify::new(),
             dispatch: Notify::new(),
@@ -258,6 +261,7 @@ impl Connection {
         // Leases that were never sent were ended by the broker, so they are no sign of life.
         let by_client = held.into_iter().filter(|it| state.leases.end(it)).count() > 0;
         self.end_return(&mut state, None);
+        state.settlements += u64::from(by_client);
         if by_client && state.verdicts.forget() {
             drop(state);
             self.changed.notify_one();
@@ -274,6 +278,12 @@ impl Connection {
     /// Number of leases that the connection knows of.
     pub(crate) fn holds(&self) -> usize {
         self.lock().leases.len()
+    }
+
+    /// The number of messages that the client has, and a number that grows when it settles some.
+    pub(crate) fn progress(&self) -> (u64, u64) {
+        let state = self.lock();
+        (state.leases.sent_len() as u64, state.settlements)
     }
 
     /// Whether the client has messages that are not settled.

@@ -24,11 +24,13 @@ use super::times::{LARGEST, find};
 use super::wire::{Wire, batch, fetch, name, records};
 use super::{connect, listening, node};
 use crate::access::using;
+use crate::exchanges::binding;
 use crate::ordered_producers::{numbered, request};
-use crate::support::{Node, by, detail, eventually, queue, refused, topic, within};
+use crate::support::{Node, by, detail, eventually, queue, queue_with, refused, topic, within};
 use crate::verdicts::{hurried, is, shown};
 use producer::{ABORT, COMMIT, HOUR_MS, Worker, worker_id};
 
+const EVENTS: &str = "topic/test/events";
 const UNCOMMITTED: i8 = 0;
 const COMMITTED: i8 = 1;
 
@@ -212,7 +214,8 @@ async fn an_operator_sees_what_a_transaction_holds_up_and_aborts_it() {
     })
     .await;
     node.has_every_feature().await;
-    node.declare(vec![topic("events", 1)]).await;
+    let bound = queue_with("billing", |it| it.bindings.push(binding(EVENTS, "#")));
+    node.declare(vec![topic("events", 1), bound]).await;
     let wire = &mut coordinating(&node).await;
     let cursor = commit("waiting", "events", &[(0, 0)]);
     assert_eq!(committed(&wire.call(9, &cursor).await), [0]);
@@ -226,6 +229,11 @@ async fn an_operator_sees_what_a_transaction_holds_up_and_aborts_it() {
         is(it, Kind::WaitsForTransaction, "1 of 1")
     })
     .await;
+    let held = [EVENTS, "queue/test/billing"].map(|it| WatchedName::Address(it.parse().unwrap()));
+    for name in &held {
+        let said = "The open transaction test/";
+        shown(&node, name, |it| is(it, Kind::WaitsForTransaction, said)).await;
+    }
     let series = "millrace_oldest_transaction_seconds{tenant=\"test\"}";
     let has_series = || async { node.get("/metrics").await.1.contains(series) };
     eventually("the metrics have its age", has_series).await;
@@ -240,6 +248,7 @@ async fn an_operator_sees_what_a_transaction_holds_up_and_aborts_it() {
     assert_ne!(worker.end(wire, 5, COMMIT).await, 0);
     assert!(read_to(wire, COMMITTED, 1).await.is_empty());
     shown(&node, &group, |it| is(it, Kind::Idle, "")).await;
+    shown(&node, &held[0], |it| is(it, Kind::Idle, "")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -99,11 +99,11 @@ const (
 	Verdict_BINDING_STALLED Verdict_Kind = 5
 	// Messages wait, and there is neither a consumer nor a poller.
 	Verdict_NOBODY_CONSUMES Verdict_Kind = 6
-	// A group cannot read on until an open transaction ends.
+	// A group, or the readers of a topic, cannot read on until an open transaction ends.
 	Verdict_WAITS_FOR_TRANSACTION Verdict_Kind = 13
-	// Consumers hold messages and settle none.
+	// A consumer holds messages and settles none, or a group does not move in a partition.
 	Verdict_CONSUMERS_STUCK Verdict_Kind = 7
-	// Most deliveries fail, or keys are parked.
+	// Most deliveries fail, keys are parked, or a message returns again and again.
 	Verdict_FAILING Verdict_Kind = 8
 	// The backlog keeps growing, or its oldest message is too old.
 	Verdict_FALLS_BEHIND Verdict_Kind = 9
@@ -685,7 +685,10 @@ type Activity struct {
 	// The last consumer that has left a queue, if this leader has seen it.
 	LastDeparture *Departure `protobuf:"bytes,9,opt,name=last_departure,json=lastDeparture,proto3" json:"last_departure,omitempty"`
 	// Set while the object drops messages, and for an hour afterwards.
-	Losses        []*Loss `protobuf:"bytes,10,rep,name=losses,proto3" json:"losses,omitempty"`
+	Losses []*Loss `protobuf:"bytes,10,rep,name=losses,proto3" json:"losses,omitempty"`
+	// With `losses`: the YAML that declares them as intended. A QueuePolicy, or for the queue of a
+	// resource or file the part to add to it.
+	DropPolicy    string `protobuf:"bytes,11,opt,name=drop_policy,json=dropPolicy,proto3" json:"drop_policy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -788,6 +791,13 @@ func (x *Activity) GetLosses() []*Loss {
 		return x.Losses
 	}
 	return nil
+}
+
+func (x *Activity) GetDropPolicy() string {
+	if x != nil {
+		return x.DropPolicy
+	}
+	return ""
 }
 
 // Confirmed messages that were dropped for one cause.
@@ -1219,7 +1229,7 @@ const file_millrace_go_client_v1_activity_proto_rawDesc = "" +
 	"\x06events\x18\b \x03(\v2$.millrace_go_client.v1.History.EventR\x06events\x1aG\n" +
 	"\x05Event\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x12\n" +
-	"\x04text\x18\x02 \x01(\tR\x04text\"\xce\x04\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\"\xef\x04\n" +
 	"\bActivity\x128\n" +
 	"\averdict\x18\x01 \x01(\v2\x1e.millrace_go_client.v1.VerdictR\averdict\x122\n" +
 	"\x05rates\x18\x02 \x01(\v2\x1c.millrace_go_client.v1.RatesR\x05rates\x12;\n" +
@@ -1231,7 +1241,9 @@ const file_millrace_go_client_v1_activity_proto_rawDesc = "" +
 	"\tconsumers\x18\b \x03(\v2$.millrace_go_client.v1.ConsumerCountR\tconsumers\x12G\n" +
 	"\x0elast_departure\x18\t \x01(\v2 .millrace_go_client.v1.DepartureR\rlastDeparture\x123\n" +
 	"\x06losses\x18\n" +
-	" \x03(\v2\x1b.millrace_go_client.v1.LossR\x06losses\"8\n" +
+	" \x03(\v2\x1b.millrace_go_client.v1.LossR\x06losses\x12\x1f\n" +
+	"\vdrop_policy\x18\v \x01(\tR\n" +
+	"dropPolicy\"8\n" +
 	"\x04Loss\x12\x14\n" +
 	"\x05cause\x18\x01 \x01(\tR\x05cause\x12\x1a\n" +
 	"\bmessages\x18\x02 \x01(\x04R\bmessages\"\xad\x01\n" +

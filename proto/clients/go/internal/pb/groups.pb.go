@@ -435,7 +435,8 @@ type GroupTopic struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// `topic/NAMESPACE/NAME`.
 	Address string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
-	// The sum over the partitions that have a cursor; unset if one of them does not answer.
+	// The sum over the partitions that have a cursor. Unset if one of them does not answer, or if a
+	// member has a partition with messages and without a cursor.
 	Lag           *uint64 `protobuf:"varint,2,opt,name=lag,proto3,oneof" json:"lag,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -31,6 +31,8 @@ const (
 	QueuePolicy_QUORUM_QUEUES  QueuePolicy_Target = 2
 	// Consumer groups, which take only `alerts`.
 	QueuePolicy_GROUPS QueuePolicy_Target = 3
+	// Exchanges, which take only `alerts`. Needs feature level 6.
+	QueuePolicy_EXCHANGES QueuePolicy_Target = 4
 )
 
 // Enum value maps for QueuePolicy_Target.
@@ -40,12 +42,14 @@ var (
 		1: "CLASSIC_QUEUES",
 		2: "QUORUM_QUEUES",
 		3: "GROUPS",
+		4: "EXCHANGES",
 	}
 	QueuePolicy_Target_value = map[string]int32{
 		"QUEUES":         0,
 		"CLASSIC_QUEUES": 1,
 		"QUORUM_QUEUES":  2,
 		"GROUPS":         3,
+		"EXCHANGES":      4,
 	}
 )
 
@@ -143,7 +147,7 @@ type QueuePolicy struct {
 	Defaults *PolicySettings `protobuf:"bytes,6,opt,name=defaults,proto3" json:"defaults,omitempty"`
 	// Limits only. The ceilings of all matching policies hold.
 	Ceilings *PolicySettings `protobuf:"bytes,7,opt,name=ceilings,proto3" json:"ceilings,omitempty"`
-	// For queues without alerts of their own, and for groups.
+	// For queues without alerts of their own, and for groups and exchanges.
 	Alerts *QueueAlerts `protobuf:"bytes,8,opt,name=alerts,proto3" json:"alerts,omitempty"`
 	// Set by the broker alone.
 	DeclaredBy DeclaredBy `protobuf:"varint,9,opt,name=declared_by,json=declaredBy,proto3,enum=millrace_go_client.v1.DeclaredBy" json:"declared_by,omitempty"`
@@ -864,7 +868,7 @@ var File_millrace_go_client_v1_policies_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_policies_proto_rawDesc = "" +
 	"\n" +
-	"$millrace_go_client/v1/policies.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a$millrace_go_client/v1/topology.proto\"\xab\x04\n" +
+	"$millrace_go_client/v1/policies.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a$millrace_go_client/v1/topology.proto\"\xba\x04\n" +
 	"\vQueuePolicy\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -878,14 +882,15 @@ const file_millrace_go_client_v1_policies_proto_rawDesc = "" +
 	"declaredBy\x12\x1f\n" +
 	"\vclient_data\x18\n" +
 	" \x01(\tR\n" +
-	"clientData\"G\n" +
+	"clientData\"V\n" +
 	"\x06Target\x12\n" +
 	"\n" +
 	"\x06QUEUES\x10\x00\x12\x12\n" +
 	"\x0eCLASSIC_QUEUES\x10\x01\x12\x11\n" +
 	"\rQUORUM_QUEUES\x10\x02\x12\n" +
 	"\n" +
-	"\x06GROUPS\x10\x03\"\xa9\x03\n" +
+	"\x06GROUPS\x10\x03\x12\r\n" +
+	"\tEXCHANGES\x10\x04\"\xa9\x03\n" +
 	"\x0ePolicySettings\x12+\n" +
 	"\x03ttl\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12!\n" +
 	"\fmax_messages\x18\x02 \x01(\x04R\vmaxMessages\x12\x1b\n" +

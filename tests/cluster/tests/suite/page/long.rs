@@ -135,12 +135,9 @@ async fn each_verdict_shows_everywhere_in_time_and_goes_when_mended() -> Result<
         let caused = Instant::now();
         let watched = async {
             let raised = FAULTS.map(|(subject, kind)| (subject, Some(kind)));
-            // Consumers that have never worked steadily could have long jobs.
+            // Consumers that have never worked steadily could have long jobs, or come rarely.
             let mut quick = raised.to_vec();
-            quick.retain(|it| {
-                it.1 != Some(Kind::ConsumersStuck)
-                    && !matches!(it, (Subject::Group(_), Some(Kind::NobodyConsumes)))
-            });
+            quick.retain(|it| !matches!(it.1, Some(Kind::ConsumersStuck | Kind::NobodyConsumes)));
             failures.note(surfaces.show(&quick, caused, SHOWN_WITHIN).await);
             failures.note(surfaces.show(&raised, caused, 2 * SHOWN_WITHIN).await);
             failures.note(surfaces.browser.step("tour", json!("busy")).await);

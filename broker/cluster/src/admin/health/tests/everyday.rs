@@ -9,7 +9,7 @@ use super::super::unrouted::Routing;
 use super::{STEP, Script, at, healthy, waiting};
 
 /// The samples of two hours that need a look, with their seconds and evidence.
-fn findings(sample: impl Fn(u64) -> Observation) -> Vec<(u64, Kind, String)> {
+pub(super) fn findings(sample: impl Fn(u64) -> Observation) -> Vec<(u64, Kind, String)> {
     let (mut script, mut found) = (Script::new(), Vec::new());
     for second in (0..7_200 / STEP).map(|step| step * STEP) {
         script.sample(second, [(1, sample(second))]);
@@ -49,6 +49,28 @@ fn a_new_leader_waits_for_the_poller_of_a_queue_that_was_consumed() {
         ..waiting(9)
     });
     assert!((100..=120).contains(&found[0].0), "{:?}", found[0]);
+}
+
+#[test]
+fn a_new_queue_waits_75_seconds_for_its_first_poller() {
+    let filling = |first_poll: u64| {
+        findings(|second| {
+            let has_polled = second >= first_poll;
+            let since = if has_polled {
+                second % 60
+            } else {
+                second + STEP
+            };
+            let mut seen = waiting(since / STEP);
+            seen.counts[Counted::Published] = 1;
+            seen.counts[Counted::Accepted] = 12 * u64::from(since == 0);
+            seen.audience.last_poll = has_polled.then(|| at(second - since));
+            seen
+        })
+    };
+    assert_eq!(filling(60), []);
+    let never = filling(u64::MAX);
+    assert_eq!((never[0].0, never[0].1), (75, Kind::NobodyConsumes));
 }
 
 #[test]

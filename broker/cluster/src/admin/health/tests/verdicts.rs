@@ -4,6 +4,7 @@ use millrace_engine::spec::Paused;
 use millrace_node::{ConsumerClient, ConsumerExit, Counted};
 use millrace_proto::v1::verdict::Kind;
 
+use super::super::ActivityDetail;
 use super::super::observation::{BindingBlockage, ObjectRole, Observation};
 use super::{STEP, Script, at, healthy, waiting};
 
@@ -313,6 +314,12 @@ fn a_shared_dead_letter_queue_counts_the_letters_that_wait_for_a_person() {
     let recent = |script: &Script, number| script.object(number).unwrap().recent_dead_letters;
     assert_eq!([1, 2, 3, 4].map(|it| recent(&script, it)), [7, 2, 0, 0]);
     assert_eq!(script.published.namespaces["shop"].dead_letters.len(), 2);
+    let totals = script.published.namespaces["shop"].totals(ActivityDetail::List);
+    assert_eq!(
+        totals.dead_letters,
+        3 * 7,
+        "all but those that a consumer works on"
+    );
     script.sample(10_800, [(1, letters(7_000, 0)), (2, letters(0, 0))]);
     assert_eq!([1, 2].map(|it| recent(&script, it)), [0, 0]);
 }
