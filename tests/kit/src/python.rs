@@ -37,6 +37,8 @@ pub enum Environment {
     Recorded,
     /// RabbitMQ's client of AMQP 1.0.
     RabbitmqAmqp1,
+    /// A client for each protocol, Proton too, for the estate.
+    Estate,
 }
 
 impl Environment {
@@ -59,6 +61,7 @@ impl Environment {
             Self::Demo => "demo",
             Self::Recorded => "recorded",
             Self::RabbitmqAmqp1 => "rabbitmq-amqp1",
+            Self::Estate => "estate",
         };
         let requirements = format!("tests/cluster/python/requirements/{name}.txt");
         let install = async |folder: &Path| {

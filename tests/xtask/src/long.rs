@@ -76,6 +76,8 @@ pub(crate) enum Area {
     Backup,
     /// Links between two clusters of three over a slow line, with faults and promotions
     Link,
+    /// Every kind of state, made by real clients, through every event from a kill to a promotion
+    Estate,
     /// The `console` blocks of the README and the guides, against real brokers
     Manual,
     /// The packages of a release, installed outside the clone, and the workflow that makes them
@@ -204,6 +206,7 @@ impl Area {
             }
             Self::Backup => _ = report.run("backup", &[], || nextest::run(house, Group::Backup)),
             Self::Link => _ = report.run("link", &[], || nextest::run(house, Group::Link)),
+            Self::Estate => _ = report.run("estate", &[], || estate(house)),
             Self::Packages => package::test(house, report),
             Self::Manual => {
                 let needs = [Need::Python, Need::Java, Need::Namespaces];
@@ -246,6 +249,13 @@ fn kube_backup(house: &House, report: &Report) {
     let options = kube::Options::of_suite("backup");
     let needs = [&kube::NEEDS[..], &[Need::Minio]].concat();
     report.run("kubernetes backup", &needs, || kube::run(house, &options));
+}
+
+fn estate(house: &House) -> Result<Tally> {
+    let released = released::latest(house)?;
+    nextest::run_with(house, Group::Estate, "all()", |test| {
+        test.env("MILLRACE_RELEASED_BIN", released);
+    })
 }
 
 fn properties(house: &House, report: &Report) {

@@ -39,6 +39,8 @@ pub(crate) enum Group {
     Backup,
     /// Links between two clusters, under faults.
     Link,
+    /// All events on the estate.
+    Estate,
     /// The `console` blocks of the README and the guides.
     Manual,
     /// The benchmarks at a small size. They keep all cores busy.
@@ -96,6 +98,7 @@ const GROUPS: &[(Group, &str)] = &[
         "binary(suite) & test(/^backup::(long::|grown::a_busy_cluster_)/)",
     ),
     (Group::Link, "binary(suite) & test(/^link::long::/)"),
+    (Group::Estate, "binary(suite) & test(/^estate::long_/)"),
     (Group::JmsClients, "binary(suite) & test(/^jms_clients::/)"),
     (Group::Manual, "binary(suite) & test(/^manual::/)"),
     (Group::Languages, "binary(suite) & test(/^prepare::/)"),
@@ -156,7 +159,7 @@ const NEEDS: [(Need, &str); 13] = [
     (Need::Shellcheck, "shellcheck"),
     (
         Need::Mounts,
-        "^full_disk::|^link::.*full_disk|^name_lookup::",
+        "^full_disk::|^link::.*full_disk|^name_lookup::|^estate::long_",
     ),
     (Need::LoopDevices, "^power::"),
     (

@@ -12,6 +12,7 @@ mod commit;
 mod conformance;
 mod crash;
 mod damage;
+mod estate;
 mod everyday;
 mod founding;
 mod fronts;

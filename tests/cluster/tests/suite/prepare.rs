@@ -54,7 +54,9 @@ async fn the_java_client_compiles_and_passes_its_linters() -> Result<()> {
 
 #[tokio::test]
 async fn proton_compiles() -> Result<()> {
-    python::Environment::Proton.interpreter().await.map(drop)
+    python::Environment::Proton.interpreter().await?;
+    // The second environment takes the compiled package from the cache of pip.
+    python::Environment::Estate.interpreter().await.map(drop)
 }
 
 /// Checks files and directories of the repository with gofmt, which succeeds whatever it finds.

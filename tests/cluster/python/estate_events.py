@@ -1,0 +1,293 @@
+"""The events. Each makes the estate, lets something happen to it, and has it read."""
+
+import json
+import os
+import signal
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from brokers import LIMIT_SECONDS, Cluster, until
+from estate_clients import Clients
+from estate_fixture import Estate, Row
+from estate_kinds import WAITING, Policy, Timed
+
+EVENTS: dict[str, Callable[[Estate], None]] = {}
+# Longer than any patience of a broker with messages that it cannot move.
+FULL_SECONDS = 60
+
+
+def event(happen: Callable[[Estate], None]) -> Callable[[Estate], None]:
+    """Adds an event, which needs a column in `estate.py`."""
+    EVENTS[happen.__name__] = happen
+    return happen
+
+
+@event
+def kill(estate: Estate) -> None:
+    """The broker is killed, and replays its journal."""
+    cluster = estate.cluster()
+    estate.make(cluster, 5)
+    cluster.kill()
+    cluster.start()
+    estate.read()
+
+
+@event
+def restart(estate: Estate) -> None:
+    """The broker stops gracefully, and reads its checkpoints."""
+    cluster = estate.cluster()
+    estate.make(cluster, 8)
+    cluster.first.stop()
+    cluster.start()
+    estate.read()
+
+
+def lose_leader(estate: Estate, how: signal.Signals) -> None:
+    """One of three brokers leads all shards when it gets the signal, and does not return."""
+    cluster = estate.cluster(3)
+    first, lost = cluster.first, cluster.nodes[1]
+    cluster.start()
+    ids = {node["peer_address"]: node["node"] for node in first.show("nodes")}
+
+    def leads_all(node: str) -> bool:
+        others = [it["shard"] for it in first.show("shards") if it["leader"] != node]
+        for shard in others:
+            failure(first.run, f"transfer {shard} {node}")
+        return not others
+
+    estate.make(cluster, 15)
+    until("one broker leads all shards", lambda: leads_all(ids[lost.address("peer")]))
+    assert lost.process
+    lost.process.send_signal(how)
+    gone = (ids[lost.address("peer")], None, "")
+    until("others lead", lambda: all(it["leader"] not in gone for it in first.show("shards")))
+    estate.read()
+
+
+@event
+def leader(estate: Estate) -> None:
+    lose_leader(estate, signal.SIGKILL)
+
+
+@event
+def frozen(estate: Estate) -> None:
+    lose_leader(estate, signal.SIGSTOP)
+
+
+@event
+def upgrade(estate: Estate) -> None:
+    """The latest release makes the estate. This version replaces it and raises the level."""
+    cluster = estate.cluster()
+    cluster.first.binary = os.environ["MILLRACE_RELEASED_BIN"]
+    estate.make(cluster, 8)
+    cluster.first.stop()
+    cluster.first.binary = estate.binary
+    cluster.start()
+    estate.read()
+
+
+@event
+def restore(estate: Estate) -> None:
+    old, bucket = estate.cluster(), str(estate.folder / "bucket")
+    estate.make(old, 10)
+    old.first.run("backup create --to", bucket)
+    old.kill()
+    new = estate.cluster(1, "--restore-from", bucket)
+    new.start()
+    estate.move_to(new)
+    new.first.run("resume --all")
+    estate.read()
+
+
+def standby(estate: Estate, seconds: int) -> tuple[Cluster, Cluster]:
+    """The source with the estate, and a standby whose link has followed it from the start."""
+    east, west = estate.cluster(), estate.cluster()
+    east.start()
+    west.start()
+    own = {"pattern": "^west", "definition": {"max-length": 1}}
+    Clients(west.first, estate.folder).policy("PUT", "own", own)
+    source = f"http://{east.first.address('grpc')}"
+    west.first.run(f"link create east --source {source} --topics default/* --queues default/*")
+    estate.make(east, seconds)
+    return east, west
+
+
+def catch_up(west: Cluster, seconds: float) -> None:
+    """Waits for a whole round of the link that begins after this call."""
+    began = time.monotonic()
+
+    def has_all() -> bool:
+        passed = time.monotonic() - began
+        lag = west.first.show("link show east").get("progress_lag_seconds")
+        return lag is not None and lag < passed
+
+    until("the link has copied all acks and offsets", has_all, seconds)
+
+
+def empty_outbox(estate: Estate) -> None:
+    until("the outbox is empty", lambda: estate.row("outbox").take(estate.at) == WAITING)
+
+
+@event
+def planned(estate: Estate) -> None:
+    """A planned promotion. It cannot end while dead letters wait, and gives leases 30 seconds."""
+    east, west = standby(estate, 60)
+    empty_outbox(estate)
+    there, policy = Clients(west.first, estate.folder), estate.row("policy")
+    with estate.blaming(policy):
+        until("the standby has the policy", lambda: "rejected" in there.run("policy list"), 10)
+    if policy.fault:
+        Policy().put(there)
+    until("a dry run passes", lambda: not failure(west.first.run, "link promote east --dry-run"))
+    west.first.run("link promote east")
+    east.kill()
+    estate.move_to(west)
+    estate.read()
+
+
+@event
+def forced(estate: Estate) -> None:
+    """The source is lost when the link has copied everything."""
+    east, west = standby(estate, 45)
+    if stalled := failure(catch_up, west, 20):
+        # These two wait at the source. Without them, the other rows can still be judged.
+        estate.row("outbox").fault = estate.row("transaction").fault = stalled
+        empty_outbox(estate)
+        estate.at.run("transactions abort long")
+        catch_up(west, LIMIT_SECONDS)
+    east.kill()
+    west.first.run("link promote east --force")
+    estate.move_to(west)
+    estate.read()
+
+
+@event
+def declare(estate: Estate) -> None:
+    """A tool declares everything again."""
+    estate.make(estate.cluster(), 5)
+    estate.each(lambda row: row.kind.declare(estate.at))
+    estate.read()
+
+
+@event
+def delete(estate: Estate) -> None:
+    """Everything is deleted, and declared again at once."""
+    estate.make(estate.cluster(), 30)
+    estate.each(lambda row: row.kind.delete(estate.at))
+    estate.each(lambda row: row.kind.declare(estate.at))
+    estate.read()
+
+
+@event
+def policy(estate: Estate) -> None:
+    """RabbitMQ's tools give all queues a TTL for new messages, and all streams a retention."""
+    estate.make(estate.cluster(), 1)
+    # A message that comes due later would be new to its queue.
+    for row in estate.rows:
+        if isinstance(row.kind, Timed):
+            until("the delays have ended", partial(has_waiting, estate.at, row.kind.name))
+    everything = {"pattern": ".*", "apply-to": "all", "definition": {"message-ttl": 10_000}}
+    estate.at.policy("PUT", "everything", everything)
+    with estate.blaming(estate.row("stream")):
+        streams = {"pattern": ".*", "apply-to": "streams", "definition": {"max-age": "7D"}}
+        estate.at.policy("PUT", "streams", streams)
+    for name in ["queue", "outbox.full"]:
+        until("the policy holds", partial(is_governed, estate.at, name))
+    estate.read(pause=13)
+
+
+def has_waiting(at: Clients, queue: str) -> bool:
+    return len(at.run(f"peek queue/{queue}").splitlines()) == len(WAITING)
+
+
+def is_governed(at: Clients, queue: str) -> bool:
+    return "everything" in at.run(f"describe queue/{queue}")
+
+
+def stay_full(estate: Estate) -> None:
+    """Publishers are refused while all timers end. Consumers still work."""
+    end = time.monotonic() + FULL_SECONDS
+    estate.each(estate.expect_refusal)
+    time.sleep(max(0, end - time.monotonic()))
+    estate.each(lambda row: row.take(estate.at))
+    assert estate.row("queue").taken, "a consumer gets nothing"
+
+
+@event
+def disk(estate: Estate) -> None:
+    """The disk is a tmpfs that only the broker's process has mounted."""
+    cluster = estate.cluster()
+    node = cluster.first
+    mount = 'mount -t tmpfs -o size=256m tmpfs "$0" && exec "$@"'
+    node.prefix = ["unshare", "--mount", "sh", "-c", mount, str(node.data)]
+    estate.make(cluster, 20)
+    estate.at.run("declare topic/probe")
+    assert node.process
+    filler = Path(f"/proc/{node.process.pid}/root{node.data}/filler")
+    with filler.open("wb") as file:
+        free = os.fstatvfs(file.fileno())
+        os.posix_fallocate(file.fileno(), 0, free.f_bavail * free.f_frsize - (32 << 20))
+    until("the disk is full", lambda: "DISK_FULL" in refusal(estate.at))
+    stay_full(estate)
+    filler.unlink()
+    until("the disk has space", lambda: not refusal(estate.at))
+    estate.read()
+
+
+@event
+def quota(estate: Estate) -> None:
+    estate.make(estate.cluster(), 20)
+    estate.at.run("declare topic/probe")
+    estate.at.run("publish topic/probe --lines", ("x" * 600_000 + "\n") * 2)
+    estate.set_access("Open", quotas={"default": {"bytes": "1Mi"}})
+    until("the quota is used up", lambda: "QUOTA_EXCEEDED" in refusal(estate.at))
+    stay_full(estate)
+    estate.set_access("Open")
+    until("the quota is lifted", lambda: not refusal(estate.at))
+    estate.read()
+
+
+def refusal(at: Clients) -> str:
+    """Why a publish is refused, if it is."""
+    return failure(replace(at, patience=1).run, "publish topic/probe", "probe")
+
+
+def failure(call: Callable[..., object], *arguments: object) -> str:
+    try:
+        call(*arguments)
+    except AssertionError as error:
+        return str(error)
+    return ""
+
+
+@event
+def enforce(estate: Estate) -> None:
+    """Permissions are switched on. A user without any gets nothing, and is in the audit log."""
+    estate.make(estate.cluster(), 5)
+    estate.at.run("declare topic/probe")
+    estate.set_access("Enforce")
+    stranger = replace(estate.at, user="stranger", patience=4)
+    until("permissions are enforced", lambda: refusal(stranger))
+
+    def audited(row: Row) -> bool:
+        guarded = row.kind.guarded or f"queue/default/{row.kind.name}"
+        lines = [it for it in estate.at.node.log.read_text().splitlines() if '"refused"' in it]
+        entries = [json.loads(line) for line in lines]
+        return any(
+            (it.get("principal"), it.get("object")) == ("stranger", guarded) for it in entries
+        )
+
+    def intrude(row: Row) -> None:
+        estate.expect_refusal(row, "stranger")
+        row.unsure.clear()
+        with suppress(Exception):
+            if taken := row.kind.take(stranger):
+                row.fault = f"a user without permissions gets {taken}"
+        until("the audit log has the refusal", lambda: audited(row), 15)
+
+    estate.each(intrude)
+    estate.read()
