@@ -110,18 +110,36 @@ async fn a_java_listener_of_spring_rolls_back_the_results_of_a_failure() -> Resu
     serve(listener).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_java_sink_of_flink_commits_after_its_restart() -> Result<()> {
-    // Flink cannot load the classes of a program that runs from its source.
-    let (classes, jars) = (tempfile::tempdir()?, libraries("flink").await?);
-    let path = format!("{}:{}/*", classes.path().display(), jars.display());
+/// The command that runs a job of Flink, which cannot load the classes of a program that runs from
+/// its source. They are compiled into `classes`.
+async fn flink(class: &str, classes: &Path) -> Result<Command> {
+    let jars = libraries("flink").await?;
+    let path = format!("{}:{}/*", classes.display(), jars.display());
     let mut compiler = Command::new("javac");
     compiler.args(["-proc:none", "-cp", &path, "-d"]);
-    compiler.arg(classes.path()).arg(source("flink/Sink.java"));
+    let file = source(&format!("flink/{class}.java"));
+    compiler.arg(classes).arg(file);
     program::succeed(compiler).await?;
     let mut job = java_with("flink").await?;
-    job.args(["-cp", &path, "Sink"]);
-    serve(job).await
+    job.args(["-cp", &path, class]);
+    Ok(job)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_java_sink_of_flink_commits_after_its_restart() -> Result<()> {
+    let classes = tempfile::tempdir()?;
+    serve(flink("Sink", classes.path()).await?).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn python_kills_a_java_job_of_flink_between_checkpoints_minutes_apart() -> Result<()> {
+    let seconds = std::env::var("MILLRACE_FLINK_SECONDS").unwrap_or_else(|_| "120".to_owned());
+    let classes = tempfile::tempdir()?;
+    let job = flink("Numbers", classes.path()).await?;
+    let mut driver = python(Environment::Kafka, "kafka_flink.py").await?;
+    driver.arg(program::path()?).arg(seconds);
+    driver.arg(job.get_program()).args(job.get_args());
+    succeed(driver).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
