@@ -130,7 +130,8 @@ impl PublishLayer {
             && let Ok(view) = self.broker().current_catalogue().await
             && view.lookup(target).is_none()
         {
-            paired.retain(|(_, result)| !is_missing(result));
+            let gone = paired.extract_if(.., |(_, result)| is_missing(result));
+            self.count_deleted(target, gone.map(|(entries, _)| entries.len()).sum());
         }
         paired
     }

@@ -77,6 +77,13 @@ impl PublishLayer {
         );
     }
 
+    /// Counts routed copies that are confirmed, though their target was deleted before it had them.
+    pub(crate) fn count_deleted(&self, target: &Address, copies: usize) {
+        let mut counts = ReachCounts::default();
+        (0..copies).for_each(|_| counts.count(Reach::DeletedTarget));
+        (self.broker()).note_reach(target, Intake::Confirmed, &counts);
+    }
+
     pub(crate) fn count_reach(&self, address: &Address, intake: Intake, reach: Reach) {
         (self.broker()).note_reach(address, intake, &ReachCounts::one(reach));
     }

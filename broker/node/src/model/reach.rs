@@ -32,13 +32,13 @@ pub enum Reach {
     MissingQueue,
     /// It is a reply, and the queue has ended with its client.
     MissingReplyQueue,
-    /// Its exchange was deleted while it waited in an outbox.
-    MissingExchange,
+    /// Its exchange, queue or topic was deleted while it was on its way there.
+    DeletedTarget,
 }
 
 /// Numbers of messages, by who has got them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ReachCounts([u64; Reach::MissingExchange as usize + 1]);
+pub struct ReachCounts([u64; Reach::DeletedTarget as usize + 1]);
 
 /// What the balance counts for each reach.
 const FATES: [(Reach, Fate); 10] = [
@@ -51,7 +51,7 @@ const FATES: [(Reach, Fate); 10] = [
     (Reach::Returned, Fate::Returned),
     (Reach::MissingQueue, Fate::NoSuchQueue),
     (Reach::MissingReplyQueue, Fate::Temporary),
-    (Reach::MissingExchange, Fate::Deleted),
+    (Reach::DeletedTarget, Fate::Deleted),
 ];
 
 impl Reach {

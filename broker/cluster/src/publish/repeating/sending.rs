@@ -17,7 +17,7 @@ use super::random_id;
 use super::round::{PublishRound, Round, RoundBatch};
 use crate::base::caller::Caller;
 use crate::base::failed;
-use crate::base::retry::{RetryPolicy, after_unknown};
+use crate::base::retry::{RetryPolicy, after_unknown, is_missing};
 use crate::base::tasks::{Kind, draining};
 use crate::forward::operation::{Place, operate};
 use crate::forward::remote::not_applied;
@@ -144,6 +144,10 @@ impl PublishLayer {
             Err(refusal) if is_doubtful => Err(after_unknown(refusal)),
             result => result,
         };
+        if result.as_ref().is_err_and(is_missing) {
+            let routed = batch.messages.iter().filter(|it| it.is_routed);
+            self.count_deleted(&batch.log.address, routed.count());
+        }
         for message in batch.messages {
             message.decide(&batch.log.address, result.as_ref().copied());
         }

@@ -140,7 +140,7 @@ impl<'a> Routes<'a> {
             // It was removed, and its bindings and last values with it.
             self.dropped.extend(entry.was_delayed().then_some(exchange));
             if entry.committed() != Some(ExchangeWay::Listeners) {
-                self.count(exchange, Reach::MissingExchange);
+                self.count(exchange, Reach::DeletedTarget);
             }
             return Ok(());
         }
