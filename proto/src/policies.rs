@@ -81,6 +81,60 @@ impl QueueAlerts {
             .filter_map(|(name, value)| Some((name, value?)))
             .collect()
     }
+
+    /// A `QueuePolicy` in YAML that gives one object these alerts, and lets it drop messages.
+    #[must_use]
+    pub fn drop_policy(&self, target: Target, namespace: &str, name: &str) -> String {
+        let mut pattern = String::new();
+        for letter in name.chars() {
+            match letter {
+                '\'' => pattern.push('\''),
+                _ if r"\.+*?()|[]{}^$".contains(letter) => pattern.push('\\'),
+                _ => {}
+            }
+            pattern.push(letter);
+        }
+        let (kind, alerts) = (format!("{target:?}"), self.with_drops());
+        let policy = policy_name(&kind, name);
+        format!(
+            "apiVersion: millrace.dev/v1alpha1\nkind: QueuePolicy\n\
+             metadata: {{name: {policy}, namespace: '{namespace}'}}\n\
+             spec:\n  applyTo: {kind}\n  pattern: '^{pattern}$'\n  priority: 1000\n  {alerts}\n"
+        )
+    }
+
+    /// The same for the declaration of a queue to which no policy gives alerts.
+    #[must_use]
+    pub fn drop_setting(&self) -> String {
+        format!(
+            "# In the queue's declaration:\nspec:\n  {}\n",
+            self.with_drops()
+        )
+    }
+
+    fn with_drops(&self) -> String {
+        let mut disabled = Vec::from_iter(self.disabled().map(|it| it.name()));
+        disabled.push(crate::v1::verdict::Kind::Dropping.name());
+        let fields = [
+            self.oldest.map(|it| format!("oldest: {}s", it.seconds)),
+            (self.backlog > 0).then(|| format!("backlog: {}", self.backlog)),
+            Some(format!("disabled: [{}]", disabled.join(", "))),
+        ];
+        let fields = Vec::from_iter(fields.into_iter().flatten());
+        format!("alerts: {{{}}}", fields.join(", "))
+    }
+}
+
+/// A name that Kubernetes takes. It ends with a hash if it cannot contain the object's name.
+fn policy_name(kind: &str, name: &str) -> String {
+    let plain = name.chars().map(|it| it.to_ascii_lowercase());
+    let plain = plain.map(|it| if it.is_ascii_alphanumeric() { it } else { '-' });
+    let (plain, kind) = (String::from_iter(plain.take(32)), kind.to_lowercase());
+    if plain == name {
+        return format!("{kind}-{plain}-may-drop");
+    }
+    let hash = (name.bytes()).fold(0_u32, |hash, it| hash.wrapping_mul(31) ^ u32::from(it));
+    format!("{kind}-{plain}-may-drop-{hash:x}")
 }
 
 impl QueuePolicy {

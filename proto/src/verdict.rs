@@ -1,7 +1,9 @@
 //! Names, words and severities of verdicts, which are the same wherever a verdict is shown.
 
-use crate::v1::OverviewResponse;
+use crate::v1::deleted_outbox::State;
+use crate::v1::queue_policy::Target;
 use crate::v1::verdict::{Kind, Severity};
+use crate::v1::{DeletedOutbox, OverviewResponse, QueueAlerts};
 
 impl Kind {
     /// All known verdicts, the worst first.
@@ -93,6 +95,33 @@ impl Kind {
     }
 }
 
+impl State {
+    /// Why dead letters cannot leave, as the end of a sentence.
+    #[must_use]
+    pub const fn obstacle(self) -> &'static str {
+        match self {
+            Self::TargetMissing => "their target is not declared",
+            Self::TargetFull => "their target is full or paused",
+            Self::DiskFull => "a disk is full",
+            Self::NoLeader => "their target has no leader that answers",
+            Self::Stalled => "one cannot be moved, and the broker's log says why",
+            Self::Unspecified | Self::Moving => "their target has not taken them",
+        }
+    }
+}
+
+impl DeletedOutbox {
+    /// The evidence for an outbox that does not drain.
+    #[must_use]
+    pub fn evidence(&self) -> String {
+        let (letters, why) = (self.messages, self.state().obstacle());
+        format!(
+            "The queue is deleted, and {letters} of its dead letters cannot leave: {why}. \
+             `millrace outboxes` names the target, and can discard them."
+        )
+    }
+}
+
 impl OverviewResponse {
     /// The evidence for restored objects that wait for their resources, if there are any.
     #[must_use]
@@ -122,20 +151,31 @@ impl OverviewResponse {
             .then(|| format!("Publishes are refused where the quota of bytes is used up: {full}."))
     }
 
-    /// The evidence for messages that were lost with their queue, if there are any.
+    /// The evidence for messages that were lost with their queue or for want of one, if any were.
     #[must_use]
     pub fn deletion_evidence(&self) -> Option<String> {
         let parts = Vec::from_iter(self.deletion_losses.iter().map(|loss| {
             let words = match loss.cause.as_str() {
                 "dead_letter_deleted" => "had not reached their dead-letter target",
                 "queue_expired" => "waited in a queue that was unused for too long",
+                "no_such_queue" => "were sent to a queue that did not exist",
+                "target_deleted" => "were on their way to a queue or topic that was deleted",
+                "no_exchange" => "were dead letters for a missing exchange",
                 _ => "for another cause",
             };
             format!("{} {words}", loss.messages)
         }));
         let (parts, queues) = (parts.join(", "), self.deleted_queues.join(", "));
-        (!parts.is_empty())
-            .then(|| format!("Messages were deleted with their queue: {parts}. Queues: {queues}."))
+        (!parts.is_empty()).then(|| format!("Messages were lost: {parts}. Queues: {queues}."))
+    }
+
+    /// The policy that declares such losses of the first of these queues as intended.
+    #[must_use]
+    pub fn deletion_policy(&self) -> Option<String> {
+        let first = self.deleted_queues.first()?.strip_prefix("queue/")?;
+        let (namespace, name) = first.split_once('/')?;
+        let name = name.replace("%2F", "/").replace("%25", "%");
+        Some(QueueAlerts::default().drop_policy(Target::Queues, namespace, &name))
     }
 }
 

@@ -82,6 +82,8 @@ impl FieldTable {
         for (name, value) in activity.into_iter().flat_map(activity::fields) {
             self.add(name, value);
         }
+        let policy = activity.map_or("", |it| &it.drop_policy);
+        self.section("If the drops are intended", policy);
     }
 
     pub(crate) fn section(&mut self, name: &str, text: &str) {

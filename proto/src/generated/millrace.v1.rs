@@ -973,8 +973,7 @@ pub struct Activity {
 /// Confirmed messages that were dropped for one cause.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Loss {
-    /// Of a queue: `overflow`, `expired`, `max_deliveries` or `dead_letter_unroutable`. Of an
-    /// exchange: `unroutable`, `inbox_full` or `inbox_expired`.
+    /// As in `Balance`, such as `overflow`, `expired`, `unroutable` or `inbox_full`.
     #[prost(string, tag = "1")]
     pub cause: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
@@ -15213,12 +15212,16 @@ pub struct OverviewResponse {
     /// Brokers whose access file has an error, so that a revocation may not have taken effect.
     #[prost(uint32, tag = "19")]
     pub invalid_access_files: u32,
-    /// Messages that were lost with their queue within the last hour, and the addresses of the first
-    /// of these queues. The causes are `dead_letter_deleted` and `queue_expired`.
+    /// Messages that were lost with their queue or for want of one within the last hour, and the
+    /// addresses of the first of these queues. The causes are those of `Balance`.
     #[prost(message, repeated, tag = "20")]
     pub deletion_losses: ::prost::alloc::vec::Vec<Loss>,
     #[prost(string, repeated, tag = "21")]
     pub deleted_queues: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The first outboxes of deleted queues from which no letter has left for a minute. Without their
+    /// targets.
+    #[prost(message, repeated, tag = "41")]
+    pub stalled_outboxes: ::prost::alloc::vec::Vec<DeletedOutbox>,
     /// Brokers that refuse publishes because their disk is at its reserve.
     #[prost(uint32, tag = "22")]
     pub full_disks: u32,

@@ -7,6 +7,8 @@ use crate::activity::{evidence, kind, needs_a_look, runbook};
 use crate::backup::shown;
 use crate::terminal;
 
+const LOST: &str = "MessagesLost";
+
 /// One thing that needs a look.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Finding {
@@ -16,6 +18,8 @@ pub(super) struct Finding {
     pub(super) about: String,
     pub(super) evidence: String,
     pub(super) runbook: String,
+    /// For a loss: the YAML that declares it as intended.
+    pub(super) policy: Option<String>,
 }
 
 #[derive(Debug)]
@@ -55,6 +59,13 @@ impl Diagnosis {
         let troubled = topics.filter(|it| is_own(kind(it.activity.as_ref())));
         listed.extend(troubled.map(|it| of_verdict(it.address.clone(), it.activity.as_ref())));
         listed.extend(objects.into_iter().map(|(about, it)| of_verdict(about, it)));
+        listed.extend(overview.stalled_outboxes.iter().map(|it| Finding {
+            name: Kind::BindingStalled.name(),
+            about: it.address.clone(),
+            evidence: it.evidence(),
+            runbook: runbook(Kind::BindingStalled),
+            policy: None,
+        }));
         listed.extend(overview.backups.iter().flat_map(of_backups));
         listed.extend(overview.links.iter().filter_map(of_link));
         listed.extend(of_dead_letters(overview));
@@ -85,13 +96,17 @@ impl Diagnosis {
         }
     }
 
-    /// The headline, and two lines for each finding.
+    /// The headline, and the lines of each finding.
     pub(super) fn text(&self) -> String {
         let mut lines = vec![self.headline()];
         for finding in &self.listed {
             let (name, about, runbook) = (finding.name, &finding.about, &finding.runbook);
             lines.push(format!("  {name}: {about} ({runbook})"));
             lines.push(format!("    {}", finding.evidence));
+            if let Some(policy) = &finding.policy {
+                lines.push("    If that is intended:".to_owned());
+                lines.extend(policy.lines().map(|line| format!("      {line}")));
+            }
         }
         if self.unlisted > 0 {
             let more = self.unlisted;
@@ -113,6 +128,7 @@ fn of_cluster(overview: &OverviewResponse) -> Vec<Finding> {
             about,
             evidence,
             runbook,
+            policy: overview.deletion_policy().filter(|_| name == LOST),
         });
     };
     let shards: Vec<_> = overview.silent_shards.iter().map(u32::to_string).collect();
@@ -146,7 +162,7 @@ fn of_cluster(overview: &OverviewResponse) -> Vec<Finding> {
         add("AccessFileInvalid", runbook, text);
     }
     if let Some(text) = overview.deletion_evidence() {
-        add("MessagesLost", "docs/runbooks.md#messageslost".into(), text);
+        add(LOST, "docs/runbooks.md#messageslost".into(), text);
     }
     if let Some(text) = overview.disk_evidence() {
         add("DiskFillsUp", "docs/runbooks.md#diskfillsup".into(), text);
@@ -171,6 +187,7 @@ fn of_link(link: &LinkStatus) -> Option<Finding> {
         about: format!("link/{}", link.name()),
         evidence: link.trouble()?,
         runbook: "docs/runbooks.md#linkstopped".to_owned(),
+        policy: None,
     })
 }
 
@@ -182,6 +199,7 @@ fn of_backups(status: &BackupStatus) -> impl Iterator<Item = Finding> {
             about: format!("series/{}", series.name),
             evidence,
             runbook: format!("docs/runbooks.md#{}", name.to_lowercase()),
+            policy: None,
         })
     })
 }
@@ -192,6 +210,9 @@ fn of_verdict(about: String, activity: Option<&Activity>) -> Finding {
         about,
         evidence: evidence(activity).to_owned(),
         runbook: runbook(kind(activity)),
+        policy: activity
+            .map(|it| it.drop_policy.clone())
+            .filter(|it| !it.is_empty()),
     }
 }
 
@@ -203,6 +224,7 @@ fn of_dead_letters(overview: &OverviewResponse) -> impl Iterator<Item = Finding>
             about: queue.address.clone(),
             evidence: format!("Dead letters of the last hour: {count}."),
             runbook: "docs/runbooks.md#deadletters".to_owned(),
+            policy: None,
         })
     })
 }

@@ -58,6 +58,7 @@ fn finding(finding: &Finding) -> Value {
         "about": finding.about,
         "evidence": finding.evidence,
         "runbook": finding.runbook,
+        "policy": finding.policy,
     })
 }
 

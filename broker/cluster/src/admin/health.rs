@@ -1,12 +1,10 @@
 //! What the queues, topics, exchanges and groups of this node do: counters, rates, the last hour
 //! and verdicts. A task samples the shards that the node leads, and publishes an immutable value.
 //!
-//! An idle queue or topic has no entry, so it costs neither memory nor time. Nothing here is stored
-//! or replicated: a new leader begins anew.
+//! An idle queue or topic has no entry, so it costs neither memory nor time. Losses come from the
+//! balance. Nothing else here is stored or replicated: a new leader begins anew.
 
 mod course;
-mod deleted;
-mod elsewhere;
 mod evidence;
 mod flows;
 mod groups;
@@ -28,7 +26,7 @@ mod timing;
 mod tracker;
 mod transactions;
 mod trend;
-mod unrouted;
+mod unstored;
 mod verdict;
 mod words;
 
@@ -38,16 +36,13 @@ use std::time::Duration;
 
 use millrace_engine::spec::MetricsChoice;
 use millrace_proto::v1;
-use millrace_types::{Address, LogId, ShardId, Wall};
+use millrace_types::{Address, ShardId, Wall};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::admin::AdminLayer;
 use crate::base::system::wall_now;
 use crate::base::tasks::Kind;
-use deleted::DeletionLosses;
-pub(crate) use elsewhere::ShareSample;
-use elsewhere::{Matches, ReportedLosses, SharedPart};
 pub(crate) use groups::{Uncommitted, uncommitted};
 pub use namespace::{WatchedNamespace, WatchedShard};
 pub use object::{ActivityDetail, WatchedName, WatchedObject};
@@ -65,10 +60,13 @@ const QUOTA_FULL_PERCENT: u64 = 99;
 pub struct Watched {
     /// The data shards that this node leads and has sampled.
     pub shards: BTreeMap<ShardId, WatchedShard>,
-    /// What this node has routed, whichever shards it leads. Has only topics and totals.
+    /// What this node has routed, and what exchanges have lost in its shards. Has only topics and
+    /// totals.
     pub exchanges: WatchedShard,
-    deleted: DeletionLosses,
-    shared: SharedPart,
+    /// The outboxes of deleted queues in these shards that do not drain, without their targets.
+    pub stalled_outboxes: Vec<v1::DeletedOutbox>,
+    /// By queue and the name of the cause: the losses that no object's verdict can show.
+    deleted: BTreeMap<(Address, &'static str), u64>,
 }
 
 /// The queues that declare whether they have metrics of their own.
@@ -80,10 +78,6 @@ pub(crate) struct SharedSamples {
     last: watch::Sender<Arc<Watched>>,
     /// With the topology revision that they are of.
     choices: Mutex<(u64, MetricsChoices)>,
-    /// What the other nodes have routed, until the next sample takes it.
-    elsewhere: Mutex<BTreeMap<Address, Matches>>,
-    /// The losses that leaders have reported, for the first sample after a change of leader.
-    losses: Mutex<BTreeMap<LogId, ReportedLosses>>,
 }
 
 impl Watched {
@@ -113,9 +107,9 @@ impl Watched {
         all.map(|(name, namespace)| (name.as_str(), &**namespace))
     }
 
-    /// The messages that this node has lately deleted with their queue, by queue and cause.
+    /// The messages that were lately lost with their queue or for want of one, by queue and cause.
     pub fn deletion_losses(&self) -> impl Iterator<Item = (&(Address, &'static str), u64)> {
-        self.deleted.by_queue()
+        self.deleted.iter().map(|(key, messages)| (key, *messages))
     }
 
     /// Memory for the last hour of all objects and namespaces.
@@ -138,8 +132,6 @@ impl AdminLayer {
         let timing = hold.map_or_else(Timing::default, Timing::new);
         let sampling = sampler::run(self.clone(), timing);
         self.tasks().spawn(Kind::Vital, "samples", sampling);
-        let asking = elsewhere::run(self.clone(), timing);
-        (self.tasks()).spawn(Kind::Vital, "samples of other nodes", asking);
     }
 
     /// A sentence for each namespace whose quota of bytes is used up.

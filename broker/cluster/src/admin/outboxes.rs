@@ -79,21 +79,24 @@ impl AdminLayer {
     }
 }
 
-fn shown(one: &DeletedOutbox) -> v1::DeletedOutbox {
-    let state = match one.wait {
+pub(super) const fn state(wait: LetterWait) -> State {
+    match wait {
         LetterWait::Moving => State::Moving,
         LetterWait::TargetMissing => State::TargetMissing,
         LetterWait::TargetFull => State::TargetFull,
         LetterWait::DiskFull => State::DiskFull,
         LetterWait::NoLeader => State::NoLeader,
         LetterWait::Stalled => State::Stalled,
-    };
+    }
+}
+
+pub(super) fn shown(one: &DeletedOutbox) -> v1::DeletedOutbox {
     v1::DeletedOutbox {
         address: one.address.to_string(),
         target: one.target.to_string(),
         messages: one.messages,
         bytes: one.bytes,
         deleted_at: Some(wire::timestamp(one.deleted_at)),
-        state: state.into(),
+        state: state(one.wait).into(),
     }
 }

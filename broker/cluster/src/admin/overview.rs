@@ -164,8 +164,9 @@ impl AdminLayer {
         }
         let mut namespaces: BTreeSet<String> = self.census()?.namespaces();
         namespaces.extend(vitals.group_namespaces());
-        let deleted = vitals.deletion_losses();
-        namespaces.extend(deleted.map(|(queue, _)| queue.namespace().to_owned()));
+        let deleted = vitals.deletion_losses().map(|it| it.0);
+        let deleted = deleted.chain(vitals.stalled_outboxes().map(|it| it.0));
+        namespaces.extend(deleted.map(|queue| queue.namespace().to_owned()));
         // The answer must not tell whether the selected namespace has objects.
         namespaces.extend(Some(selected.to_owned()).filter(|it| !it.is_empty()));
         let (sight, undecided) = self.sight(caller, namespaces, &RESOURCES).await;

@@ -6,7 +6,6 @@ use millrace_types::Refusal;
 use crate::admin::autoscale::ProbeWork;
 use crate::admin::groups::summaries::SummarizeGroups;
 use crate::admin::groups::{DescribeGroup, ListGroups};
-use crate::admin::health::ShareSample;
 use crate::admin::overview::{
     FindActivities, RankObjects, ReportShards, ReportVitals, SelectObjects,
 };
@@ -54,7 +53,6 @@ impl Cluster {
             FindActivities::NAME => serve::<FindActivities>(self, caller, call).await,
             ReportShards::NAME => serve::<ReportShards>(self, caller, call).await,
             NoteCreation::NAME => serve::<NoteCreation>(self, caller, call).await,
-            ShareSample::NAME => serve::<ShareSample>(self, caller, call).await,
             ReportVitals::NAME => serve::<ReportVitals>(self, caller, call).await,
             RankObjects::NAME => serve::<RankObjects>(self, caller, call).await,
             SelectObjects::NAME => serve::<SelectObjects>(self, caller, call).await,

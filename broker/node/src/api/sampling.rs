@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use millrace_engine::balance::Fate;
 use millrace_engine::group::{Group, GroupCursor, GroupName};
 use millrace_engine::outcome::{MessageState, MessageView, QueueStats};
 use millrace_engine::spec::{Paused, QueueSpec};
@@ -15,7 +16,8 @@ use super::Broker;
 use crate::base::refusals::not_leader;
 use crate::model::activity::counts::Counted;
 use crate::model::activity::tallies::{DropTotals, ShardTallies};
-use crate::model::facts::{ConsumerClient, Problem};
+use crate::model::facts::ConsumerClient;
+use crate::services::pumps::BlockedBinding;
 use crate::services::pumps::transfer::SKIPPED_MIN;
 use crate::shards::calls::log_facts::LOGS_SLICE;
 use crate::shards::consumer::attendance::Audience;
@@ -183,7 +185,7 @@ impl Broker {
 
     /// The messages that were deleted with their queue since the last call, by queue and cause.
     #[must_use]
-    pub fn take_deletion_losses(&self) -> BTreeMap<(Address, &'static str), u64> {
+    pub fn take_deletion_losses(&self) -> BTreeMap<(Address, Fate), u64> {
         std::mem::take(&mut *self.core.figures.deletion_losses.lock())
     }
 
@@ -232,6 +234,13 @@ impl Broker {
             samples.extend(self.core.ask(shard, question).await?);
         }
         Ok(samples)
+    }
+
+    /// True if this node knows the outbox of a deleted queue in a shard. Asks no other node.
+    #[crate::boxed]
+    pub async fn has_deleted_queues(&self, shard: ShardId) -> bool {
+        let question = |it: &Shard| it.deleted_queues(None).next().is_some();
+        self.core.ask(shard, question).await.unwrap_or(true)
     }
 
     /// All groups of a shard.
@@ -327,7 +336,7 @@ impl Broker {
 
     /// The queues of a shard whose bindings cannot copy, with the reasons.
     #[must_use]
-    pub fn blocked_bindings(&self, shard: ShardId) -> BTreeMap<LogId, Problem> {
+    pub fn blocked_bindings(&self, shard: ShardId) -> BTreeMap<LogId, BlockedBinding> {
         self.services().pumps.blocked_bindings(shard)
     }
 

@@ -43,6 +43,15 @@ const ROOM_WAKES_MAX: usize = PUMPS.max;
 const TARGET_FULL: &str = "TargetFull";
 const SHARD_AWAY: &str = "ShardAway";
 
+/// Why the bindings of a queue do not copy.
+#[derive(Clone, Debug)]
+pub enum BlockedBinding {
+    /// The queue is full or paused.
+    QueueFull,
+    /// Any other reason, with an explanation that may name a topic.
+    Stalled(String),
+}
+
 /// Why a pump ended.
 #[derive(Debug, PartialEq, Eq)]
 enum PumpEnd {
@@ -210,10 +219,14 @@ impl Pumps {
     }
 
     /// The queues of a shard whose bindings cannot copy, with the reasons.
-    pub(crate) fn blocked_bindings(&self, of: ShardId) -> BTreeMap<LogId, Problem> {
+    pub(crate) fn blocked_bindings(&self, of: ShardId) -> BTreeMap<LogId, BlockedBinding> {
+        let typed = |why: &Problem| match why.reason == TARGET_FULL {
+            true => BlockedBinding::QueueFull,
+            false => BlockedBinding::Stalled(why.message.clone()),
+        };
         let state = self.lock(of);
         let bindings = state.blocked.iter().filter_map(|(job, why)| match *job {
-            Job::Transfer { shard, queue } if shard == of => Some((queue, why.clone())),
+            Job::Transfer { shard, queue } if shard == of => Some((queue, typed(why))),
             _ => None,
         });
         bindings.collect()

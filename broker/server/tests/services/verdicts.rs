@@ -14,6 +14,8 @@ use millrace_types::Offset;
 
 use crate::elsewhere::{self, QUEUE, TOPIC};
 use crate::exchanges::{X, about, binding, bound, exchange};
+use crate::overview::overview;
+use crate::redrive::remove;
 use crate::support::*;
 
 pub(crate) fn hurried(config: &mut Config) {
@@ -126,17 +128,19 @@ async fn a_dropped_message_is_a_loss_once_unless_it_was_rejected() {
     })])
     .await;
     let orders = named(QUEUE);
-    for failed in [3, 2] {
+    for (failed, all) in [(3, 3), (2, 5)] {
         node.restart().await;
         node.publish(QUEUE, vec![message("m"); 5]).await;
         let taken = node.receive(QUEUE, 5).await;
         settle(&node, Outcome::Reject, &taken[failed..]).await;
         settle(&node, Outcome::Retry, &taken[..failed]).await;
-        let found = shown(&node, &orders, |it| {
-            is(it, Kind::Dropping, "failed too often")
-        })
-        .await;
-        assert_eq!(found.losses[0].messages, failed as u64);
+        let said = format!("{all} failed too often");
+        let found = shown(&node, &orders, |it| is(it, Kind::Dropping, &said)).await;
+        assert_eq!((found.losses.len(), found.losses[0].messages), (1, all));
+        assert!(
+            found.drop_policy.starts_with("# In the queue's"),
+            "{found:?}"
+        );
     }
 }
 
@@ -158,6 +162,7 @@ async fn a_message_that_is_released_again_and_again_is_a_finding_until_it_is_don
 async fn dead_letters_count_at_a_shared_target_and_stall_their_source_when_it_is_full() {
     let source = queue_with("orders", |spec| {
         spec.dead_letter.get_or_insert_default().queue = "queue/test/failed".to_owned();
+        spec.set_deletion_policy(v1::DeletionPolicy::Delete);
     });
     let target = queue_with("failed", |it| it.limits.as_mut().unwrap().max_messages = 2);
     let node = declaring(vec![source, target]).await;
@@ -173,6 +178,15 @@ async fn dead_letters_count_at_a_shared_target_and_stall_their_source_when_it_is
     let watched = node.running().cluster().watched();
     let totals = (watched.namespaces()).map(|(_, it)| it.totals(ActivityDetail::List));
     assert_eq!(totals.map(|it| it.dead_letters).sum::<u64>(), 2);
+
+    remove(&node, QUEUE).await;
+    eventually("the outbox of the deleted queue is a finding", || async {
+        let found = overview(&node, "", "").await.unwrap().stalled_outboxes;
+        let series = r#"verdict{namespace="test",name="orders",verdict="BindingStalled"}"#;
+        let is_ours = |it: &v1::DeletedOutbox| it.address == QUEUE && it.messages == 3;
+        found.iter().any(is_ours) && node.get("/metrics").await.1.contains(series)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -243,34 +257,27 @@ async fn an_exchange_counts_its_routes_and_alerts_change_the_verdict_of_its_queu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_publisher_that_comes_back_at_another_node_with_another_subject_loses_messages() {
-    let nodes = elsewhere::declared(elsewhere::founders(hurried).await).await;
-    for node in &nodes {
-        node.has_every_feature().await;
-    }
-    elsewhere::lead(&nodes, 0).await;
+async fn the_loss_of_an_exchange_outlasts_a_restart_and_ends_with_the_policy_that_it_shows() {
     let objects = vec![exchange("x", v1::exchange::Type::Topic), bound("a", "a")];
-    nodes[0].declare(objects).await;
-    let x = named(X);
-    // Each message gets a sample of its own.
-    let publish = async |node: &Node, subject: &str, count: u64| {
-        node.publish(X, vec![about(subject)]).await;
-        shown(node, &x, |it| it.counters.unwrap().received == count).await
+    let (mut node, x) = (declaring(objects).await, named(X));
+    node.publish(X, vec![about("b"); 3]).await;
+    let has_lost = |it: &v1::Activity| is(it, Kind::Dropping, "3 matched no binding");
+    shown(&node, &x, has_lost).await;
+
+    node.restart().await;
+    let yaml = shown(&node, &x, has_lost).await.drop_policy;
+
+    let report = millrace_crds::check(&yaml, "default");
+    let request = v1::PutPolicyRequest {
+        policy: millrace_crds::compiled_policies(&report).unwrap().pop(),
+        dry_run: false,
     };
-    for count in 1..=30 {
-        publish(&nodes[0], "a", count).await;
-    }
-    for count in 1.. {
-        let seen = publish(&nodes[1], "b", count).await;
-        if is(
-            &seen,
-            Kind::Dropping,
-            &format!("{count} matched no binding"),
-        ) {
-            break;
-        }
-        assert!(count < 100, "{seen:?}");
-    }
+    let (cluster, caller) = (node.running().cluster(), Caller::anyone());
+    cluster.put_policy(&caller, request).await.unwrap();
+    shown(&node, &x, |it| {
+        it.losses.is_empty() && is(it, Kind::Idle, "")
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -290,12 +297,6 @@ async fn a_loss_outlasts_the_leader_that_has_seen_it() {
     settle(&nodes[0], Outcome::Retry, &nodes[0].receive(QUEUE, 3).await).await;
     let has_lost = |it: &v1::Activity| is(it, Kind::Dropping, "3 failed too often");
     shown(&nodes[0], &named(QUEUE), has_lost).await;
-    // Each of these waits for a sample, and the nodes ask each other as often.
-    for count in 1..=10 {
-        nodes[0].publish(QUEUE, vec![message("m")]).await;
-        let is_counted = |it: &v1::Activity| it.counters.unwrap().received == 3 + count;
-        shown(&nodes[0], &named(QUEUE), is_counted).await;
-    }
 
     elsewhere::lead(&nodes, 1).await;
 

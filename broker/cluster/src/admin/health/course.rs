@@ -2,6 +2,7 @@
 //! gone on. Verdicts need it besides the figures of the present.
 
 use millrace_node::{ConsumerExit, Counted, LEFTOVERS_MAX};
+use millrace_proto::v1::verdict::Kind;
 use millrace_types::Wall;
 
 use super::flows::Flows;
@@ -49,6 +50,7 @@ pub(super) struct Course {
     pub(super) transactions: EndedWaits,
     /// Messages that have come since a consumer or poller was last there.
     unattended: u64,
+    /// Without those that are intended.
     pub(super) losses: RecentLosses,
     pub(super) failures: Option<FailureStreak>,
     /// Messages that were missed with less than an hour between them, and the time of the last.
@@ -123,10 +125,7 @@ impl Course {
             let before = self.missed.map_or(0, |(before, _)| before);
             self.missed = Some((before.saturating_add(missed), now));
         }
-        match self.is_leftover(seen) {
-            true => self.losses.add(&Observation::default(), time),
-            false => self.losses.add(seen, time),
-        }
+        self.add_losses(seen, time);
         self.has_buried |= flows.dead > 0;
         self.add_arrivals(seen, time);
         self.add_failures(seen, flows, time);
@@ -153,10 +152,21 @@ impl Course {
             _ if !is_left || is_wanted => false,
             Lifetime::Lasting => false,
             Lifetime::Expiring | Lifetime::Attached => {
-                let messages = seen.held() + seen.dropped.iter().sum::<u64>();
-                self.unattended.max(messages) <= LEFTOVERS_MAX
+                self.unattended.max(seen.held()) <= LEFTOVERS_MAX
             }
             Lifetime::Disposable => true,
+        }
+    }
+
+    /// A queue that was made for one client is a broadcast without listeners once that has gone.
+    fn add_losses(&mut self, seen: &Observation, time: &SampleTime) {
+        let is_unheard = seen.lifetime == Lifetime::Disposable && self.is_leftover(seen);
+        self.losses = match is_unheard || seen.is_standby || seen.is_disabled(Kind::Dropping) {
+            true => RecentLosses::default(),
+            false => seen.losses.clone(),
+        };
+        if time.step_ms == 0 {
+            self.missed = seen.losses.missed().or(self.missed);
         }
     }
 

@@ -40,7 +40,7 @@ pub(super) fn of_cause(kind: Kind, it: &Situation<'_>) -> String {
         Kind::Rebalancing => [Some(rebalances(it)), waiting(it), None],
         Kind::Unspecified | Kind::NoLeader | Kind::KeepsUp | Kind::Idle => return of_calm(it),
     };
-    let hides_loss = kind != Kind::Dropping && it.course.losses.last.is_some();
+    let hides_loss = kind != Kind::Dropping && it.course.losses.last().is_some();
     join([Some(join(sentences)), hides_loss.then(|| dropped(it)), None])
 }
 
@@ -111,7 +111,7 @@ fn dropped(it: &Situation<'_>) -> String {
 }
 
 fn last_drop(it: &Situation<'_>) -> Option<String> {
-    let ago = since(it, it.course.losses.last?);
+    let ago = since(it, it.course.losses.last()?);
     Some(format!("The last one went {ago} ago."))
 }
 

@@ -26,6 +26,8 @@ pub(super) struct GroupMarks {
     excused: BTreeMap<LogId, u64>,
     /// Since when a member has had unread messages, and has not committed.
     still: BTreeMap<LogId, Wall>,
+    /// For the balance: the end of what this sample has found missed, and the number of messages.
+    pub(super) missed: Vec<(LogId, Offset, u64)>,
 }
 
 /// A partition in which a member does not move.
@@ -177,6 +179,7 @@ impl FoundGroup {
     /// Adds a partition to the sums, and returns its messages that are known to be unread.
     fn count(&mut self, seen: &mut Observation, partition: ReadPartition, now: CursorLag) -> u64 {
         let (cursor, log) = (&partition.cursor, partition.cursor.log);
+        let missed_before = seen.counts[Counted::Missed];
         let unread = if partition.is_committed {
             let before = self.before.cursors.get(&log).map(|it| it.1);
             count_cursor(seen, before, now, cursor);
@@ -189,6 +192,9 @@ impl FoundGroup {
             self.next.excused.insert(log, excused.max(now.lost));
             all.saturating_sub(excused.max(now.lost))
         };
+        if let missed @ 1.. = seen.counts[Counted::Missed] - missed_before {
+            (self.next.missed).push((log, cursor.to.plus(now.lost), missed));
+        }
         seen.ready = seen.ready.saturating_add(unread);
         seen.doubtful += now.lag - unread;
         let oldest = now.oldest.filter(|_| unread > 0);

@@ -42,7 +42,7 @@ impl HeldCauses {
         let first = situation.time.first;
         let raised = self.0.iter().filter(|it| it.is_raised);
         // An earlier loss must not hide a present fault for an hour, nor a pause the loss.
-        let (last, recent) = (situation.course.losses.last, situation.time.timing.recent);
+        let (last, recent) = (situation.course.losses.last(), situation.time.timing.recent);
         let is_past = last.is_some() && !situation.is_within(recent, last);
         let gives_way = |kind| is_past && matches!(kind, Kind::Dropping | Kind::Paused);
         if let Some(cause) = raised.min_by_key(|it| (it.ended.is_some(), gives_way(it.kind))) {

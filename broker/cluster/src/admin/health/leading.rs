@@ -8,26 +8,30 @@ use std::time::Duration;
 use futures::future::join_all;
 use millrace_engine::group::GroupName;
 use millrace_node::{
-    Broker, CatalogueView, Counted, CursorLag, CursorMove, DropTotals, EventCounts, HeldPartition,
-    LogSample, LogTally, Problem,
+    BlockedBinding, Broker, CatalogueView, Counted, CursorLag, CursorMove, DropTotals, EventCounts,
+    HeldPartition, LogSample, LogTally, QueueSample,
 };
+use millrace_proto::v1;
 use millrace_proto::v1::queue_policy::Target;
-use millrace_types::{Address, LogId, Offset, Refusal, ShardId, Wall};
+use millrace_types::{Address, BALANCE_LEVEL, LogId, Offset, Refusal, ShardId, Wall};
 use tokio::time::timeout;
 
 use super::groups::{FoundGroup, GroupMarks};
-use super::losses::increase;
+use super::losses::LossLedger;
 use super::object::WatchedName;
 use super::observation::{Observation, SampleTime};
 use super::queues::{self, FoundQueue};
 use super::shard::ShardTrackers;
 use super::timing::{HOUR_MS, Timing};
 use super::transactions::{OpenTransactions, PartitionName};
+use super::unstored::{CountedQueue, DropCounters};
 use super::{WatchedShard, earlier, wall_now, words};
-use crate::admin::AdminLayer;
+use crate::admin::{AdminLayer, outboxes};
 
 /// The lag in a partition is unknown if its shard does not answer within this time.
 const MEASURE_WAIT_MAX: Duration = Duration::from_secs(3);
+/// Upper bound of the stalled outboxes that a shard reports.
+const STALLED_MAX: usize = 100;
 /// Number of objects after which other tasks get a turn.
 const OBJECTS_AT_ONCE: usize = 500;
 
@@ -42,6 +46,8 @@ pub(super) struct SampleRound<'a> {
     /// A sentence for each namespace whose quota is used up.
     pub(super) quotas: BTreeMap<String, String>,
     pub(super) held: BTreeMap<LogId, HeldPartition>,
+    /// Of all shards that this node leads.
+    pub(super) losses: LossLedger,
 }
 
 /// What this node knows of a shard since it leads it.
@@ -52,16 +58,37 @@ pub(super) struct LedShard {
     tallies: BTreeMap<LogId, LogTally>,
     marks: BTreeMap<GroupName, GroupMarks>,
     transactions: OpenTransactions,
-    /// As of the last sample of each object.
-    dropped: DropTotals,
-    /// False if the totals at the beginning are not known, so that a missing entry does not mean 0.
-    knows_dropped: bool,
+    pub(super) losses: LossLedger,
+    /// The outboxes of deleted queues from which no letter has left of late.
+    pub(super) stalled: Vec<v1::DeletedOutbox>,
+    dropped: DropCounters,
 }
 
 impl SampleRound<'_> {
     /// False while this node has no catalogue.
     pub(super) fn is_removed(&self, address: &Address) -> bool {
         self.view.topology().is_ok() && self.view.require(address).is_err()
+    }
+
+    pub(super) fn has_balance(&self) -> bool {
+        self.broker.feature_level() >= BALANCE_LEVEL
+    }
+
+    /// Gives a queue or exchange its losses, and the YAML that would declare them as intended.
+    pub(super) fn add_losses(&self, address: &Address, seen: &mut Observation) {
+        seen.losses = self.losses.of(address);
+        if seen.losses.is_empty() {
+            return;
+        }
+        let (namespace, name) = (address.namespace(), address.name());
+        seen.drop_policy = if !address.is_queue() {
+            seen.alerts = (self.cluster).policy_alerts(Target::Exchanges, namespace, name);
+            queues::wire_alerts(seen.alerts).drop_policy(Target::Exchanges, namespace, name)
+        } else if queues::takes_policy_alerts(address, &self.view) {
+            queues::wire_alerts(seen.alerts).drop_policy(Target::Queues, namespace, name)
+        } else {
+            queues::wire_alerts(seen.alerts).drop_setting()
+        };
     }
 
     /// One result for each cursor, in their order.
@@ -124,8 +151,9 @@ impl LedShard {
             tallies: BTreeMap::new(),
             marks: BTreeMap::new(),
             transactions: OpenTransactions::default(),
-            dropped: DropTotals::default(),
-            knows_dropped: false,
+            losses: LossLedger::default(),
+            stalled: Vec::new(),
+            dropped: DropCounters::default(),
         }
     }
 
@@ -147,10 +175,14 @@ impl LedShard {
         let taken = broker.take_tallies(id).await?;
         if !taken.is_continued {
             self.begin_anew(taken.led_since);
-            self.knows_dropped = taken.dropped_before.is_some();
-            self.dropped = taken.dropped_before.unwrap_or_default();
+            self.dropped = DropCounters::new(taken.dropped_before);
         }
-        self.count_inboxes(round, taken.inboxes);
+        if !round.has_balance() {
+            let lost = (self.dropped).of_inboxes(taken.inboxes, self.trackers.is_new());
+            for (exchange, fate, messages) in lost {
+                self.losses.add(&exchange, fate, messages, wall_now());
+            }
+        }
         for (log, tally) in taken.logs {
             self.tallies.entry(log).or_default().merge(tally);
         }
@@ -158,6 +190,7 @@ impl LedShard {
         let (mut logs, topics) = self.trackers.due(time.now);
         let problems = broker.blocked_bindings(id);
         logs.extend(self.tallies.keys().chain(problems.keys()));
+        logs.extend(self.losing_queues(round, &time));
         let held = round.held.values().flat_map(|it| &it.logs);
         logs.extend(held.filter(|it| it.0 == id).map(|it| it.1));
         if self.trackers.is_new() {
@@ -183,18 +216,50 @@ impl LedShard {
         Ok(self.trackers.publish(&time, round.parts))
     }
 
-    /// Hands the losses of inboxes to the next sample of their exchanges.
-    fn count_inboxes(&mut self, round: &SampleRound<'_>, totals: BTreeMap<Address, [u64; 2]>) {
-        let known = &mut self.dropped.inboxes;
-        known.retain(|exchange, _| totals.contains_key(exchange));
-        for (exchange, totals) in totals {
-            let [full, expired] = increase(known, exchange.clone(), totals);
-            if (full > 0 || expired > 0) && (self.knows_dropped || !self.trackers.is_new()) {
-                let mut all = round.cluster.exchange_counts().lock();
-                let counts = all.entry(exchange).or_default();
-                counts[Counted::InboxFull] += full;
-                counts[Counted::InboxExpired] += expired;
+    /// Reads what the shard has of objects that may be gone: losses and outboxes. If it does not
+    /// answer, the last read holds.
+    pub(super) async fn read_remains(&mut self, broker: &Broker, timing: Timing) {
+        let stored = timeout(MEASURE_WAIT_MAX, broker.object_balances(self.id));
+        let id = self.id;
+        let deleted = timeout(MEASURE_WAIT_MAX, async move {
+            match broker.has_deleted_queues(id).await {
+                true => broker.deleted_outboxes(id).await,
+                false => Ok(Vec::new()),
             }
+        });
+        let (stored, deleted) = tokio::join!(stored, deleted);
+        if let Ok(Ok(stored)) = stored {
+            self.losses.add_stored(stored);
+        }
+        if let Ok(Ok(mut all)) = deleted {
+            let now = wall_now();
+            all.retain(|it| timing.has_passed(timing.recent, it.moved_at, now));
+            self.stalled = all.iter().take(STALLED_MAX).map(outboxes::shown).collect();
+            self.stalled.iter_mut().for_each(|it| it.target.clear());
+        }
+    }
+
+    /// The queues of the shard with losses that their trackers may not know yet.
+    fn losing_queues(&self, round: &SampleRound<'_>, time: &SampleTime) -> Vec<LogId> {
+        let (timing, all) = (time.timing, round.losses.recent.iter());
+        let is_new =
+            |last| self.trackers.is_new() || timing.is_within(timing.recent, last, time.now);
+        let new = all.filter(|(_, losses)| is_new(losses.last()));
+        let places = new.filter_map(|(address, _)| round.view.lookup(address)?.queue());
+        places.filter(|it| it.0 == self.id).map(|it| it.1).collect()
+    }
+
+    fn count_drops(&mut self, log: LogId, sample: &QueueSample, now: Wall) {
+        let is_implicit = matches!(sample.address, Address::DeadLetter { .. });
+        let tally = self.tallies.get(&log);
+        let rejected = tally.map_or(0, |it| it.counts[Counted::Rejected]);
+        let queue = CountedQueue {
+            log,
+            totals: DropTotals::of_queue(&sample.stats.removed),
+            rejected: (is_implicit || sample.spec.rules.drops_dead).then_some(rejected),
+        };
+        for (fate, messages) in self.dropped.of_queue(&queue) {
+            self.losses.add(&sample.address, fate, messages, now);
         }
     }
 
@@ -242,7 +307,7 @@ impl LedShard {
         &mut self,
         round: &SampleRound<'_>,
         samples: BTreeMap<LogId, LogSample>,
-        mut problems: BTreeMap<LogId, Problem>,
+        mut problems: BTreeMap<LogId, BlockedBinding>,
         time: &SampleTime,
     ) {
         let (broker, mut found, mut moves) = (round.broker, Vec::new(), Vec::new());
@@ -254,7 +319,7 @@ impl LedShard {
                 }
                 found.push((log, sample, first..moves.len()));
             } else {
-                self.dropped.queues.remove(&log);
+                self.dropped.remove_queue(log);
             }
         }
         let (lags, disk) = (round.measure(&moves).await, round.full_disk());
@@ -263,10 +328,11 @@ impl LedShard {
             let address = sample.address.clone();
             let quota = round.quotas.get(address.namespace());
             let begun = own.clone().filter(|at| moves[*at].to > Offset::default());
-            let is_known = self.knows_dropped || self.dropped.queues.contains_key(&log);
-            let totals = DropTotals::of_queue(&sample.stats.removed);
-            let dropped = increase(&mut self.dropped.queues, log, totals);
+            if !round.has_balance() {
+                self.count_drops(log, &sample, time.now);
+            }
             let found = FoundQueue {
+                letter_wait: (sample.stats.dying > 0).then(|| broker.letter_wait(self.id, log)),
                 log,
                 sample,
                 tally: self.tallies.remove(&log).unwrap_or_default(),
@@ -277,10 +343,7 @@ impl LedShard {
                 lags: own.map(|at| (moves[at].log, lags[at])).collect(),
             };
             let mut seen = found.observation(&round.view, &mut self.transactions, time.now);
-            seen.dropped = if is_known { dropped } else { [0; 3] };
-            if self.trackers.is_new() {
-                seen.earlier_losses = round.cluster.samples().losses.lock().get(&log).cloned();
-            }
+            round.add_losses(&address, &mut seen);
             (self.trackers).observe(WatchedName::Address(address), seen, time);
             pause(at).await;
         }
@@ -300,9 +363,13 @@ impl LedShard {
         for (at, (name, group)) in found.into_iter().enumerate() {
             let own = first..first + group.moves().count();
             first = own.end;
-            let (mut seen, marks) = group.observation(&lags[own], &mut self.transactions, time.now);
+            let (mut seen, mut marks) =
+                group.observation(&lags[own], &mut self.transactions, time.now);
             seen.alerts =
                 (round.cluster).policy_alerts(Target::Groups, name.namespace(), name.name());
+            for (log, end, messages) in marks.missed.drain(..) {
+                (round.broker).note_missed_by_group(&name, log, end, messages);
+            }
             seen.is_on_hold = round.view.is_held();
             self.marks.insert(name.clone(), marks);
             self.trackers.observe(WatchedName::Group(name), seen, time);

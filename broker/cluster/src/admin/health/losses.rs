@@ -1,107 +1,121 @@
-//! The confirmed messages that a queue or exchange has dropped, by cause. What somebody has asked
-//! for is no loss: a purge, a cancellation, or the rejection by a consumer. Pure.
+//! The confirmed messages that objects have lost within the last hour, by cause. The balance counts
+//! and stores them, and has already set apart what a protocol or a person has asked for. Pure.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use millrace_node::Counted;
+use millrace_engine::balance::{BalanceObject, Fate, ObjectBalances};
 use millrace_proto::v1;
-use millrace_types::Wall;
+use millrace_types::{Address, Wall};
 
-use super::elsewhere::ReportedLosses;
-use super::observation::{ObjectRole, Observation, SampleTime};
-use super::unrouted::RouteHistory;
+use super::timing::Timing;
 use super::words::{counted, number};
 
-/// The name of each cause in the protocol and in metrics, and its words.
-const CAUSES: [(&str, &str); 7] = [
-    ("overflow", "made way for newer ones in the full queue"),
-    ("expired", "expired unread"),
-    (
-        "max_deliveries",
-        "failed too often and had no dead-letter queue",
-    ),
-    ("dead_letter_unroutable", "found no route as dead letters"),
-    ("unroutable", "matched no binding"),
-    (
-        "inbox_full",
-        "did not fit into the inbox of an MQTT session",
-    ),
-    ("inbox_expired", "expired in the inbox of an MQTT session"),
-];
-
-/// The losses of one object with less than an hour between them.
+/// For each cause of one object: the messages with less than an hour between them, and the time of
+/// the last one.
 #[derive(Clone, Debug, Default)]
-pub(super) struct RecentLosses {
-    /// In the order of [`CAUSES`].
-    messages: [u64; CAUSES.len()],
-    pub(super) last: Option<Wall>,
-    /// Dropped messages whose rejection may only be counted in the next sample.
-    unexplained: u64,
-    routes: Option<Box<RouteHistory>>,
+pub(super) struct RecentLosses(BTreeMap<Fate, (u64, Wall)>);
+
+/// The recent losses of many objects, which may have been deleted since.
+#[derive(Debug, Default)]
+pub(super) struct LossLedger {
+    pub(super) recent: BTreeMap<Address, RecentLosses>,
+    /// The stored totals that `recent` includes, by namespace.
+    stored: BTreeMap<String, Arc<ObjectBalances>>,
 }
 
 impl RecentLosses {
-    pub(super) fn add(&mut self, seen: &Observation, time: &SampleTime) {
-        let (now, timing, counts) = (time.now, time.timing, &seen.counts);
-        if seen.is_standby || seen.is_disabled(v1::verdict::Kind::Dropping) {
-            *self = Self::default();
-            return;
-        }
-        if let Some(earlier) = &seen.earlier_losses {
-            self.last = Some(Wall::from_millis(earlier.last_ms));
-            self.messages = std::array::from_fn(|at| *earlier.messages.get(at).unwrap_or(&0));
-        }
-        if !timing.is_within(timing.missed, self.last, now) {
-            (self.messages, self.last) = Default::default();
-        }
-        let [displaced, expired, dropped] = seen.dropped;
-        let (failed, strayed) = match seen.drops_dead {
-            true => (self.not_rejected(dropped, counts[Counted::Rejected]), 0),
-            false => (0, dropped),
-        };
-        let unrouted = match seen.role {
-            ObjectRole::Topic => self.routes.get_or_insert_default().add(seen, time),
-            _ => 0,
-        };
-        let (full, stale) = (counts[Counted::InboxFull], counts[Counted::InboxExpired]);
-        let lost = [displaced, expired, failed, strayed, unrouted, full, stale];
-        for (sum, lost) in self.messages.iter_mut().zip(lost).filter(|it| it.1 > 0) {
-            (*sum, self.last) = (sum.saturating_add(lost), Some(now));
-        }
+    /// The causes of the verdict `Dropping`, each with its number of messages.
+    pub(super) fn drops(&self) -> impl Iterator<Item = (Fate, u64)> {
+        let drops = self.0.iter().filter(|it| *it.0 != Fate::MissedByBinding);
+        drops.map(|(fate, it)| (*fate, it.0))
     }
 
-    pub(super) fn reported(&self) -> Option<ReportedLosses> {
-        self.last.map(|last| ReportedLosses {
-            messages: self.messages.to_vec(),
-            last_ms: last.as_millis(),
-        })
+    /// The time of the last drop.
+    pub(super) fn last(&self) -> Option<Wall> {
+        self.drops().map(|(fate, _)| self.0[&fate].1).max()
+    }
+
+    /// What retention has taken from the bindings of a queue, and when it did so last.
+    pub(super) fn missed(&self) -> Option<(u64, Wall)> {
+        self.0.get(&Fate::MissedByBinding).copied()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     pub(super) fn wire(&self) -> Vec<v1::Loss> {
-        let some = CAUSES.into_iter().zip(self.messages).filter(|it| it.1 > 0);
-        some.map(|((cause, _), messages)| v1::Loss {
-            cause: cause.to_owned(),
+        let loss = |(fate, messages): (Fate, u64)| v1::Loss {
+            cause: fate.name().to_owned(),
             messages,
-        })
-        .collect()
+        };
+        self.drops().map(loss).collect()
+    }
+}
+
+impl LossLedger {
+    pub(super) fn add(&mut self, object: &Address, fate: Fate, messages: u64, last: Wall) {
+        if messages > 0 {
+            let losses = self.recent.entry(object.clone()).or_default();
+            let known = losses.0.entry(fate).or_default();
+            *known = (known.0.saturating_add(messages), known.1.max(last));
+        }
     }
 
-    /// A sample takes the events a moment before it reads the totals, so the result is one late.
-    const fn not_rejected(&mut self, dropped: u64, rejected: u64) -> u64 {
-        let before = self.unexplained;
-        self.unexplained = dropped.saturating_sub(rejected.saturating_sub(before));
-        before.saturating_sub(rejected)
+    /// Adds what the totals of a shard have grown by since the last call. The first call cannot
+    /// tell which part of a total is recent, and takes all of it.
+    pub(super) fn add_stored(&mut self, all: Vec<Arc<ObjectBalances>>) {
+        let before = std::mem::take(&mut self.stored);
+        for objects in all {
+            let Some(namespace) = objects.keys().next().map(|it| it.namespace().to_owned()) else {
+                continue;
+            };
+            let known = before.get(&namespace);
+            if !known.is_some_and(|it| Arc::ptr_eq(it, &objects)) {
+                self.add_growth(&objects, known.map(Arc::as_ref));
+            }
+            self.stored.insert(namespace, objects);
+        }
+    }
+
+    fn add_growth(&mut self, objects: &ObjectBalances, before: Option<&ObjectBalances>) {
+        for (object, balance) in objects {
+            let BalanceObject::Address(address) = object else {
+                continue;
+            };
+            for (fate, total) in &balance.fates {
+                let known = before.and_then(|it| it.get(object)?.fates.get(fate));
+                // An object that has made way for others begins anew.
+                let known = known.filter(|it| it.first == total.first);
+                let more = total
+                    .messages
+                    .saturating_sub(known.map_or(0, |it| it.messages));
+                self.add(address, *fate, more, total.last);
+            }
+        }
+    }
+
+    /// Adds the recent losses of another ledger, which first forgets its older ones.
+    pub(super) fn add_recent(&mut self, other: &mut Self, timing: Timing, now: Wall) {
+        other.recent.retain(|object, losses| {
+            (losses.0).retain(|_, it| timing.is_within(timing.missed, Some(it.1), now));
+            for (fate, (messages, last)) in &losses.0 {
+                self.add(object, *fate, *messages, *last);
+            }
+            !losses.is_empty()
+        });
+    }
+
+    pub(super) fn of(&self, object: &Address) -> RecentLosses {
+        self.recent.get(object).cloned().unwrap_or_default()
     }
 }
 
 pub(super) fn sentence(losses: &[v1::Loss]) -> String {
     let part = |loss: &v1::Loss| {
-        let known = CAUSES.iter().find(|it| it.0 == loss.cause);
-        format!(
-            "{} {}",
-            number(loss.messages),
-            known.map_or("for another cause", |it| it.1)
-        )
+        let words = Fate::from_name(&loss.cause).map_or("for another cause", Fate::words);
+        format!("{} {words}", number(loss.messages))
     };
     let all = counted(
         losses.iter().map(|it| it.messages).sum(),
@@ -109,19 +123,4 @@ pub(super) fn sentence(losses: &[v1::Loss]) -> String {
     );
     let parts: Vec<String> = losses.iter().map(part).collect();
     format!("It has dropped {all}: {}.", parts.join(", "))
-}
-
-/// Notes the totals of an object, and returns by how much they have grown. Totals of 0 have no
-/// entry.
-pub(super) fn increase<K: Ord, const N: usize>(
-    known: &mut BTreeMap<K, [u64; N]>,
-    key: K,
-    totals: [u64; N],
-) -> [u64; N] {
-    let before = match totals == [0; N] {
-        true => known.remove(&key),
-        false => known.insert(key, totals),
-    };
-    let before = before.unwrap_or([0; N]);
-    std::array::from_fn(|at| totals[at].saturating_sub(before[at]))
 }

@@ -65,6 +65,7 @@ pub struct WatchedObject {
     pub(crate) oldest: Option<Wall>,
     /// The dead letters of other queues that wait here.
     pub(super) kept_dead_letters: u64,
+    pub(super) drop_policy: String,
     pub(super) evidence: String,
     pub(super) since: Option<Wall>,
     /// The part of the received rate that clients have published here directly.
@@ -117,6 +118,7 @@ impl WatchedObject {
             losses: Vec::new(),
             oldest: None,
             kept_dead_letters: 0,
+            drop_policy: String::new(),
             evidence: super::evidence::NO_TRAFFIC.to_owned(),
             since: None,
             published: 0.0,
@@ -150,7 +152,10 @@ impl WatchedObject {
             inflows: self.inflows.clone(),
             consumers: self.kinds.clone(),
             losses: self.losses.clone(),
-            drop_policy: String::new(),
+            drop_policy: match self.losses.is_empty() {
+                true => String::new(),
+                false => self.drop_policy.clone(),
+            },
             last_departure: self.departure.as_deref().cloned(),
         }
     }

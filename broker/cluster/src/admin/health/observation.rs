@@ -5,12 +5,11 @@ use millrace_node::{Audience, EventCounts};
 use millrace_proto::v1;
 use millrace_types::{LogId, Offset, Wall};
 
-use super::elsewhere::{Matches, ReportedLosses};
 use super::groups::StillPartition;
+use super::losses::RecentLosses;
 use super::queues::Lifetime;
 use super::timing::Timing;
 use super::transactions::OpenTransaction;
-use super::unrouted::Routing;
 
 /// Upper bound of the topics and exchanges that are shown for one queue or group.
 pub(crate) const INFLOWS_MAX: usize = 16;
@@ -67,16 +66,11 @@ pub(super) struct Observation {
     pub(super) expires: bool,
     /// True if its messages expire into another queue than its own dead-letter queue.
     pub(super) forwards_expired: bool,
-    /// Since the previous sample, in the order of `DropTotals::of_queue`.
-    pub(super) dropped: [u64; 3],
-    /// The losses under the previous leader. Only in the first sample of a leader.
-    pub(super) earlier_losses: Option<ReportedLosses>,
-    /// True if the queue has nowhere to send dead letters.
-    pub(super) drops_dead: bool,
+    /// Also those that are intended.
+    pub(super) losses: RecentLosses,
+    /// With `losses`: the YAML that declares them as intended.
+    pub(super) drop_policy: String,
     pub(super) lifetime: Lifetime,
-    pub(super) routing: Routing,
-    /// What an exchange has routed on the other nodes.
-    pub(super) elsewhere: Matches,
     /// True if its consumers are in another cluster, which is linked to this one.
     pub(super) is_standby: bool,
     /// When the oldest message of a queue was stored, even if it is delayed.
@@ -182,14 +176,12 @@ impl Observation {
         self.held() > 0
             || self.role == ObjectRole::Group
             || self.dead_letters > 0
-            || self.dropped != [0; 3]
-            || self.earlier_losses.is_some()
+            || !self.losses.is_empty()
             || self.consumers > 0
             || self.audience.pollers > 0
             || self.paused != Paused::Nothing
             || self.is_frozen
             || self.blockage.is_some()
             || self.transaction.is_some()
-            || !self.elsewhere.is_empty()
     }
 }

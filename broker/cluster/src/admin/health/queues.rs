@@ -1,21 +1,28 @@
 //! Turns the sample of a queue into an observation, with its clients and its bindings.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use millrace_engine::Exit;
 use millrace_engine::catalogue::{ProblemKind, Topology};
 use millrace_engine::mirror::Demotion;
-use millrace_engine::spec::{BoundTopic, Overflow, QueueRules};
+use millrace_engine::spec::{AlertRules, BoundTopic, Overflow, QueueRules};
 use millrace_node::{
-    Audience, CatalogueView, Counted, CursorLag, CursorMove, LogTally, Problem, QueueSample,
+    Audience, BlockedBinding, CatalogueView, Counted, CursorLag, CursorMove, LetterWait, LogTally,
+    QueueSample,
 };
 use millrace_proto::v1;
+use millrace_proto::v1::topology_object::Spec;
+use millrace_proto::v1::verdict::Kind;
 use millrace_types::{Address, LogId, Offset, Wall};
+use prost::Message as _;
 
 use super::flows::Flows;
 use super::observation::{BindingBlockage, INFLOWS_MAX, ObjectRole, Observation};
 use super::transactions::{OpenTransactions, PartitionName};
 use super::words;
+use crate::admin::outboxes;
+use crate::base::wire;
 
 /// Upper bound of the patterns that are shown for one topic.
 const PATTERNS_MAX: usize = 3;
@@ -56,7 +63,9 @@ pub(super) struct FoundQueue {
     pub(super) tally: LogTally,
     pub(super) audience: Audience,
     /// Why its pump does not copy.
-    pub(super) problem: Option<Problem>,
+    pub(super) problem: Option<BlockedBinding>,
+    /// Set if it has dead letters that have not left yet.
+    pub(super) letter_wait: Option<LetterWait>,
     pub(super) shortage: Option<String>,
     /// Messages that retention has removed ahead of cursors that have begun to move.
     pub(super) lost: u64,
@@ -107,6 +116,25 @@ pub(super) fn stands_by(address: &Address, view: &CatalogueView) -> bool {
     role.is_some_and(|it| it.has_reached(Demotion::Draining))
 }
 
+/// True for a client's queue without alerts of its own.
+pub(super) fn takes_policy_alerts(queue: &Address, view: &CatalogueView) -> bool {
+    let declared = view.topology().ok().and_then(|it| it.governable(queue));
+    let declared = declared.and_then(|it| v1::TopologyObject::decode(it.0.clone()).ok());
+    matches!(declared.and_then(|it| it.spec), Some(Spec::Queue(it)) if it.alerts.is_none())
+}
+
+pub(super) fn wire_alerts(alerts: AlertRules) -> v1::QueueAlerts {
+    let oldest = Some(alerts.oldest_ms).filter(|it| *it > 0);
+    let disabled = Kind::ALL
+        .into_iter()
+        .filter(|it| alerts.disabled & (1 << *it as u32) != 0);
+    v1::QueueAlerts {
+        oldest: oldest.map(|it| wire::duration(Duration::from_millis(it))),
+        backlog: alerts.backlog,
+        disabled: disabled.map(i32::from).collect(),
+    }
+}
+
 impl FoundQueue {
     pub(super) fn observation(
         self,
@@ -143,7 +171,6 @@ impl FoundQueue {
             dead_letters: sample.dead_letters,
             recent_dead_letters: sample.recent_dead_letters,
             expires: spec.rules.ttl_ms.is_some() && spec.rules.buries_expired,
-            drops_dead: is_implicit || spec.rules.drops_dead,
             lifetime: Lifetime::of(&spec.rules),
             is_standby: stands_by(&sample.address, view),
             first_stored: stats.oldest,
@@ -190,7 +217,7 @@ impl FoundQueue {
         let mut problems = topology.problems(&self.sample.address).into_iter();
         let why = match problems.find(|it| stops_letters(it.kind)) {
             Some(problem) => words::plain(&problem.message),
-            None => "their target is full, paused or without a leader".to_owned(),
+            None => outboxes::state(self.letter_wait?).obstacle().to_owned(),
         };
         Some(BindingBlockage::DeadLetters(letters, why))
     }
@@ -254,12 +281,12 @@ impl FoundQueue {
         let lags = partitions().filter_map(|it| self.lags.get(it));
         inflow.lag = lags.map(|lag| lag.map(|it| it.lag)).sum();
         let problem = self.problem.as_ref().filter(|_| inflow.lag != Some(0))?;
-        if problem.reason == "TargetFull" {
+        let BlockedBinding::Stalled(why) = problem else {
             "the queue is full or paused".clone_into(&mut inflow.stalled);
             return Some(BindingBlockage::Waits);
-        }
+        };
         inflow.stalled = match may_name_topics {
-            true => words::plain(&problem.message),
+            true => words::plain(why),
             false => "a message cannot be read or copied".to_owned(),
         };
         Some(BindingBlockage::Stalled(inflow.stalled.clone()))

@@ -7,30 +7,45 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use millrace_engine::balance::Fate;
 use millrace_node::{Broker, Counted};
-use millrace_types::{RULES_LEVEL, ShardId, Wall};
+use millrace_proto::v1::queue_policy::Target;
+use millrace_proto::v1::verdict::Kind;
+use millrace_types::{Address, BALANCE_LEVEL, RULES_LEVEL, ShardId, Wall};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::elsewhere::{Matches, REPORTED_MAX};
 use super::leading::{LedShard, SampleRound};
+use super::losses::LossLedger;
 use super::object::WatchedName;
 use super::observation::Observation;
 use super::shard::ShardTrackers;
 use super::timing::Timing;
-use super::unrouted::Routing;
-use super::{Watched, WatchedShard, earlier, wall_now};
+use super::{Watched, WatchedShard, earlier, unstored, wall_now};
 use crate::admin::AdminLayer;
 
 /// Upper bound of the time until a new leader takes its first sample.
 const TICK_MAX: Duration = Duration::from_millis(500);
 /// After a larger step of the clock, all times that were noted are void.
 const CLOCK_STEP_MS_MAX: u64 = 10_000;
+/// Upper bound of the losses without an object that a node reports.
+const DELETED_MAX: usize = 1_000;
+/// The losses that are a finding even if their queue is gone. The others are part of its verdict,
+/// and go with it.
+const WITHOUT_QUEUE: [Fate; 5] = [
+    Fate::DeadLetterDeleted,
+    Fate::QueueExpired,
+    Fate::NoSuchQueue,
+    Fate::TargetDeleted,
+    Fate::NoExchange,
+];
 
 struct NodeSampler {
     cluster: AdminLayer,
     timing: Timing,
     shards: BTreeMap<ShardId, LedShard>,
     exchanges: ShardTrackers,
+    /// What this node has counted outside of its shards, below the feature level of the balance.
+    unstored: LossLedger,
     watched: Watched,
     /// The last sample of all shards, by both clocks.
     sampled: Option<(Instant, Wall)>,
@@ -48,6 +63,7 @@ pub(super) async fn run(cluster: AdminLayer, timing: Timing) -> Result<(), Infal
         timing,
         shards: BTreeMap::new(),
         exchanges: ShardTrackers::of_exchanges(wall_now()),
+        unstored: LossLedger::default(),
         watched: Watched::default(),
         sampled: None,
         tidied: wall_now(),
@@ -73,8 +89,11 @@ impl NodeSampler {
         let broker = cluster.broker();
         self.tidy(broker, now);
         cluster.note_syncs();
-        let deleted = broker.take_deletion_losses();
-        self.watched.deleted.add(deleted, &self.timing, now);
+        for ((queue, fate), messages) in broker.take_deletion_losses() {
+            if broker.feature_level() < BALANCE_LEVEL {
+                self.unstored.add(&queue, fate, messages, now);
+            }
+        }
         if broker.feature_level() < RULES_LEVEL {
             return;
         }
@@ -91,7 +110,9 @@ impl NodeSampler {
         for id in &led {
             self.shards.entry(*id).or_insert_with(|| LedShard::new(*id));
         }
+        let losses = self.recent_losses(broker, now).await;
         let round = SampleRound {
+            losses,
             cluster: &cluster,
             broker,
             view: broker.catalogue().borrow().clone(),
@@ -102,6 +123,7 @@ impl NodeSampler {
         };
         if is_due {
             self.watched.exchanges = self.sample_exchanges(&round, now);
+            self.watched.deleted = losses_without_queue(&round, &led);
         }
         let (round, known) = (&round, &self.watched.shards);
         let mut samples = Vec::new();
@@ -119,11 +141,24 @@ impl NodeSampler {
                 }
             }
         }
-        let losses = self.shards.values().flat_map(|it| it.trackers.losses());
-        let losses = losses.map(|(log, it)| (log.get(), it)).take(REPORTED_MAX);
-        self.watched.shared.losses = losses.collect();
+        let stalled = self.shards.values().flat_map(|it| &it.stalled);
+        self.watched.stalled_outboxes = stalled.cloned().collect();
         let watched = Arc::new(self.watched.clone());
         cluster.samples().last.send_replace(watched);
+    }
+
+    /// The losses of the last hour, in all shards that this node leads.
+    async fn recent_losses(&mut self, broker: &Broker, now: Wall) -> LossLedger {
+        let mut reads = Vec::new();
+        for shard in self.shards.values_mut() {
+            reads.push(shard.read_remains(broker, self.timing));
+        }
+        join_all(reads).await;
+        let (mut all, shards) = (LossLedger::default(), self.shards.values_mut());
+        for part in shards.map(|it| &mut it.losses).chain([&mut self.unstored]) {
+            all.add_recent(part, self.timing, now);
+        }
+        all
     }
 
     fn tidy(&mut self, broker: &Broker, now: Wall) {
@@ -155,24 +190,19 @@ impl NodeSampler {
         }
         let trackers = &mut self.exchanges;
         let time = trackers.time(self.timing, now);
-        let elsewhere = std::mem::take(&mut *self.cluster.samples().elsewhere.lock());
-        let shared = &mut self.watched.shared.exchanges;
-        shared.clear();
-        for exchange in (trackers.due(now).1.into_iter()).chain(elsewhere.keys().cloned()) {
+        let losing = round.losses.recent.keys();
+        let losing = losing.filter(|it| round.view.is_exchange(it)).cloned();
+        for exchange in trackers.due(now).1.into_iter().chain(losing) {
             routed.entry(exchange).or_default();
         }
         let mut removed = BTreeSet::new();
         for (exchange, counts) in routed {
             let is_removed = round.is_removed(&exchange);
             let mut seen = Observation::of_topic(counts);
-            if let Ok(topology) = round.view.topology() {
-                seen.routing = Routing::of(&exchange, topology);
-            }
-            seen.elsewhere = elsewhere.get(&exchange).copied().unwrap_or_default();
-            let own = Matches::of(&counts);
-            let is_bound = matches!(seen.routing, Routing::Patterns | Routing::Direct);
-            if is_bound && !own.is_empty() && shared.len() < REPORTED_MAX {
-                shared.insert(exchange.to_string(), own);
+            round.add_losses(&exchange, &mut seen);
+            if !round.has_balance() {
+                let lost = unstored::unroutable(&exchange, &counts, &round.view);
+                self.unstored.add(&exchange, Fate::Unroutable, lost, now);
             }
             let name = WatchedName::Address(exchange);
             match is_removed {
@@ -183,4 +213,34 @@ impl NodeSampler {
         trackers.remove(|name, _| removed.contains(name));
         trackers.publish(&time, round.parts)
     }
+}
+
+/// The losses that no verdict of this node shows: their queue is deleted, has never existed, or was
+/// declared later in a shard of another node. Only a policy can declare them as intended.
+fn losses_without_queue(
+    round: &SampleRound<'_>,
+    led: &BTreeSet<ShardId>,
+) -> BTreeMap<(Address, &'static str), u64> {
+    let mut found = BTreeMap::new();
+    for (address, losses) in &round.losses.recent {
+        let home = round.view.lookup(address).and_then(|it| it.queue());
+        if round.view.is_exchange(address) || home.is_some_and(|it| led.contains(&it.0)) {
+            continue;
+        }
+        let (namespace, name) = (address.namespace(), address.name());
+        let alerts = round.cluster.policy_alerts(Target::Queues, namespace, name);
+        if alerts.disabled & (1 << Kind::Dropping as u32) != 0 || found.len() >= DELETED_MAX {
+            continue;
+        }
+        // A queue and its own dead-letter queue have the same labels in metrics.
+        let (namespace, name) = (namespace.to_owned(), name.to_owned());
+        let object = match address.is_queue() {
+            true => Address::Queue { namespace, name },
+            false => address.clone(),
+        };
+        for (fate, messages) in losses.drops().filter(|it| WITHOUT_QUEUE.contains(&it.0)) {
+            *found.entry((object.clone(), fate.name())).or_default() += messages;
+        }
+    }
+    found
 }

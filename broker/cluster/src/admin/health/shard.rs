@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use millrace_types::{Address, LogId, Wall};
 
-use super::elsewhere::ReportedLosses;
 use super::flows::Flows;
 use super::namespace::{WatchedNamespace, WatchedShard};
 use super::object::{WatchedName, WatchedObject};
@@ -93,11 +92,6 @@ impl ShardTrackers {
         }
         self.turn = if turn.end < resting { turn.end } else { 0 };
         (queues, topics)
-    }
-
-    /// The queues with recent losses.
-    pub(super) fn losses(&self) -> impl Iterator<Item = (LogId, ReportedLosses)> {
-        self.trackers.values().filter_map(ObjectTracker::losses)
     }
 
     /// Forgets the objects that were removed.

@@ -24,6 +24,9 @@ pub fn add_activity(sum: &mut v1::Activity, part: &v1::Activity) {
     if activity_rank(part) < activity_rank(sum) {
         sum.verdict.clone_from(&part.verdict);
     }
+    if sum.drop_policy.is_empty() {
+        sum.drop_policy.clone_from(&part.drop_policy);
+    }
     for loss in &part.losses {
         match sum.losses.iter_mut().find(|it| it.cause == loss.cause) {
             Some(known) => known.messages = known.messages.saturating_add(loss.messages),

@@ -8,7 +8,6 @@ use millrace_proto::v1::verdict::{Kind, Severity};
 use millrace_types::{Address, LogId, Wall};
 
 use super::course::Course;
-use super::elsewhere::ReportedLosses;
 use super::flows::{Flows, rate};
 use super::hold::HeldCauses;
 use super::object::{WatchedName, WatchedObject};
@@ -62,10 +61,6 @@ impl ObjectTracker {
         }
     }
 
-    pub(super) fn losses(&self) -> Option<(LogId, ReportedLosses)> {
-        Some((self.log?, self.course.losses.reported()?))
-    }
-
     /// What the last sample adds to the totals.
     pub(super) const fn share(&self) -> Flows {
         Flows {
@@ -78,8 +73,8 @@ impl ObjectTracker {
         let (now, timing) = (time.now, time.timing);
         let consumers = seen.consumers.saturating_add(seen.audience.pollers);
         let has_changed = time.step_ms > 0 && consumers != self.object.consumers;
-        let has_events =
-            !seen.counts.is_empty() || seen.dropped != [0; 3] || !seen.elsewhere.is_empty();
+        let has_lost = timing.is_within(timing.quiet, seen.losses.last(), now);
+        let has_events = !seen.counts.is_empty() || has_lost;
         if has_events || seen.audience.exit.is_some() || has_changed {
             (self.used, self.changed) = (Some(now), now);
         }
@@ -93,6 +88,7 @@ impl ObjectTracker {
             time,
         };
         let judgement = self.causes.judge(&situation);
+        let kept_dead_letters = situation.kept_dead_letters();
         let is_group = seen.role == ObjectRole::Group;
         let lag = (is_group && !seen.is_lag_unknown).then_some(seen.ready);
         let is_current = lag == Some(0) && seen.partitions > 0;
@@ -105,7 +101,6 @@ impl ObjectTracker {
             WatchedName::Address(Address::DeadLetter { .. }) => 0,
             _ => situation.recent_dead_letters(),
         };
-        let kept_dead_letters = situation.kept_dead_letters();
         self.plan(&seen, judgement.kind, time);
         let before = &self.object;
         let mut object = WatchedObject {
@@ -121,6 +116,7 @@ impl ObjectTracker {
             consumers,
             is_recent: timing.is_within(HOUR_MS, self.used, now),
             losses: self.course.losses.wire(),
+            drop_policy: seen.drop_policy,
             oldest: seen.first_stored.or(late_since),
             kept_dead_letters,
             evidence: judgement.evidence,

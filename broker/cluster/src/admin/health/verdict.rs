@@ -55,7 +55,7 @@ impl Situation<'_> {
         let delivers = !seen.is_frozen && !seen.is_delivery_stopped() && !seen.is_lag_unknown;
         match kind {
             Kind::Missed => course.missed.is_some() && !course.is_leftover(seen),
-            Kind::Dropping => course.losses.last.is_some(),
+            Kind::Dropping => course.losses.last().is_some(),
             Kind::Paused => seen.is_frozen || seen.is_on_hold || seen.paused != Paused::Nothing,
             Kind::Full => is_open && (self.is_at_limit() || self.shortage().is_some()),
             Kind::BindingStalled => blockage.is_some_and(|it| *it != BindingBlockage::Waits),

@@ -320,6 +320,10 @@ impl<'a> Assembly<'a> {
         let losses = losses.map(|(cause, messages)| v1::Loss { cause, messages });
         overview.deletion_losses = losses.collect();
         overview.deleted_queues = queues.into_iter().take(self.objects_max).collect();
+        let stalled = vitals.stalled_outboxes();
+        let stalled = stalled.filter(|it| self.selected.covers(&it.0));
+        overview.stalled_outboxes =
+            Vec::from_iter(stalled.take(self.objects_max).map(|it| it.1.clone()));
     }
 
     fn add_sums(&self, declared: &ObjectCounts, overview: &mut v1::OverviewResponse) {

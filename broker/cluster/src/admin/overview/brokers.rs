@@ -35,6 +35,8 @@ pub(crate) struct NodeVitals {
     pub(super) has_invalid_access_file: bool,
     #[prost(message, repeated, tag = "4")]
     deletion_losses: Vec<DeletionLoss>,
+    #[prost(message, repeated, tag = "5")]
+    stalled_outboxes: Vec<v1::DeletedOutbox>,
 }
 
 /// Messages that were deleted with their queue.
@@ -54,6 +56,13 @@ impl ClusterVitals {
     pub(super) fn group_namespaces(&self) -> BTreeSet<String> {
         let nodes = self.0.values().flatten();
         nodes.flat_map(|it| it.group_namespaces.clone()).collect()
+    }
+
+    /// The outboxes that do not drain, each with the address that its queue had.
+    pub(super) fn stalled_outboxes(&self) -> impl Iterator<Item = (Address, &v1::DeletedOutbox)> {
+        let all = self.0.values().flatten();
+        let all = all.flat_map(|it| &it.stalled_outboxes);
+        all.filter_map(|it| Some((it.address.parse().ok()?, it)))
     }
 
     /// The queues whose deletion has lost messages.
@@ -103,6 +112,7 @@ impl Operation for ReportVitals {
         Ok(NodeVitals {
             figures,
             deletion_losses: deleted.collect(),
+            stalled_outboxes: watched.stalled_outboxes.clone(),
             has_invalid_access_file: cluster.access().is_file_invalid(),
             group_namespaces: namespaces.map(str::to_owned).collect(),
         })

@@ -10,7 +10,7 @@ use super::parts::{Tone, kind};
 use crate::format::age;
 use crate::layout::user_name;
 use crate::reply::Fault;
-use crate::text::Plain;
+use crate::text::{Lines, Plain};
 
 /// The box below an object's name.
 pub(super) fn why(activity: Option<&v1::Activity>) -> Markup {
@@ -31,6 +31,7 @@ pub(super) fn why(activity: Option<&v1::Activity>) -> Markup {
             @if let Some(departure) = departure {
                 p { "The last consumer's user was " b { (Plain(user_name(&departure.principal))) } }
             }
+            (drop_policy(activity.map_or("", |it| &it.drop_policy)))
             @if !kind.runbook().is_empty() {
                 details id="advice" {
                     summary { "What to do" }
@@ -38,6 +39,15 @@ pub(super) fn why(activity: Option<&v1::Activity>) -> Markup {
                     p { small { "Runbook: " code { "docs/runbooks.md#" (kind.runbook()) } } }
                 }
             }
+        }
+    }
+}
+
+/// The YAML that declares drops as intended, unless it is empty.
+pub(super) fn drop_policy(yaml: &str) -> Markup {
+    html! {
+        @if !yaml.is_empty() {
+            details { summary { "If that is intended" } pre tabindex="0" { (Lines(yaml)) } }
         }
     }
 }
@@ -82,15 +92,13 @@ const fn remedy(kind: Kind) -> &'static str {
         }
         Kind::Dropping => {
             "Only their publisher can send them again. Mend the consumers or bindings, raise the \
-             limit, or add a dead-letter queue. If a queue drops on purpose, switch this health \
-             status off in its spec.alerts or by a QueuePolicy. If an exchange does, give it a \
-             fanout as its alternate exchange."
+             limit, or add a dead-letter queue."
         }
         Kind::Paused => "Resume the queue. If its declaration pauses it, remove spec.paused.",
         Kind::Full => "Add consumers, or raise the limit or quota that is named above.",
         Kind::BindingStalled => {
             "The tab Bindings has the reason for each topic. Messages wait in the topic for as \
-             long as its retention keeps them. Dead letters wait until their target is declared."
+             long as its retention keeps them. Dead letters wait until their target takes them."
         }
         Kind::NobodyConsumes => {
             "Start the consumers, and read their logs: they may crash, or be refused. If messages \
@@ -106,7 +114,8 @@ const fn remedy(kind: Kind) -> &'static str {
         }
         Kind::Failing => {
             "The notes of dead letters and parked messages say what fails. Fix that, and then \
-             send the dead letters back."
+             send the dead letters back. For a message that keeps returning, read the logs of \
+             its consumers."
         }
         Kind::FallsBehind => {
             "Add consumers, or make them faster. A group cannot use more members than its topics \

@@ -7,6 +7,7 @@ use millrace_proto::v1;
 use millrace_proto::v1::verdict::Kind;
 use millrace_types::Address;
 
+use super::advice::drop_policy;
 use super::backups::Trouble;
 use super::brokers::broker_name;
 use super::parts::{Tone, kind, letters_tab};
@@ -35,6 +36,8 @@ struct Finding {
     text: String,
     href: Href,
     link: &'static str,
+    /// For a loss without a page of its own: the YAML that declares it as intended.
+    policy: String,
 }
 
 impl Findings {
@@ -65,6 +68,7 @@ impl Findings {
         listed.extend(of_restore(all));
         listed.extend(of_access(all));
         listed.extend(of_deleted_queues(all));
+        listed.extend(all.stalled_outboxes.iter().map(of_outbox));
         listed.extend(all.links.iter().filter_map(of_link));
         listed.extend(all.topics.iter().filter_map(of_object));
         listed.extend(objects);
@@ -129,6 +133,7 @@ impl Findings {
                         section class={ "why " (finding.tone.class()) } {
                             h2.is { (Short(&finding.title, 90)) }
                             p { (Short(&finding.text, 400)) }
+                            (drop_policy(&finding.policy))
                             a href=(finding.href) { (finding.link) " →" }
                         }
                     }
@@ -183,6 +188,7 @@ fn of_verdict(activity: Option<&v1::Activity>, name: &str, href: Href) -> Option
         text: activity?.verdict.as_ref()?.evidence.clone(),
         href,
         link: "See why",
+        policy: String::new(),
     })
 }
 
@@ -199,6 +205,7 @@ fn of_dead_letters(queue: &v1::Summary, cause: Option<String>) -> Option<Finding
         text: cause.unwrap_or_else(|| "They were dead-lettered within the last hour.".to_owned()),
         href: links::tab(&address, letters_tab(queue)),
         link: "Look at them",
+        policy: String::new(),
     })
 }
 
@@ -206,11 +213,26 @@ fn of_deleted_queues(all: &v1::OverviewResponse) -> Option<Finding> {
     let lost = all.deletion_losses.iter().map(|it| it.messages).sum();
     Some(Finding {
         tone: Tone::Bad,
-        title: format!("Deleted queues have lost {}", counted(lost, "message")),
+        title: format!(
+            "Deleted or missing queues have lost {}",
+            counted(lost, "message")
+        ),
         text: all.deletion_evidence()?,
         href: Href::to("queues"),
         link: "See the remaining queues",
+        policy: all.deletion_policy().unwrap_or_default(),
     })
+}
+
+fn of_outbox(outbox: &v1::DeletedOutbox) -> Finding {
+    Finding {
+        tone: Tone::Bad,
+        title: format!("Dead letters of {} are stalled", outbox.address),
+        text: outbox.evidence(),
+        href: Href::to("queues"),
+        link: "See the remaining queues",
+        policy: String::new(),
+    }
 }
 
 /// Findings for full disks and quotas. Leaves out the disks if `brokers` names them one by one.
@@ -227,6 +249,7 @@ fn of_shortages(all: &v1::OverviewResponse, brokers: &[v1::BrokerState]) -> Vec<
             text: text?,
             href: Href::to("queues").with("sort", "backlog"),
             link: "See the largest backlogs",
+            policy: String::new(),
         })
     };
     both.into_iter().filter_map(finding).collect()
@@ -239,6 +262,7 @@ fn of_restore(all: &v1::OverviewResponse) -> Option<Finding> {
         text: all.restore_evidence()?,
         href: Href::to("queues").with("verdict", "Paused"),
         link: "See the queues",
+        policy: String::new(),
     })
 }
 
@@ -249,6 +273,7 @@ fn of_link(link: &v1::LinkStatus) -> Option<Finding> {
         text: link.trouble()?,
         href: Href::to("links"),
         link: "See the links",
+        policy: String::new(),
     })
 }
 
@@ -263,6 +288,7 @@ fn of_access(all: &v1::OverviewResponse) -> Option<Finding> {
         ),
         href: Href::to("brokers"),
         link: "See the brokers",
+        policy: String::new(),
     })
 }
 
@@ -302,6 +328,7 @@ fn of_cluster(all: &v1::OverviewResponse) -> Option<Finding> {
         text,
         href: Href::to("brokers"),
         link: "See the brokers",
+        policy: String::new(),
     })
 }
 
@@ -316,6 +343,7 @@ fn of_backups(status: &v1::BackupStatus) -> impl Iterator<Item = Finding> {
         text: trouble.text,
         href: Href::to("overview").at("backups"),
         link: "See the backups",
+        policy: String::new(),
     })
 }
 
@@ -332,6 +360,7 @@ fn of_disk(broker: &v1::BrokerState) -> Option<Finding> {
         ),
         href: Href::to("brokers"),
         link: "See the brokers",
+        policy: String::new(),
     })
 }
 

@@ -48,10 +48,6 @@ pub enum Counted {
     Unroutable,
     /// It has waited in a delayed exchange, and no binding matched it when it was due.
     DueUnroutable,
-    /// The full inbox of a client session has dropped it.
-    InboxFull,
-    /// It has expired in the inbox of a client session.
-    InboxExpired,
     /// A cursor of a group has passed it.
     Read,
 }

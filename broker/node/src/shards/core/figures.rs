@@ -49,7 +49,8 @@ pub(crate) struct Figures {
     pub(crate) newly_missed: NewlyMissed,
     pub(crate) due_unroutable: NewlyMissed<millrace_types::Address>,
     /// Messages that were deleted with their queue since the last sample, by queue and cause.
-    pub(crate) deletion_losses: NewlyMissed<(millrace_types::Address, &'static str)>,
+    pub(crate) deletion_losses:
+        NewlyMissed<(millrace_types::Address, millrace_engine::balance::Fate)>,
     pub(crate) attendance: Attendance,
     pub(crate) unreported: Unreported,
     /// Durations of the workers' turns. During a turn, nothing else happens in the worker's shards.

@@ -1,6 +1,7 @@
 //! Counts what the commands of a leader do to each queue and partition, for samples. Runs once for
 //! each command, not for each message.
 
+use millrace_engine::balance::Fate;
 use millrace_engine::command::{Command, Settle, Settlement};
 use millrace_engine::mirror::MirrorChange;
 use millrace_engine::outcome::Outcome;
@@ -153,7 +154,7 @@ impl DataShard {
         );
         tracing::warn!(%address, letters, %cause, "dead letters are deleted with their queue");
         self.core.figures.deleted_dead_letters.add(letters);
-        self.count_deletion_loss(queue, "dead_letter_deleted", letters);
+        self.count_deletion_loss(queue, Fate::DeadLetterDeleted, letters);
     }
 
     /// Counts the messages of a queue that was unused for too long, apart from those that are kept.
@@ -164,11 +165,11 @@ impl DataShard {
         let unread = unread.saturating_sub(kept);
         let is_attached = rules.auto_delete || rules.owner.is_some();
         if unread > LEFTOVERS_MAX && !is_attached && queue.is_abandoned() {
-            self.count_deletion_loss(queue, "queue_expired", unread);
+            self.count_deletion_loss(queue, Fate::QueueExpired, unread);
         }
     }
 
-    fn count_deletion_loss(&self, queue: &Queue, cause: &'static str, messages: u64) {
+    fn count_deletion_loss(&self, queue: &Queue, cause: Fate, messages: u64) {
         if queue.spec().rules.alerts.disabled & (1 << Kind::Dropping as u32) == 0 {
             let losses = &self.core.figures.deletion_losses;
             losses.add((queue.address().clone(), cause), messages);

@@ -1,11 +1,12 @@
 //! Counts queues and groups by verdict, and names those whose verdict is not good.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_cluster::{WatchedName, WatchedObject};
 use millrace_front::OTHER_NAMESPACES;
 use millrace_node::SeriesClaim;
 use millrace_proto::v1::verdict::{Kind, Severity};
+use millrace_types::Address;
 
 use super::families::{
     Family, GROUP_VERDICT, GROUPS, LEADERLESS, LOST, QUEUE_VERDICT, QUEUES, RECENT_DEAD,
@@ -48,6 +49,24 @@ pub(super) fn add(details: &mut Details, sources: Sources<'_>) {
     let led = queues.iter().map(|queue| verdict(queue));
     let taken = details.fill(3, led.chain(leaderless));
     details.omit("queue_verdicts", queues.len(), taken);
+    add_stalled_outboxes(details, sources, &queues);
+}
+
+/// A deleted queue whose dead letters cannot leave has a verdict under its former name.
+fn add_stalled_outboxes(details: &mut Details, sources: Sources<'_>, living: &[&WatchedObject]) {
+    let all = sources.sampled.watched.stalled_outboxes.iter();
+    let mut deleted: BTreeSet<Address> = all.filter_map(|it| it.address.parse().ok()).collect();
+    let stalled = living
+        .iter()
+        .filter(|it| it.verdict == Kind::BindingStalled);
+    for queue in stalled.filter_map(|it| address(it)) {
+        deleted.remove(queue);
+    }
+    let series = deleted.iter().map(|queue| {
+        let series = Series::new(&QUEUE_VERDICT, &named(queue), 1);
+        vec![series.with("verdict", Kind::BindingStalled.name())]
+    });
+    details.fill(16, series);
 }
 
 /// Losses and new dead letters, which can stand beside another verdict.

@@ -803,8 +803,7 @@ func (x *Activity) GetDropPolicy() string {
 // Confirmed messages that were dropped for one cause.
 type Loss struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of a queue: `overflow`, `expired`, `max_deliveries` or `dead_letter_unroutable`. Of an
-	// exchange: `unroutable`, `inbox_full` or `inbox_expired`.
+	// As in `Balance`, such as `overflow`, `expired`, `unroutable` or `inbox_full`.
 	Cause         string `protobuf:"bytes,1,opt,name=cause,proto3" json:"cause,omitempty"`
 	Messages      uint64 `protobuf:"varint,2,opt,name=messages,proto3" json:"messages,omitempty"`
 	unknownFields protoimpl.UnknownFields

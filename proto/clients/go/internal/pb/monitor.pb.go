@@ -113,10 +113,13 @@ type OverviewResponse struct {
 	Held bool `protobuf:"varint,18,opt,name=held,proto3" json:"held,omitempty"`
 	// Brokers whose access file has an error, so that a revocation may not have taken effect.
 	InvalidAccessFiles uint32 `protobuf:"varint,19,opt,name=invalid_access_files,json=invalidAccessFiles,proto3" json:"invalid_access_files,omitempty"`
-	// Messages that were lost with their queue within the last hour, and the addresses of the first
-	// of these queues. The causes are `dead_letter_deleted` and `queue_expired`.
+	// Messages that were lost with their queue or for want of one within the last hour, and the
+	// addresses of the first of these queues. The causes are those of `Balance`.
 	DeletionLosses []*Loss  `protobuf:"bytes,20,rep,name=deletion_losses,json=deletionLosses,proto3" json:"deletion_losses,omitempty"`
 	DeletedQueues  []string `protobuf:"bytes,21,rep,name=deleted_queues,json=deletedQueues,proto3" json:"deleted_queues,omitempty"`
+	// The first outboxes of deleted queues from which no letter has left for a minute. Without their
+	// targets.
+	StalledOutboxes []*DeletedOutbox `protobuf:"bytes,41,rep,name=stalled_outboxes,json=stalledOutboxes,proto3" json:"stalled_outboxes,omitempty"`
 	// Brokers that refuse publishes because their disk is at its reserve.
 	FullDisks uint32 `protobuf:"varint,22,opt,name=full_disks,json=fullDisks,proto3" json:"full_disks,omitempty"`
 	// Namespaces that have used up their quota of bytes.
@@ -305,6 +308,13 @@ func (x *OverviewResponse) GetDeletionLosses() []*Loss {
 func (x *OverviewResponse) GetDeletedQueues() []string {
 	if x != nil {
 		return x.DeletedQueues
+	}
+	return nil
+}
+
+func (x *OverviewResponse) GetStalledOutboxes() []*DeletedOutbox {
+	if x != nil {
+		return x.StalledOutboxes
 	}
 	return nil
 }
@@ -1105,7 +1115,8 @@ const file_millrace_go_client_v1_monitor_proto_rawDesc = "" +
 	"\x0fOverviewRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1f\n" +
 	"\vobjects_max\x18\x02 \x01(\rR\n" +
-	"objectsMax\"\xe4\t\n" +
+	"objectsMax\"\xb5\n" +
+	"\n" +
 	"\x10OverviewResponse\x126\n" +
 	"\x06queues\x18\x01 \x03(\v2\x1e.millrace_go_client.v1.SummaryR\x06queues\x12;\n" +
 	"\x06groups\x18\x02 \x03(\v2#.millrace_go_client.v1.GroupSummaryR\x06groups\x126\n" +
@@ -1134,7 +1145,8 @@ const file_millrace_go_client_v1_monitor_proto_rawDesc = "" +
 	"\x04held\x18\x12 \x01(\bR\x04held\x120\n" +
 	"\x14invalid_access_files\x18\x13 \x01(\rR\x12invalidAccessFiles\x12D\n" +
 	"\x0fdeletion_losses\x18\x14 \x03(\v2\x1b.millrace_go_client.v1.LossR\x0edeletionLosses\x12%\n" +
-	"\x0edeleted_queues\x18\x15 \x03(\tR\rdeletedQueues\x12\x1d\n" +
+	"\x0edeleted_queues\x18\x15 \x03(\tR\rdeletedQueues\x12O\n" +
+	"\x10stalled_outboxes\x18) \x03(\v2$.millrace_go_client.v1.DeletedOutboxR\x0fstalledOutboxes\x12\x1d\n" +
 	"\n" +
 	"full_disks\x18\x16 \x01(\rR\tfullDisks\x12'\n" +
 	"\x0ffull_namespaces\x18\x17 \x03(\tR\x0efullNamespaces\x12-\n" +
@@ -1234,12 +1246,13 @@ var file_millrace_go_client_v1_monitor_proto_goTypes = []any{
 	(*GroupSummary)(nil),          // 13: millrace_go_client.v1.GroupSummary
 	(*BackupStatus)(nil),          // 14: millrace_go_client.v1.BackupStatus
 	(*Loss)(nil),                  // 15: millrace_go_client.v1.Loss
-	(*LinkStatus)(nil),            // 16: millrace_go_client.v1.LinkStatus
-	(*Rates)(nil),                 // 17: millrace_go_client.v1.Rates
-	(*History)(nil),               // 18: millrace_go_client.v1.History
-	(*timestamppb.Timestamp)(nil), // 19: google.protobuf.Timestamp
-	(Verdict_Kind)(0),             // 20: millrace_go_client.v1.Verdict.Kind
-	(*durationpb.Duration)(nil),   // 21: google.protobuf.Duration
+	(*DeletedOutbox)(nil),         // 16: millrace_go_client.v1.DeletedOutbox
+	(*LinkStatus)(nil),            // 17: millrace_go_client.v1.LinkStatus
+	(*Rates)(nil),                 // 18: millrace_go_client.v1.Rates
+	(*History)(nil),               // 19: millrace_go_client.v1.History
+	(*timestamppb.Timestamp)(nil), // 20: google.protobuf.Timestamp
+	(Verdict_Kind)(0),             // 21: millrace_go_client.v1.Verdict.Kind
+	(*durationpb.Duration)(nil),   // 22: google.protobuf.Duration
 }
 var file_millrace_go_client_v1_monitor_proto_depIdxs = []int32{
 	12, // 0: millrace_go_client.v1.OverviewResponse.queues:type_name -> millrace_go_client.v1.Summary
@@ -1251,33 +1264,34 @@ var file_millrace_go_client_v1_monitor_proto_depIdxs = []int32{
 	6,  // 6: millrace_go_client.v1.OverviewResponse.connections:type_name -> millrace_go_client.v1.ProtocolCount
 	14, // 7: millrace_go_client.v1.OverviewResponse.backups:type_name -> millrace_go_client.v1.BackupStatus
 	15, // 8: millrace_go_client.v1.OverviewResponse.deletion_losses:type_name -> millrace_go_client.v1.Loss
-	16, // 9: millrace_go_client.v1.OverviewResponse.links:type_name -> millrace_go_client.v1.LinkStatus
-	3,  // 10: millrace_go_client.v1.OverviewResponse.balances:type_name -> millrace_go_client.v1.NamespaceBalance
-	17, // 11: millrace_go_client.v1.Totals.rates:type_name -> millrace_go_client.v1.Rates
-	18, // 12: millrace_go_client.v1.Totals.history:type_name -> millrace_go_client.v1.History
-	19, // 13: millrace_go_client.v1.NamespaceBalance.since:type_name -> google.protobuf.Timestamp
-	4,  // 14: millrace_go_client.v1.NamespaceBalance.entered:type_name -> millrace_go_client.v1.BalanceItem
-	4,  // 15: millrace_go_client.v1.NamespaceBalance.held:type_name -> millrace_go_client.v1.BalanceItem
-	4,  // 16: millrace_go_client.v1.NamespaceBalance.left:type_name -> millrace_go_client.v1.BalanceItem
-	4,  // 17: millrace_go_client.v1.NamespaceBalance.missed:type_name -> millrace_go_client.v1.BalanceItem
-	4,  // 18: millrace_go_client.v1.NamespaceBalance.objects:type_name -> millrace_go_client.v1.BalanceItem
-	19, // 19: millrace_go_client.v1.BalanceItem.first:type_name -> google.protobuf.Timestamp
-	19, // 20: millrace_go_client.v1.BalanceItem.last:type_name -> google.protobuf.Timestamp
-	20, // 21: millrace_go_client.v1.VerdictCount.kind:type_name -> millrace_go_client.v1.Verdict.Kind
-	9,  // 22: millrace_go_client.v1.BrokersResponse.brokers:type_name -> millrace_go_client.v1.BrokerState
-	10, // 23: millrace_go_client.v1.BrokersResponse.shards:type_name -> millrace_go_client.v1.ShardState
-	11, // 24: millrace_go_client.v1.BrokerState.figures:type_name -> millrace_go_client.v1.BrokerState.Figures
-	21, // 25: millrace_go_client.v1.BrokerState.Figures.sync_p99:type_name -> google.protobuf.Duration
-	19, // 26: millrace_go_client.v1.BrokerState.Figures.started_at:type_name -> google.protobuf.Timestamp
-	0,  // 27: millrace_go_client.v1.Monitor.Overview:input_type -> millrace_go_client.v1.OverviewRequest
-	7,  // 28: millrace_go_client.v1.Monitor.Brokers:input_type -> millrace_go_client.v1.BrokersRequest
-	1,  // 29: millrace_go_client.v1.Monitor.Overview:output_type -> millrace_go_client.v1.OverviewResponse
-	8,  // 30: millrace_go_client.v1.Monitor.Brokers:output_type -> millrace_go_client.v1.BrokersResponse
-	29, // [29:31] is the sub-list for method output_type
-	27, // [27:29] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	16, // 9: millrace_go_client.v1.OverviewResponse.stalled_outboxes:type_name -> millrace_go_client.v1.DeletedOutbox
+	17, // 10: millrace_go_client.v1.OverviewResponse.links:type_name -> millrace_go_client.v1.LinkStatus
+	3,  // 11: millrace_go_client.v1.OverviewResponse.balances:type_name -> millrace_go_client.v1.NamespaceBalance
+	18, // 12: millrace_go_client.v1.Totals.rates:type_name -> millrace_go_client.v1.Rates
+	19, // 13: millrace_go_client.v1.Totals.history:type_name -> millrace_go_client.v1.History
+	20, // 14: millrace_go_client.v1.NamespaceBalance.since:type_name -> google.protobuf.Timestamp
+	4,  // 15: millrace_go_client.v1.NamespaceBalance.entered:type_name -> millrace_go_client.v1.BalanceItem
+	4,  // 16: millrace_go_client.v1.NamespaceBalance.held:type_name -> millrace_go_client.v1.BalanceItem
+	4,  // 17: millrace_go_client.v1.NamespaceBalance.left:type_name -> millrace_go_client.v1.BalanceItem
+	4,  // 18: millrace_go_client.v1.NamespaceBalance.missed:type_name -> millrace_go_client.v1.BalanceItem
+	4,  // 19: millrace_go_client.v1.NamespaceBalance.objects:type_name -> millrace_go_client.v1.BalanceItem
+	20, // 20: millrace_go_client.v1.BalanceItem.first:type_name -> google.protobuf.Timestamp
+	20, // 21: millrace_go_client.v1.BalanceItem.last:type_name -> google.protobuf.Timestamp
+	21, // 22: millrace_go_client.v1.VerdictCount.kind:type_name -> millrace_go_client.v1.Verdict.Kind
+	9,  // 23: millrace_go_client.v1.BrokersResponse.brokers:type_name -> millrace_go_client.v1.BrokerState
+	10, // 24: millrace_go_client.v1.BrokersResponse.shards:type_name -> millrace_go_client.v1.ShardState
+	11, // 25: millrace_go_client.v1.BrokerState.figures:type_name -> millrace_go_client.v1.BrokerState.Figures
+	22, // 26: millrace_go_client.v1.BrokerState.Figures.sync_p99:type_name -> google.protobuf.Duration
+	20, // 27: millrace_go_client.v1.BrokerState.Figures.started_at:type_name -> google.protobuf.Timestamp
+	0,  // 28: millrace_go_client.v1.Monitor.Overview:input_type -> millrace_go_client.v1.OverviewRequest
+	7,  // 29: millrace_go_client.v1.Monitor.Brokers:input_type -> millrace_go_client.v1.BrokersRequest
+	1,  // 30: millrace_go_client.v1.Monitor.Overview:output_type -> millrace_go_client.v1.OverviewResponse
+	8,  // 31: millrace_go_client.v1.Monitor.Brokers:output_type -> millrace_go_client.v1.BrokersResponse
+	30, // [30:32] is the sub-list for method output_type
+	28, // [28:30] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_monitor_proto_init() }

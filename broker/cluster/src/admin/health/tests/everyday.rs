@@ -1,11 +1,17 @@
 //! Tests that no loss reads well, and that no healthy habit of clients reads badly.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use millrace_engine::balance::{BalanceObject, Fate, ObjectBalance, Total};
 use millrace_node::Counted;
 use millrace_proto::v1::verdict::{Kind, Severity};
+use millrace_types::Address;
 
-use super::super::observation::{ObjectRole, Observation};
+use super::super::losses::LossLedger;
+use super::super::observation::Observation;
 use super::super::queues::Lifetime;
-use super::super::unrouted::Routing;
+use super::super::timing::Timing;
 use super::{STEP, Script, at, healthy, waiting};
 
 /// The samples of two hours that need a look, with their seconds and evidence.
@@ -113,23 +119,59 @@ fn only_messages_that_wait_for_a_consumer_need_one() {
     assert!(is_calm(retry));
 }
 
+fn address() -> Address {
+    "queue/shop/q1".parse().unwrap()
+}
+
+/// Gives a ledger the stored totals of one queue: cause, messages, and the second of the last one.
+fn store(ledger: &mut LossLedger, totals: &[(Fate, u64, u64)]) {
+    let mut balance = ObjectBalance::default();
+    for &(fate, messages, second) in totals {
+        let (first, last) = (at(0), at(second));
+        balance.fates.insert(
+            fate,
+            Total {
+                messages,
+                first,
+                last,
+            },
+        );
+    }
+    let objects = BTreeMap::from([(BalanceObject::Address(address()), balance)]);
+    ledger.add_stored(vec![Arc::new(objects)]);
+}
+
+/// A sample with the losses that a ledger has at a second.
+fn losing(ledger: &mut LossLedger, second: u64, seen: Observation) -> Observation {
+    let mut all = LossLedger::default();
+    all.add_recent(ledger, Timing::default(), at(second));
+    let losses = all.of(&address());
+    Observation { losses, ..seen }
+}
+
 #[test]
 fn a_loss_shows_for_an_hour_and_hides_no_later_fault() {
-    let sample = |second| match second {
-        100 => Observation {
-            dropped: [305, 2, 1],
-            ..healthy()
-        },
-        1_000..1_100 => waiting(9),
-        _ => healthy(),
+    let sample = |second| {
+        let mut ledger = LossLedger::default();
+        if second >= 100 {
+            store(
+                &mut ledger,
+                &[(Fate::Overflow, 305, 100), (Fate::Expired, 2, 100)],
+            );
+        }
+        let is_deserted = (1_000..1_100).contains(&second);
+        losing(
+            &mut ledger,
+            second,
+            if is_deserted { waiting(9) } else { healthy() },
+        )
     };
     let found = findings(sample);
     assert_eq!(
         (found[0].0, found[0].1, found.len()),
         (100, Kind::Dropping, 720)
     );
-    let said = "It has dropped 308 messages: 305 made way for newer ones in the full queue, 2 \
-                expired unread, 1 found no route as dead letters.";
+    let said = "It has dropped 307 messages: 2 expired unread, 305 made way for newer ones";
     assert!(found[0].2.starts_with(said), "{:?}", found[0]);
     assert!(found.iter().any(|it| it.1 == Kind::NobodyConsumes));
     let on_purpose = findings(|_| {
@@ -141,79 +183,35 @@ fn a_loss_shows_for_an_hour_and_hides_no_later_fault() {
 }
 
 #[test]
-fn a_rejection_is_no_loss_even_if_it_is_counted_a_sample_late() {
-    let found = findings(|second| {
-        let mut seen = Observation {
-            drops_dead: true,
-            ..healthy()
-        };
-        (seen.dropped[2], seen.counts[Counted::Rejected]) = match second {
-            10 | 100 => (3, 2),
-            15 => (1, 2),
-            _ => (0, 0),
-        };
-        seen
-    });
-    assert_eq!(found[0].0, 105);
-    assert!(
-        found[0].2.contains(": 1 failed too often"),
-        "{:?}",
-        found[0]
-    );
-}
-
-/// A sample of an exchange with ten messages.
-fn routed(routing: Routing, unroutable: u64) -> Observation {
-    let mut seen = Observation {
-        role: ObjectRole::Topic,
-        routing,
-        ..waiting(0)
+fn a_loss_after_a_calm_hour_counts_anew() {
+    let mut ledger = LossLedger::default();
+    let mut shown = |second, total, last| {
+        store(&mut ledger, &[(Fate::Unroutable, total, last)]);
+        let seen = losing(&mut ledger, second, healthy());
+        seen.losses.drops().map(|it| it.1).sum::<u64>()
     };
-    (
-        seen.counts[Counted::Published],
-        seen.counts[Counted::Unroutable],
-    ) = (10, unroutable);
-    seen
+    assert_eq!(shown(10, 300, 5), 300);
+    assert_eq!(shown(20, 310, 15), 310);
+    assert_eq!(shown(4_000, 310, 15), 0);
+    assert_eq!(shown(5_000, 311, 4_999), 1);
 }
 
 #[test]
-fn an_exchange_loses_messages_when_its_last_lasting_binding_goes() {
-    for (before, expected) in [
-        (Routing::Direct, Some(100)),
-        (Routing::Patterns, Some(170)),
-        (Routing::Broadcast, None),
-        (Routing::Unbound, None),
-    ] {
-        let found = findings(|second| match second {
-            ..100 => routed(before, 0),
-            _ => routed(Routing::Unbound, 10),
-        });
-        assert_eq!(found.first().map(|it| it.0), expected, "{before:?}");
-    }
-}
-
-#[test]
-fn events_that_nobody_wants_are_calm_between_bursts_of_wanted_ones() {
-    let unwanted = |second: u64| if second % 60 < 15 { 0 } else { 10 };
-    assert_eq!(findings(|it| routed(Routing::Patterns, unwanted(it))), []);
-}
-
-#[test]
-fn an_exchange_loses_messages_when_its_bindings_stop_matching() {
-    // Of ten messages in each sample, so many have no route before and from second 600.
-    for (routing, before, after, expected) in [
-        (Routing::Patterns, 0, 10, Some((610, 30))),
-        (Routing::Patterns, 0, 3, Some((610, 9))),
-        (Routing::Patterns, 3, 9, None),
-        (Routing::Patterns, 10, 10, None),
-        (Routing::Direct, 0, 1, Some((600, 1))),
-        (Routing::Broadcast, 0, 10, None),
-    ] {
-        let found = findings(|second| routed(routing, if second < 600 { before } else { after }));
-        let first = found
-            .first()
-            .map(|it| (it.0, it.2.rsplit(": ").next().unwrap().to_owned()));
-        let expected = expected.map(|(at, lost)| (at, format!("{lost} matched no binding.")));
-        assert_eq!(first, expected, "{routing:?} {before} {after}");
-    }
+fn a_new_leader_knows_what_was_missed_and_few_drops_are_no_excuse() {
+    let first = |fate, lifetime| {
+        let (mut script, mut ledger) = (Script::new(), LossLedger::default());
+        store(&mut ledger, &[(fate, 1, 0)]);
+        let seen = Observation {
+            lifetime,
+            ..waiting(0)
+        };
+        script.sample(60, [(1, losing(&mut ledger, 60, seen))]);
+        script.object(1).unwrap().verdict
+    };
+    assert_eq!(
+        first(Fate::MissedByBinding, Lifetime::Lasting),
+        Kind::Missed
+    );
+    assert_eq!(first(Fate::Expired, Lifetime::Expiring), Kind::Dropping);
+    assert_eq!(first(Fate::Expired, Lifetime::Disposable), Kind::Idle);
 }
