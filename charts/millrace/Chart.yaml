@@ -18,7 +18,8 @@ annotations:
   artifacthub.io/category: streaming-messaging
   artifacthub.io/license: Apache-2.0
   artifacthub.io/operator: "true"
-  artifacthub.io/operatorCapabilities: Basic Install
+  # Not Auto Pilot: it heals and grows disks, but neither scales nor tunes brokers by their load.
+  artifacthub.io/operatorCapabilities: Deep Insights
   artifacthub.io/prerelease: "true"
   artifacthub.io/images: |
     - name: millrace

@@ -26,6 +26,8 @@ pub struct Pod {
     pub created_at: Option<Timestamp>,
     /// Hash of the template and settings that the pod was created with.
     pub template_hash: Option<String>,
+    /// The revision of the StatefulSet that the pod was created from.
+    pub revision: Option<String>,
     /// Value of [`crate::labels::RESTORE_HASH`].
     pub restore_hash: Option<String>,
     /// Time of the last `kubectl rollout restart` before the pod was created.

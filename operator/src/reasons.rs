@@ -52,7 +52,8 @@ pub mod condition {
              person nor for a window. The condition is absent otherwise.";
         STALLED = "Stalled", "all",
             "A person has to act. The condition is absent otherwise. A missing cluster, topic, \
-             dead-letter queue, permission to subscribe or Secret counts after five minutes.";
+             dead-letter queue, permission to subscribe or Secret counts after five minutes, and \
+             so do `ScaleDownBlocked` and `ReplaceBlocked`.";
         WARNING = "Warning", "BrokerCluster, BrokerBackup",
             "The spec is valid, but unwise. The condition is absent otherwise.";
     }
@@ -163,14 +164,15 @@ reasons! {
         "`spec.replicas` asks for fewer brokers, but the last broker cannot be removed now.",
         "The message says why.";
     REPLACING = "Replacing", [PROGRESSING, STABLE],
-        "A broker whose disk is lost or of an earlier StorageClass gets an empty one, and \
-         receives its replicas of shards from the other brokers.",
+        "A broker whose disk is lost or has to move gets an empty one, and receives its replicas \
+         of shards from the other brokers. It may wait for `spec.replaceLostAfter` first.",
         "";
     REPLACE_BLOCKED = "ReplaceBlocked", [PROGRESSING, STABLE],
-        "`spec.replaceNodes` names a broker whose disk cannot be replaced now.",
+        "A disk that `spec.replaceNodes` or `spec.replaceLostAfter` gives up cannot be replaced \
+         now.",
         "The message says why.";
     MOVING_VOLUMES = "MovingVolumes", [PROGRESSING, STABLE],
-        "The disks move to another StorageClass, with one additional broker.",
+        "Disks move to another StorageClass or off a shared machine, with one additional broker.",
         "If its pod does not start, correct the class, or add a machine.";
     HIBERNATED = "Hibernated", [READY, PROGRESSING, STABLE, SYNCED, DRAINED],
         "`spec.hibernate` stops the brokers. The cluster is `Stable` once all pods are gone.",
@@ -220,10 +222,15 @@ reasons! {
         "The number of brokers is even. It survives no more failures than one broker less.",
         "Use an odd number of brokers.";
     MAJORITY_TOGETHER = "MajorityTogether", [WARNING],
-        "Most brokers are on one machine or in one zone, although others are elsewhere. Its \
-         failure would stop the cluster.",
-        "Add a machine or zone if there are too few, and delete one of these pods. A local volume \
-         pins its pod: cordon the Node, delete the pod, and name its node in `spec.replaceNodes`.";
+        "Most brokers are on one machine or in one zone, although there are others. Its failure \
+         would stop the cluster.",
+        "Add a machine or zone if there are too few. With `status.spreading`, the operator then \
+         moves a broker to a free machine. Otherwise delete one of these pods. A local volume pins \
+         its pod: cordon the Node, delete the pod, and name its node in `spec.replaceNodes`.";
+    NODES_UNREADABLE = "NodesUnreadable", [WARNING],
+        "`spec.replaceLostAfter` has no effect, because the operator may not read Nodes or \
+         PersistentVolumes.",
+        "[Grant the rights](../operate/recovery.md#replace-a-lost-machine-automatically).";
     UNAUTHENTICATED = "Unauthenticated", [WARNING],
         "The brokers check nobody: anyone who reaches the port for clients can publish, consume \
          and read.",

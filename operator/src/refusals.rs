@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use k8s_openapi::jiff::Timestamp;
+
 use crate::names::ClusterKey;
 use crate::reasons;
 
@@ -18,6 +20,9 @@ pub(crate) struct Refusals {
     pub(crate) writes: Recent<Rejection, { Rejection::SECONDS }>,
     /// Receipts of objects that were not stored as sent, by kind and name.
     pub(crate) receipts: Recent<String, { u64::MAX }>,
+    /// Since when the Node of a volume is not found, by uid of the claim. After a longer gap
+    /// between two reads, the Node may have been back.
+    pub(crate) absences: Recent<Timestamp, 120>,
 }
 
 /// An expansion that the API server refused.
@@ -97,6 +102,11 @@ impl<T: Clone, const SECONDS: u64> Recent<T, SECONDS> {
         let mut all = self.all();
         let ours = all.entry(cluster.clone()).or_default();
         ours.insert(key.to_owned(), (value, now));
+    }
+
+    /// Forgets the values of a cluster.
+    pub(crate) fn clear(&self, cluster: &ClusterKey) {
+        self.all().remove(cluster);
     }
 
     /// The values of a cluster that have not expired.

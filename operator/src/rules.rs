@@ -111,7 +111,7 @@ pub const OPERATOR: &[Rule] = &[
         resources: &["persistentvolumeclaims"],
         names: NONE,
         verbs: &["get", "list", "watch", "patch", "delete"],
-        reason: "whose data a claim holds, how large it is; deletes one by spec.replaceNodes or \
+        reason: "whose data a claim holds, how large it is; deletes one that is replaced, or by \
                  spec.storage.retention",
     },
     Rule {
@@ -179,13 +179,23 @@ pub const TOKENS: &[Rule] = &[Rule {
 }];
 
 /// Rights for what only the machine of a broker knows. Only cluster-wide.
-pub const NODES: &[Rule] = &[Rule {
-    group: "",
-    resources: &["nodes"],
-    names: NONE,
-    verbs: &["get"],
-    reason: "the zone of a broker before Kubernetes 1.35, and the outside address of a node port",
-}];
+pub const NODES: &[Rule] = &[
+    Rule {
+        group: "",
+        resources: &["nodes"],
+        names: NONE,
+        verbs: &["get", "list"],
+        reason: "the zone of a broker before Kubernetes 1.35, and the outside address of a node \
+                 port; whether the machine of a volume is gone, and whether another is free",
+    },
+    Rule {
+        group: "",
+        resources: &["persistentvolumes"],
+        names: NONE,
+        verbs: &["get"],
+        reason: "to which machines the volume of a broker can be attached",
+    },
+];
 
 /// Rules for the namespace of the Lease.
 pub const LEASE: &[Rule] = &[Rule {

@@ -77,10 +77,13 @@ the reason of each in operator/src/rules.rs.
   verbs: [create]
 {{- end }}
 
-{{/* Cluster-wide only: without it brokers know no zone before Kubernetes 1.35, and node ports have inside addresses. */}}
+{{/* Cluster-wide only: without it brokers know no zone before Kubernetes 1.35, node ports have inside addresses, and no broker is replaced or moved by itself. */}}
 {{- define "millrace.nodeRules" -}}
 - apiGroups: [""]
   resources: [nodes]
+  verbs: [get, list]
+- apiGroups: [""]
+  resources: [persistentvolumes]
   verbs: [get]
 {{- end }}
 

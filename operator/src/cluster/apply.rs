@@ -31,7 +31,7 @@ mod objects;
 pub(super) mod patches;
 
 use claims::{Marks, Resizing};
-use patches::{annotate_pod, merge};
+use patches::{Stripped, annotate_pod, merge};
 
 /// HTTP status by which the API server refuses an invalid object.
 const UNPROCESSABLE: u16 = 422;
@@ -169,6 +169,11 @@ fn failed(what: &str, source: kube::Error) -> ApplyError {
         && let Some(rejection) = Rejection::of(what, status.code, &status.message)
     {
         return ApplyError::Rejected(rejection);
+    }
+    if let kube::Error::Service(cause) = &source
+        && let Some(Stripped(field)) = cause.downcast_ref()
+    {
+        return ApplyError::Rejected(Rejection::of_change(what, field));
     }
     let what = what.to_owned();
     ApplyError::Api { what, source }

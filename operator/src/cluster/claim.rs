@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::jiff::Timestamp;
 use millrace_crds::Quantity as Amount;
 
 use crate::labels;
@@ -17,6 +18,10 @@ pub struct Claim {
     /// Uid, a precondition of deletion: a claim created again under the same name is never deleted
     /// by mistake.
     pub uid: String,
+    /// Time at which the claim was created.
+    pub created_at: Option<Timestamp>,
+    /// Name of the PersistentVolume, once the claim is bound.
+    pub bound_to: Option<String>,
     /// Ordinal of the pod that uses the claim.
     pub ordinal: u32,
     /// Id of the cluster whose data the claim holds, from its annotation.
@@ -68,6 +73,8 @@ impl Claim {
         Self {
             name: meta.name.clone().unwrap_or_default(),
             uid: meta.uid.clone().unwrap_or_default(),
+            created_at: meta.creation_timestamp.as_ref().map(|at| at.0),
+            bound_to: claim.spec.as_ref().and_then(|it| it.volume_name.clone()),
             ordinal,
             node_id: annotation(labels::NODE_ID),
             cluster_id: annotation(labels::CLUSTER_ID),

@@ -90,6 +90,8 @@ pub struct Desired {
     pub replicas: u32,
     /// `spec.replicas`, which [`Self::with_replicas`] does not change.
     pub replicas_asked: u32,
+    /// Names of the pods that exist only while disks move. The plan decides that.
+    pub helpers: Vec<String>,
     /// Whether all pods are stopped.
     pub hibernates: bool,
     /// `spec.update.maxFeatureLevel`.
@@ -154,6 +156,8 @@ pub struct Desired {
     pub windows: Windows,
     /// Ids of nodes whose disks are lost and are to be replaced by empty ones.
     pub replace_nodes: Vec<String>,
+    /// How long the Node of a pinned volume has to be gone before the volume is replaced.
+    pub replace_lost_after: Option<Duration>,
     /// The order to continue from one broker after the loss of a majority.
     pub recover: Option<Recover>,
     /// The backup that the spec names, whether or not it has an effect.

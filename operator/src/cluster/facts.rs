@@ -1,7 +1,7 @@
 //! Facts that were read from the API server and from the brokers. The pure part of the pipeline
 //! decides by them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::jiff::Timestamp;
@@ -42,9 +42,9 @@ pub struct References {
     /// Certificates of the authorities for clients, in the order of `spec.auth.certificates`.
     pub client_authorities: Vec<Vec<Certificate>>,
     /// The other namespaces that the cluster admits, if one of its settings lists them.
-    pub tenants: std::collections::BTreeSet<String>,
+    pub tenants: BTreeSet<String>,
     /// The namespaces whose labels are not known; `None` if not even their names are.
-    pub undecided: Option<std::collections::BTreeSet<String>>,
+    pub undecided: Option<BTreeSet<String>>,
     /// Habits of the Kubernetes cluster.
     pub platform: Platform,
     /// The Secret of `spec.restore`, while the cluster is not founded.
@@ -67,6 +67,30 @@ pub struct Machine {
     pub zone: String,
     /// Its DNS name or IP address outside the Kubernetes cluster, if it has one.
     pub outside_host: Option<String>,
+}
+
+/// Where brokers and their volumes can go, as far as the plan needs to know.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Placement {
+    /// Names of machines that would take a broker. Read only while brokers share one.
+    pub usable: BTreeSet<String>,
+    /// Those of them to which a volume can be attached, by uid of the claim. Read only while a
+    /// broker is to move.
+    pub reach: BTreeMap<String, BTreeSet<String>>,
+    /// Volumes of silent brokers that are pinned to a deleted Node, by uid of the claim. Read only
+    /// with `spec.replaceLostAfter`.
+    pub stranded: BTreeMap<String, Absence>,
+    /// True if the operator may not read Nodes or PersistentVolumes.
+    pub is_forbidden: bool,
+}
+
+/// A Node that does not exist any more.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Absence {
+    /// The Node, as the volume names it.
+    pub machine: String,
+    /// Since when this operator has seen it absent, without a gap.
+    pub since: Timestamp,
 }
 
 /// Image and resources of the broker's container in existing pods.
@@ -99,6 +123,8 @@ pub struct Observed {
     pub pods: Vec<Pod>,
     /// The machines of the pods by name, as far as the plan needs them and the operator may read.
     pub machines: BTreeMap<String, Machine>,
+    /// Where brokers and their volumes can go.
+    pub placement: Placement,
     /// Pods that should exist and do not, by name, with the reason if Kubernetes gives one.
     pub missing: BTreeMap<String, PodTrouble>,
     /// The claims of the cluster, including those of brokers that are to be removed.

@@ -37,7 +37,9 @@ mod restore;
 mod roll;
 mod shards;
 mod shrink;
+mod spread;
 mod storage_class;
+mod stranded;
 mod volumes;
 mod whereabouts;
 mod words;
@@ -57,8 +59,9 @@ pub use replace::REPLACE_NODE;
 pub(in crate::cluster) use shards::obstacle as shards_obstacle;
 pub(in crate::cluster) use shrink::leaving as leaving_broker;
 pub use shrink::{EMPTY_NODE, REMOVE_POD};
+pub(in crate::cluster) use spread::moving;
 pub use storage_class::MOVE_VOLUME;
-pub(in crate::cluster) use storage_class::size_while_moving;
+pub(in crate::cluster) use storage_class::{last_class, size_while_moving};
 
 /// The next steps for a cluster, and what the remaining work waits for.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -317,6 +320,7 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
             .all(|it| objects::is_beside(desired, observed, it))
     {
         let next = storage_class::next(&present, observed)
+            .or_else(|| spread::next(&present, observed))
             .unwrap_or_else(|| shrink::shrink(desired, observed, brokers));
         plan.steps.extend(next.steps);
         plan.waiting = next.waiting;
@@ -344,6 +348,7 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
 fn sized(desired: &Desired, observed: &Observed) -> Plan {
     let mut disks = desired.with_disks(first(desired, observed));
     disks.requires_token_tls = requires_token_tls(desired, observed);
+    disks.helpers = storage_class::helpers(desired, observed);
     let objects = build::objects_while(&disks, evictions::evictions(desired, observed));
     let obstacle = obstacle(desired, observed, &objects);
     if let Some(waiting) = obstacle.or_else(|| restore::obstacle(desired, observed)) {
@@ -510,7 +515,7 @@ fn node_on(desired: &Desired, observed: &Observed, claim: &Claim) -> Option<Stri
 
 /// Whether the StatefulSet controller has seen the latest change. Until then it would create a pod
 /// from the old template.
-fn is_seen_by_its_controller(observed: &Observed, name: &str) -> bool {
+pub(super) fn is_seen_by_its_controller(observed: &Observed, name: &str) -> bool {
     let key = (Kind::StatefulSet, name.to_owned());
     observed.objects.get(&key).is_some_and(|set| {
         let seen = &set["status"]["observedGeneration"];

@@ -14,6 +14,7 @@ use millrace_crds::{BrokerCluster, BrokerClusterStatus, Reconcile};
 use serde_json::json;
 
 use super::access_order::AccessOrder;
+use super::apply::patches::Stripped;
 use super::apply::{ApplyError, apply};
 use super::dereference::{DereferenceError, dereference};
 use super::desired::Desired;
@@ -21,6 +22,7 @@ use super::facts::{Observed, Rejection};
 use super::machines;
 use super::object::Kind;
 use super::observe::observe;
+use super::placement;
 use super::plan::Waiting;
 use super::restore;
 use super::size::size;
@@ -80,7 +82,7 @@ impl ReconcileError {
         let mut causes = std::iter::successors(self.source(), |it| (*it).source());
         causes.any(|cause| match cause.downcast_ref() {
             Some(kube::Error::Api(it)) => Rejection::of("", it.code, &it.message).is_some(),
-            _ => false,
+            _ => cause.is::<Stripped>(),
         })
     }
 }
@@ -313,6 +315,8 @@ async fn pipeline(
         let machines = machines::read(&ctx.client, desired, &observed.pods).await;
         observed.machines = machines.map_err(ReconcileError::Observe)?;
     }
+    let placement = placement::read(ctx, desired, observed).await;
+    observed.placement = placement.map_err(ReconcileError::Observe)?;
     let restore = restore::observe(&ctx.client, &*ctx.backups, desired, observed).await;
     observed.restore = restore.map_err(ReconcileError::Observe)?;
     let is_written = has_live_settings(desired, observed);

@@ -11,7 +11,7 @@ use super::facts::{Observed, Pod, Rejection};
 use super::outdated::Wanted;
 use super::plan::{
     EMPTY_NODE, MOVE_VOLUME, Plan, RECOVER, REMOVE_POD, REPLACE_NODE, RESTART_POD, Record, Step,
-    Waiting, adoption, is_in_force, recovery_state,
+    Waiting, adoption, is_in_force, last_class, recovery_state,
 };
 use crate::condition::{conditions, cut};
 use crate::labels;
@@ -117,19 +117,7 @@ pub fn status(inputs: Inputs<'_>, now: Timestamp) -> BrokerClusterStatus {
         status.nodes = nodes::nodes(inputs);
     }
     if let (Some(desired), Some(observed)) = (inputs.desired, inputs.observed) {
-        status.founding = status.founding.or_else(|| adoption(desired, observed));
-        status.listeners = super::listeners::statuses(desired, observed);
-        let wanted = Wanted::of(desired, observed);
-        let is_new = |pod: &&Pod| !wanted.is_old(pod);
-        status.updated_replicas = count(observed.pods.iter().filter(is_new).count());
-        status.replaced_nodes = replaced(desired, observed);
-        let level = observed.view.as_ref().map(|view| view.feature_level);
-        let level = level
-            .filter(|level| *level > 0)
-            .and_then(|level| i32::try_from(level).ok());
-        status.feature_level = level.or(status.feature_level);
-        let shards = observed.view.as_ref().and_then(|view| view.ordinary_shards);
-        status.shards = shards.and_then(|it| it.try_into().ok()).or(status.shards);
+        add_observed(&mut status, desired, observed);
     }
     if let Some(desired) = inputs.desired {
         status.default_image = desired.image.as_default(&status);
@@ -151,6 +139,7 @@ pub fn status(inputs: Inputs<'_>, now: Timestamp) -> BrokerClusterStatus {
     }
     let mut verdicts = verdicts::verdicts(inputs, status.operation.as_ref());
     stalls::report(inputs, &mut verdicts, now);
+    status.blocked_since = stalls::report_blocked(inputs, &mut verdicts, now);
     status.conditions = conditions(
         &inputs.previous.conditions,
         verdicts,
@@ -158,6 +147,28 @@ pub fn status(inputs: Inputs<'_>, now: Timestamp) -> BrokerClusterStatus {
         now,
     );
     status
+}
+
+/// Sets the fields that need both the spec and the observed state. `status.nodes` must be new.
+fn add_observed(status: &mut BrokerClusterStatus, desired: &Desired, observed: &Observed) {
+    status.founding = status
+        .founding
+        .take()
+        .or_else(|| adoption(desired, observed));
+    status.listeners = super::listeners::statuses(desired, observed);
+    let wanted = Wanted::of(desired, observed);
+    let is_new = |pod: &&Pod| !wanted.is_old(pod);
+    status.updated_replicas = count(observed.pods.iter().filter(is_new).count());
+    status.replaced_nodes = replaced(desired, observed);
+    let level = observed.view.as_ref().map(|view| view.feature_level);
+    let level = level
+        .filter(|level| *level > 0)
+        .and_then(|level| i32::try_from(level).ok());
+    status.feature_level = level.or(status.feature_level);
+    let shards = observed.view.as_ref().and_then(|view| view.ordinary_shards);
+    status.shards = shards.and_then(|it| it.try_into().ok()).or(status.shards);
+    status.storage_class_name = last_class(desired, observed).map(str::to_owned);
+    status.spreading = spread::spreading(desired, observed, status);
 }
 
 /// The nodes of `spec.replaceNodes` that no claim and no broker has any more.
@@ -203,9 +214,10 @@ pub fn recorded(
         Record::Replication(copies) => status.replication = i32::try_from(*copies).ok(),
         Record::MovingTo(class) => status.moving_to_storage_class.clone_from(class),
         Record::MovingVolume { pod, node_id } => {
-            let (node_id, message) = (Some(node_id.clone()), "its disk has another StorageClass");
+            let (node_id, message) = (Some(node_id.clone()), "it is to get another disk");
             status.operation = Some(operation(MOVE_VOLUME, pod, node_id, message, now));
         }
+        Record::Spreading(spreading) => status.spreading.clone_from(spreading),
         Record::Finished => status.operation = None,
         Record::Restart {
             pod,

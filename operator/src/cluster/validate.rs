@@ -94,12 +94,15 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
     let access = access_file(&key, spec, &admission, &references);
     let cluster_id = identity(cluster, &references)?;
     let labels = common_labels(spec, &key)?;
+    let lost_after = spec.replace_lost_after.as_ref();
+    let lost_after = lost_after.map(|it| span("spec.replaceLostAfter", it));
     Ok(Desired {
         generation: cluster.metadata.generation.unwrap_or_default(),
         owner,
         image,
         replicas: replicas(spec)?,
         replicas_asked: replicas(spec)?,
+        helpers: Vec::new(),
         hibernates: spec.hibernate == Some(true),
         feature_level_max: spec.update.max_feature_level,
         requires_token_tls: false,
@@ -111,11 +114,7 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
         settings: settings(spec, &references)?,
         live_settings: live_settings(spec, &key.namespace, &references, access),
         admission,
-        drain_timeout: spec
-            .shutdown
-            .drain_timeout
-            .duration()
-            .map_err(|error| field("spec.shutdown.drainTimeout", error))?,
+        drain_timeout: span("spec.shutdown.drainTimeout", &spec.shutdown.drain_timeout)?,
         node_selector: spec.scheduling.node_selector.clone(),
         tolerations: spec.scheduling.tolerations.iter().map(toleration).collect(),
         spread: spec.scheduling.spread,
@@ -137,6 +136,7 @@ pub fn validate(cluster: &BrokerCluster, references: References) -> Result<Desir
         strategy: spec.update.strategy,
         windows: Windows::parse(&spec.update.windows),
         replace_nodes: spec.replace_nodes.clone(),
+        replace_lost_after: lost_after.transpose()?,
         recover: spec.recover.clone(),
         restore: spec.restore.clone(),
         beginning: Beginning::of(cluster, &cluster_id, &references),
@@ -416,6 +416,10 @@ fn amounts(
 fn size(path: &'static str, size: &Size) -> Result<Quantity, Invalid> {
     bytes(path, size)?;
     Ok(size.quantity())
+}
+
+fn span(path: &'static str, span: &millrace_crds::Span) -> Result<std::time::Duration, Invalid> {
+    span.duration().map_err(|error| field(path, error))
 }
 
 fn bytes(path: &'static str, size: &Size) -> Result<u64, Invalid> {

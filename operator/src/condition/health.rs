@@ -34,6 +34,9 @@ const REMEDIES: [&str; 3] = [reasons::APPLYING, reasons::GROWING, reasons::RESTA
 /// `None` if `Ready` says all.
 pub(super) fn summary(verdicts: &[Verdict], unready_for: SignedDuration) -> Option<Verdict> {
     let find = |type_| verdicts.iter().find(|it| it.type_ == type_);
+    if find(condition::STALLED).is_some() {
+        return None;
+    }
     let unstable = find(condition::STABLE).filter(|it| it.truth != Truth::True);
     let is_remedied = unstable.is_some_and(|it| REMEDIES.contains(&it.reason.as_str()));
     let ready = find(condition::READY).filter(|_| !is_remedied);

@@ -39,6 +39,7 @@ pub(super) fn pod_facts(pod: &KubePod) -> Pod {
         uid: meta.uid.clone().unwrap_or_default(),
         created_at: meta.creation_timestamp.as_ref().map(|at| at.0),
         template_hash: annotations.and_then(|a| a.get(labels::TEMPLATE_HASH).cloned()),
+        revision: pod.labels().get("controller-revision-hash").cloned(),
         restore_hash: annotations.and_then(|a| a.get(labels::RESTORE_HASH).cloned()),
         restarted_at: annotations.and_then(|a| a.get(labels::RESTARTED_AT).cloned()),
         image: broker_image(pod).unwrap_or_default(),

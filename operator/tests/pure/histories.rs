@@ -4,10 +4,11 @@
 //!
 //! `MILLRACE_SEEDS=100..2000` runs other histories.
 
-use millrace_operator::cluster::object::Kind;
+use std::ops::Range;
+
 use serde_json::json;
 
-use crate::model::{BAD_CLASS, BAD_IMAGE, Rule, World};
+use crate::model::{BAD_CLASS, BAD_IMAGE, Rule, Volumes, World};
 use crate::repairs::closed_window;
 
 /// SplitMix64, so that a seed means the same history with every version of every library.
@@ -34,6 +35,8 @@ impl Random {
 const WITH_STORAGE: u64 = 1000;
 /// Seeds from this one on also have an API server that refuses and changes writes.
 const WITH_ADMISSION: u64 = 1_000_000;
+/// These seeds have few machines, which brokers may share, and `spec.replaceLostAfter`.
+const WITH_MACHINES: Range<u64> = 500_000..WITH_ADMISSION;
 
 /// Adds a rule to the API server, and perhaps something that makes the operator write.
 fn add_rule(world: &mut World, random: &mut Random) {
@@ -48,16 +51,14 @@ fn add_rule(world: &mut World, random: &mut Random) {
         _ => Rule::Change(object.kind, field),
     });
     match random.below(4) {
-        // Only the StatefulSet shows that the class has changed, so without it no move begins.
-        0 if object.kind != Kind::StatefulSet => world.lose_object(&object),
+        0 => world.lose_object(&object),
         1 => world.set("networkPolicy", json!({ "mode": "Managed" })),
         2 => world.set("service", json!({ "type": "LoadBalancer" })),
         _ => {}
     }
 }
 
-fn history(seed: u64) {
-    let mut random = Random(seed);
+fn begin(seed: u64, random: &mut Random) -> World {
     let mut world = World::new(random.replicas(), random.below(3) as usize);
     world.brokers.feature_level += u32::from(seed % 2 == 1);
     if random.below(2) == 0 {
@@ -66,6 +67,39 @@ fn history(seed: u64) {
             json!({ "retention": { "whenScaled": "Delete" } }),
         );
     }
+    if WITH_MACHINES.contains(&seed) {
+        let count = world.desired.replicas + random.below(2);
+        world.place(&"abcdef"[..count as usize], volumes(seed));
+        world.set("replaceLostAfter", json!("1m"));
+    }
+    if seed >= WITH_ADMISSION && seed.is_multiple_of(3) {
+        world.add_rule(Rule::StripPods);
+    }
+    world
+}
+
+fn volumes(seed: u64) -> Volumes {
+    match seed % 5 {
+        0 => Volumes::Attachable,
+        _ => Volumes::Local,
+    }
+}
+
+/// Lets time pass, and perhaps deletes the Nodes of lost machines or adds one.
+fn change_machines(world: &mut World, random: &mut Random) {
+    match random.below(4) {
+        0 => world.add_machine(),
+        1 => world.delete_nodes(),
+        _ => {}
+    }
+    for _ in 0..random.below(25) {
+        world.tick(random.below(6) as usize);
+    }
+}
+
+fn history(seed: u64) {
+    let mut random = Random(seed);
+    let mut world = begin(seed, &mut random);
     for event in 0..2 + random.below(8) {
         if seed >= WITH_ADMISSION && random.below(2) == 0 {
             add_rule(&mut world, &mut random);
@@ -91,6 +125,9 @@ fn history(seed: u64) {
                 }
             }
         }
+        if WITH_MACHINES.contains(&seed) {
+            change_machines(&mut world, &mut random);
+        }
         for _ in 0..random.below(7) {
             world.tick(random.below(6) as usize);
             if random.below(3) == 0 {
@@ -110,8 +147,17 @@ fn history(seed: u64) {
         world.assert_stable_or_stalled();
         world.lift_rules();
     }
+    if WITH_MACHINES.contains(&seed) {
+        world.delete_nodes();
+        world.add_machine();
+        world.settle();
+        world.assert_healed();
+    }
     world.repair();
     world.assert_repaired();
+    if WITH_MACHINES.contains(&seed) && volumes(seed) == Volumes::Local && !world.has_lost_data() {
+        world.assert_spread();
+    }
 }
 
 #[test]
@@ -124,6 +170,7 @@ fn every_history_ends_stable_if_a_person_follows_the_conditions() {
         // The single seeds have found dead ends.
         Err(_) => (0..20)
             .chain(WITH_STORAGE..WITH_STORAGE + 20)
+            .chain(WITH_MACHINES.take(20))
             .chain(WITH_ADMISSION..WITH_ADMISSION + 20)
             .chain([111, 364, 474])
             .collect(),

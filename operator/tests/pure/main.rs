@@ -19,6 +19,7 @@ mod hibernation;
 mod histories;
 mod holds;
 mod listeners;
+mod machines;
 mod model;
 mod networks;
 mod orders;

@@ -1,6 +1,5 @@
-//! Runs the real planner and status against a model of Kubernetes and of the brokers. Volumes are
-//! local to their machines. Every step is checked: no second bootstrap, and no deletion of an only
-//! copy that a person has not confirmed.
+//! Runs the real planner and status against a model of Kubernetes and of the brokers. Every step is
+//! checked: no second bootstrap, and no deletion of an only copy that a person has not confirmed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,10 +21,12 @@ use crate::support::{
 
 mod api_server;
 mod brokers;
+mod machines;
 mod person;
 
 pub(crate) use api_server::Rule;
 use brokers::{Brokers, SHARDS};
+pub(crate) use machines::Volumes;
 
 /// An image that cannot be pulled.
 pub(crate) const BAD_IMAGE: &str = "millrace:missing";
@@ -44,6 +45,8 @@ struct Disk {
     claim: Claim,
     node_id: String,
     machine: Machine,
+    /// Name of the machine; `None` if each disk has one of its own.
+    host: Option<String>,
 }
 
 pub(crate) struct World {
@@ -53,6 +56,9 @@ pub(crate) struct World {
     spec: Value,
     disks: BTreeMap<u32, Disk>,
     pods: BTreeMap<u32, Pod>,
+    /// The machines that run; empty if each disk has one of its own.
+    hosts: BTreeSet<String>,
+    volumes: Volumes,
     next_id: u32,
     /// Nodes whose only copies a person has given up.
     given_up: BTreeSet<String>,
@@ -75,12 +81,15 @@ impl World {
             claim: claim.clone(),
             node_id: node(claim.ordinal),
             machine: Machine::Runs,
+            host: None,
         };
         let ids: Vec<String> = (0..replicas).map(node).collect();
         let mut world = Self {
             brokers: Brokers::found(&ids, own_replication),
             disks: (0..).zip(observed.claims.iter().map(disk)).collect(),
             pods: (0..).zip(observed.pods.clone()).collect(),
+            hosts: BTreeSet::new(),
+            volumes: Volumes::Local,
             next_id: 10,
             given_up: BTreeSet::new(),
             retained: BTreeSet::new(),
@@ -135,10 +144,12 @@ impl World {
 
     pub(crate) fn lose_machine(&mut self, ordinal: u32) {
         self.log.push(format!("* machine {ordinal} is lost"));
-        self.disks
-            .entry(ordinal)
-            .and_modify(|it| it.machine = Machine::Dead);
-        self.lose_pod(ordinal);
+        for ordinal in self.power_off(ordinal) {
+            self.disks
+                .entry(ordinal)
+                .and_modify(|it| it.machine = Machine::Dead);
+            self.lose_pod(ordinal);
+        }
     }
 
     pub(crate) fn status(&self) -> &BrokerClusterStatus {
@@ -245,21 +256,14 @@ impl World {
     }
 
     fn run_pods(&mut self) {
-        let Some(set) = self
-            .observed
-            .objects
-            .get(&(Kind::StatefulSet, "orders".to_owned()))
-        else {
+        let key = (Kind::StatefulSet, "orders".to_owned());
+        let Some(set) = self.observed.objects.get(&key).cloned() else {
             return;
         };
-        let set = &set["spec"];
-        let class = set["volumeClaimTemplates"][0]["spec"]["storageClassName"].as_str();
-        let hash = set["template"]["metadata"]["annotations"][labels::TEMPLATE_HASH].as_str();
-        let image = set["template"]["spec"]["containers"][0]["image"].as_str();
         self.disks
             .retain(|at, it| !it.claim.leaving || self.pods.contains_key(at));
         for ordinal in 0..9 {
-            let is_wanted = Some(u64::from(ordinal)) < set["replicas"].as_u64();
+            let is_wanted = Some(u64::from(ordinal)) < set["spec"]["replicas"].as_u64();
             if let Some(pod) = self.pods.get_mut(&ordinal) {
                 let is_stopped = pod.leaving && self.disks[&ordinal].machine != Machine::Dead;
                 pod.leaving |= !is_wanted;
@@ -267,40 +271,59 @@ impl World {
                     self.pods.remove(&ordinal);
                 }
             } else if is_wanted {
-                self.next_id += 1;
-                let disk = self.disks.entry(ordinal).or_insert_with(|| Disk {
-                    claim: Claim {
-                        uid: format!("claim-{}", self.next_id),
-                        node_id: None,
-                        volume: volume(self.desired.disk.bytes >> 30),
-                        class: class.map(str::to_owned),
-                        ..claim_of(ordinal, FRESH_ID)
-                    },
-                    node_id: node(self.next_id),
-                    machine: Machine::Runs,
-                });
-                if disk.claim.class.as_deref() == Some(BAD_CLASS) {
-                    (disk.claim.volume.given, disk.machine) = (0, Machine::Deleted);
-                }
-                let reason = match disk.machine {
-                    Machine::Runs => image
-                        .is_some_and(|it| it.ends_with(BAD_IMAGE))
-                        .then_some(reasons::IMAGE_UNAVAILABLE),
-                    Machine::Dead | Machine::Deleted => Some(reasons::POD_UNSCHEDULABLE),
-                };
-                let pod = Pod {
-                    created_at: Some(self.observed.now),
-                    image: image.unwrap().to_owned(),
-                    volume_id: Some(disk.claim.uid.clone()),
-                    trouble: reason.map(|reason| PodTrouble {
-                        reason,
-                        message: reason.to_owned(),
-                    }),
-                    ..pod_of(ordinal, hash.unwrap())
-                };
-                self.pods.insert(ordinal, pod);
+                self.create_pod(ordinal, &set);
             }
         }
+    }
+
+    fn create_pod(&mut self, ordinal: u32, set: &Value) {
+        let template = &set["spec"]["template"];
+        let class = set["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"].as_str();
+        let hash = template["metadata"]["annotations"][labels::TEMPLATE_HASH].as_str();
+        let image = template["spec"]["containers"][0]["image"].as_str();
+        self.next_id += 1;
+        let host = self.schedule(template);
+        let disk = self.disks.entry(ordinal).or_insert_with(|| Disk {
+            claim: Claim {
+                uid: format!("claim-{}", self.next_id),
+                created_at: Some(self.observed.now),
+                node_id: None,
+                volume: volume(self.desired.disk.bytes >> 30),
+                class: class.map(str::to_owned),
+                ..claim_of(ordinal, FRESH_ID)
+            },
+            node_id: node(self.next_id),
+            machine: Machine::Runs,
+            host: host.clone(),
+        });
+        if disk.claim.class.as_deref() == Some(BAD_CLASS) {
+            (disk.claim.volume.given, disk.machine, disk.host) = (0, Machine::Deleted, None);
+        } else if self.volumes == Volumes::Attachable {
+            (disk.machine, disk.host) = (Machine::Runs, host);
+        }
+        let reason = match disk.machine {
+            Machine::Runs => image
+                .is_some_and(|it| it.ends_with(BAD_IMAGE))
+                .then_some(reasons::IMAGE_UNAVAILABLE),
+            Machine::Dead | Machine::Deleted => Some(reasons::POD_UNSCHEDULABLE),
+        };
+        let mut pod = Pod {
+            uid: format!("pod-{}", self.next_id),
+            created_at: Some(self.observed.now),
+            revision: set["status"]["updateRevision"].as_str().map(str::to_owned),
+            image: image.unwrap().to_owned(),
+            machine: disk.host.clone().filter(|_| disk.machine == Machine::Runs),
+            volume_id: Some(disk.claim.uid.clone()),
+            trouble: reason.map(|reason| PodTrouble {
+                reason,
+                message: reason.to_owned(),
+            }),
+            ..pod_of(ordinal, hash.unwrap())
+        };
+        if self.rules.iter().any(|it| matches!(it, Rule::StripPods)) {
+            pod.template_hash = None;
+        }
+        self.pods.insert(ordinal, pod);
     }
 
     /// A broker starts one tick after its pod was created.
@@ -356,6 +379,7 @@ impl World {
             }
         }
         self.observed.claims = self.disks.values().map(|it| it.claim.clone()).collect();
+        self.observed.placement = self.placement();
         self.observed.view = self.brokers.view();
         self.observed.answer = None;
         let question = question(&self.desired, &self.observed);
@@ -412,10 +436,13 @@ impl World {
     }
 
     fn delete_claim(&mut self, claim: &str) {
+        let is_given_up = self.may_give_up(claim);
         self.disk(claim).claim.leaving = true;
         let id = self.disk(claim).node_id.clone();
         assert!(
-            self.desired.replace_nodes.contains(&id) || self.brokers.shards_of(&id).is_empty(),
+            self.desired.replace_nodes.contains(&id)
+                || self.brokers.shards_of(&id).is_empty()
+                || is_given_up,
             "{claim} had replicas, and no person has named its node"
         );
         for shard in self.brokers.shards_of(&id) {

@@ -87,3 +87,12 @@ fn a_lost_broker_is_replaced_while_a_change_of_the_pods_is_refused() {
         world.assert_repaired();
     }
 }
+
+#[test]
+fn pods_that_lose_their_annotations_restart_once_for_a_change() {
+    let mut world = World::new(3, 0);
+    world.add_rule(Rule::StripPods);
+    world.set("image", json!("millrace:next"));
+    world.settle();
+    world.assert_repaired();
+}

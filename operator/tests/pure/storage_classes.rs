@@ -1,5 +1,6 @@
 //! Tests the move to another StorageClass.
 
+use millrace_operator::cluster::object::Kind;
 use millrace_operator::cluster::plan::plan;
 use millrace_operator::reasons;
 use serde_json::json;
@@ -46,6 +47,16 @@ fn a_wrong_class_and_a_closed_window_leave_the_disks_alone() {
     assert_eq!(world.observed.claims[..3], before);
 
     world.repair();
+    world.assert_repaired();
+}
+
+#[test]
+fn a_class_that_changes_while_there_is_no_stateful_set_moves_the_disks() {
+    let mut world = World::new(3, 0);
+    let objects = &mut world.observed.objects;
+    objects.retain(|(kind, _), _| *kind != Kind::StatefulSet);
+    world.set_class("fast");
+    world.settle();
     world.assert_repaired();
 }
 

@@ -257,6 +257,7 @@ pub(crate) fn words(plan: &Plan) -> Vec<String> {
         Step::Record(Record::Finished) => "record finished".to_owned(),
         Step::Record(Record::MovingTo(class)) => format!("record class {class:?}"),
         Step::Record(Record::MovingVolume { pod, .. }) => format!("record moving {pod}"),
+        Step::Record(Record::Spreading(it)) => format!("record spreading {it:?}"),
         Step::CreateToken => "token".to_owned(),
         Step::Apply(object) => format!("{} {}", object.kind.name(), object.name),
         Step::Release { claim, .. } => format!("release {claim}"),

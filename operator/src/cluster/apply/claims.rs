@@ -11,6 +11,7 @@ use millrace_crds::{BrokerCluster, Size};
 use serde_json::json;
 
 use super::UNPROCESSABLE;
+use super::patches::check_kept;
 use crate::cluster::claim::STORAGE;
 use crate::cluster::desired::{ClusterId, Desired};
 use crate::cluster::facts::Refusal;
@@ -52,10 +53,10 @@ pub(super) async fn adopt(
     });
     let parameters = PatchParams::apply(FIELD_MANAGER).force();
     let claims = api(ctx, desired);
-    claims
+    let stored = claims
         .patch(claim, &parameters, &Patch::Apply(&body))
         .await?;
-    Ok(())
+    check_kept(&body, &stored.metadata)
 }
 
 /// A change of the size that a claim requests.

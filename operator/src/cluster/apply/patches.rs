@@ -4,12 +4,33 @@ use std::fmt::Debug;
 
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::Pod;
-use kube::api::{Patch, PatchParams};
+use kube::api::{ObjectMeta, Patch, PatchParams};
 use kube::{Api, Client, Resource};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::names::{ClusterKey, FIELD_MANAGER};
+
+/// The API server has accepted a patch, and stored the object without this field of it.
+#[derive(Debug, thiserror::Error)]
+#[error("the API server does not keep {0}")]
+pub(in crate::cluster) struct Stripped(pub(super) String);
+
+/// Fails with [`Stripped`] if a label or annotation of a patch is not in the stored object.
+pub(super) fn check_kept(patch: &Value, stored: &ObjectMeta) -> kube::Result<()> {
+    for (field, kept) in [
+        ("annotations", &stored.annotations),
+        ("labels", &stored.labels),
+    ] {
+        for (key, value) in patch["metadata"][field].as_object().into_iter().flatten() {
+            if kept.as_ref().and_then(|it| it.get(key)).map(String::as_str) != value.as_str() {
+                let stripped = Stripped(format!("metadata.{field}.{key}"));
+                return Err(kube::Error::Service(Box::new(stripped)));
+            }
+        }
+    }
+    Ok(())
+}
 
 /// Succeeds also if the object is gone, or has another uid or version than the patch names.
 pub(in crate::cluster) async fn merge<K>(
@@ -26,7 +47,7 @@ where
     let api: Api<K> = Api::namespaced(client.clone(), &cluster.namespace);
     match api.patch(name, &parameters, &Patch::Merge(patch)).await {
         Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => Ok(()),
-        other => other.map(drop),
+        other => check_kept(patch, other?.meta()),
     }
 }
 

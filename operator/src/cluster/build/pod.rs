@@ -77,6 +77,7 @@ pub(super) fn template(desired: &Desired) -> PodTemplateSpec {
         .get_or_insert_default()
         .insert(labels::TEMPLATE_HASH.to_owned(), hash);
     restore::add_to(&mut template, desired);
+    spread::ignore_helpers(&mut template, desired);
     template
 }
 
@@ -110,8 +111,8 @@ fn unhashed(desired: &Desired) -> PodTemplateSpec {
             .ok(),
             security_context: Some(pod_security(desired)),
             image_pull_secrets: some_list(&desired.image.pull_secrets),
-            affinity: spread::affinity(desired),
-            topology_spread_constraints: spread::constraints(desired),
+            affinity: spread::affinity(desired, &[]),
+            topology_spread_constraints: spread::constraints(desired, &[]),
             node_selector: some_map(&desired.node_selector),
             tolerations: some_list(&desired.tolerations),
             priority_class_name: desired.priority_class.clone(),

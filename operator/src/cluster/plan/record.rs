@@ -1,7 +1,7 @@
 //! What a plan writes to status before it acts, so that another operator can continue.
 
 use millrace_crds::access::Mode;
-use millrace_crds::{AuthorityStatus, FoundingStatus};
+use millrace_crds::{AuthorityStatus, FoundingStatus, SpreadingStatus};
 
 use super::Source;
 use crate::cluster::desired::ClusterId;
@@ -97,6 +97,8 @@ pub enum Record {
     },
     /// The authority that signs, and the step of a change to it.
     Authority(AuthorityStatus),
+    /// A broker begins to leave a shared machine, or has tried; `None` ends the spreading.
+    Spreading(Option<SpreadingStatus>),
     /// The recorded operation is complete or was abandoned.
     Finished,
 }

@@ -1,8 +1,9 @@
 //! Gives a broker whose disk is lost an empty one. Pure.
 //!
-//! Promises: a node loses its claim only if `spec.replaceNodes` names it, it does not serve, and
-//! the other brokers have confirmed that they can do without it. If the claim has the only copy of
-//! a shard, `spec.recover` has to confirm that loss, too. The operation is recorded first.
+//! Promises: a node loses its claim only if `spec.replaceNodes` names it or `stranded` gives it up,
+//! it does not serve, and the other brokers have confirmed that they can do without it. If the
+//! claim has the only copy of a shard, `spec.recover` has to confirm that loss, too. The operation
+//! is recorded first.
 //! The new disk is a new node. If it has the old node's address, the brokers replace the replicas
 //! of the old node by themselves; otherwise the operator cordons the old node. The operator never
 //! deletes a pod by force. If a pod cannot stop because its machine is gone, Kubernetes removes it
@@ -15,7 +16,7 @@ use super::recover::STARTS_WITHIN;
 use super::repair::{release, steerable};
 use super::roll::listed;
 use super::shrink::{holds, steer};
-use super::{Plan, RESTART_POD, Record, Step, Waiting};
+use super::{Plan, RESTART_POD, Record, Step, Waiting, stranded};
 use crate::cluster::desired::Desired;
 use crate::cluster::facts::{Act, Claim, Observed, Pod, Question, Said};
 use crate::cluster::losses::{blockers, is_gone, is_lost, report, surviving};
@@ -24,7 +25,7 @@ use crate::reasons;
 /// Value of `status.operation.type` while a broker gets an empty disk.
 pub const REPLACE_NODE: &str = "ReplaceNode";
 
-/// A node that `spec.replaceNodes` names, and that still has a claim.
+/// A node that `spec.replaceNodes` names or whose volume is stranded, and that still has a claim.
 struct Entry<'a> {
     desired: &'a Desired,
     observed: &'a Observed,
@@ -49,7 +50,12 @@ pub(super) fn replace(desired: &Desired, observed: &Observed) -> Option<Plan> {
     // The next replacement does not wait for the last one, whose replicas may be unable to move
     // while another node is lost.
     let begun = entries(desired, observed).find_map(|entry| entry.begin().ok());
-    begun.or_else(|| {
+    let unused = || {
+        let is_due = |it: &&Claim| stranded::obstacle(desired, observed, it).is_none();
+        let claim = nameless(desired, observed).find(is_due)?;
+        Some(empty(desired, observed, claim))
+    };
+    begun.or_else(unused).or_else(|| {
         let (pod, lost) = under_way(observed)?;
         Some(match claim_of(observed, lost) {
             // The operator stopped before it deleted the claim, and may not delete it any more.
@@ -59,10 +65,14 @@ pub(super) fn replace(desired: &Desired, observed: &Observed) -> Option<Plan> {
     })
 }
 
-/// Why the entries of `spec.replaceNodes` wait.
+/// Why replacements wait.
 pub(super) fn obstacles(desired: &Desired, observed: &Observed) -> Vec<Waiting> {
     let open = entries(desired, observed).filter(|it| leaving(observed) != Some(it.claim));
-    open.filter_map(|entry| entry.begin().err()).collect()
+    let unused = nameless(desired, observed);
+    let unused = unused.filter_map(|claim| stranded::obstacle(desired, observed, claim));
+    open.filter_map(|entry| entry.begin().err())
+        .chain(unused)
+        .collect()
 }
 
 /// True if `spec.recover` confirms the loss of a claim that still exists.
@@ -88,7 +98,7 @@ fn operation<'a>(observed: &'a Observed, type_: &str) -> Option<&'a OperationSta
 }
 
 /// Names of the pod and of the lost node in the recorded replacement.
-fn under_way(observed: &Observed) -> Option<(&str, &str)> {
+pub(super) fn under_way(observed: &Observed) -> Option<(&str, &str)> {
     let operation = operation(observed, REPLACE_NODE)?;
     operation.pod.as_deref().zip(operation.node_id.as_deref())
 }
@@ -103,8 +113,16 @@ pub(super) fn claim_of<'a>(observed: &'a Observed, node_id: &str) -> Option<&'a 
     claims.find(|claim| claim.node_id.as_deref() == Some(node_id))
 }
 
+/// Stranded claims whose broker has never joined, or was removed.
+fn nameless<'a>(desired: &'a Desired, observed: &'a Observed) -> impl Iterator<Item = &'a Claim> {
+    stranded::claims(desired, observed).filter(|claim| claim.node_id.is_none())
+}
+
 fn entries<'a>(desired: &'a Desired, observed: &'a Observed) -> impl Iterator<Item = Entry<'a>> {
-    desired.replace_nodes.iter().filter_map(move |node_id| {
+    let lost = stranded::claims(desired, observed).filter_map(|claim| claim.node_id.as_ref());
+    let lost = lost.filter(|node_id| !desired.replace_nodes.contains(node_id));
+    let all = desired.replace_nodes.iter().chain(lost);
+    all.filter_map(move |node_id| {
         let claim = claim_of(observed, node_id)?;
         let pod = desired.key.pod(claim.ordinal);
         // A volume that was wiped has another node before its claim says so.
@@ -143,11 +161,19 @@ impl Entry<'_> {
             steps.push(Step::Record(Record::Replacing {
                 pod: self.pod.clone(),
                 node_id: node_id.to_owned(),
-                message: "spec.replaceNodes names its node".to_owned(),
+                message: match self.is_named() {
+                    true => "spec.replaceNodes names its node".to_owned(),
+                    false => "its Node has been gone for spec.replaceLostAfter".to_owned(),
+                },
             }));
         }
         steps.extend(empty(desired, observed, self.claim).steps);
         Ok(Plan::of(steps))
+    }
+
+    fn is_named(&self) -> bool {
+        let mut named = self.desired.replace_nodes.iter();
+        named.any(|it| it == self.node_id)
     }
 
     /// `None` for a node that the brokers have forgotten: they refuse questions about it.
@@ -170,6 +196,11 @@ impl Entry<'_> {
             claim,
             ..
         } = *self;
+        if !self.is_named()
+            && let Some(waiting) = stranded::obstacle(desired, observed, claim)
+        {
+            return Err(waiting);
+        }
         let pod = observed.pods.iter().find(|pod| pod.name == self.pod);
         if pod.is_some_and(|pod| observed.is_up(pod) && !pod.leaving) {
             return Err(self.blocked("it serves, and only a lost node gets an empty disk"));

@@ -290,7 +290,9 @@ fn delete(desired: &Desired, observed: &Observed, pod: &Pod) -> Step {
 fn why(desired: &Desired, observed: &Observed, pod: &Pod) -> String {
     let image = &desired.image.name;
     // A webhook may have put a registry before the name.
-    if !pod.image.ends_with(image) {
+    if super::moving(observed) == Some(&pod.uid) {
+        "it shares its machine with another broker".to_owned()
+    } else if !pod.image.ends_with(image) {
         format!("its image changes from {} to {image}", pod.image)
     } else if Wanted::of(desired, observed).is_restarted(pod) {
         "kubectl rollout restart was called".to_owned()

@@ -8,7 +8,7 @@
 use millrace_crds::{Keeping, OperationStatus};
 
 use super::roll::listed;
-use super::{MOVE_VOLUME, Plan, Record, Step, Waiting, hold};
+use super::{MOVE_VOLUME, Plan, Record, Step, Waiting, hold, spread};
 use crate::cluster::desired::{ClusterId, Desired, NODES_MAX};
 use crate::cluster::facts::{
     Act, Answer, Claim, Node, Observed, Pod, Question, ReplicationWish, Said, View,
@@ -152,12 +152,12 @@ impl Going<'_> {
         let mut claims = self.observed.claims.iter();
         let is_its =
             |claim: &&Claim| claim.ordinal == ordinal && claim.node_id.as_deref() == Some(node_id);
-        let keeping = self.desired.disk.when_scaled;
-        steps.extend(
-            claims
-                .find(is_its)
-                .and_then(|claim| part_with(claim, keeping)),
-        );
+        let keeping = |claim| match spread::is_temporary(self.desired, self.observed, claim) {
+            true => Keeping::Delete,
+            false => self.desired.disk.when_scaled,
+        };
+        let claim = claims.find(is_its);
+        steps.extend(claim.and_then(|claim| part_with(claim, keeping(claim))));
         steps.push(Step::Record(Record::Finished));
         Plan::of(steps)
     }

@@ -1,17 +1,18 @@
-//! Moves the disks to another StorageClass, one broker at a time. Pure.
+//! Moves the disks to another StorageClass, one broker at a time, or the disk that `spread` has
+//! chosen to another machine. Pure.
 //!
 //! The cluster gets one more broker first, so that no shard has fewer copies during the move. A
 //! broker hands all its replicas over, and `replace` then gives it an empty disk. In the end,
 //! `shrink` removes the additional broker.
 //!
-//! Promises: only a change of the spec begins a move, never an adopted or restored claim of another
-//! class. A claim is deleted only if it has no volume, or its broker has no replicas.
+//! Promises: only a change of the spec changes the class, never an adopted or restored claim of
+//! another. A claim is deleted only if it has no volume, or its broker has no replicas.
 
 use super::repair::{finish, steerable};
 use super::replace::{claim_of, empty, member};
 use super::roll::listed;
 use super::shrink::{holds, operation, restless, steer};
-use super::{Plan, Record, Step, Waiting, hold, is_seen_by_its_controller};
+use super::{Plan, Record, Step, Waiting, hold, is_seen_by_its_controller, spread};
 use crate::cluster::desired::{Desired, NODES_MAX};
 use crate::cluster::facts::{Act, Claim, Observed, Question};
 use crate::cluster::losses::{blockers, surviving};
@@ -21,25 +22,36 @@ use crate::reasons;
 /// Value of `status.operation.type` while a broker's replicas leave a disk of the old class.
 pub const MOVE_VOLUME: &str = "MoveVolume";
 
-/// Records a change of the class, which the StatefulSet shows only until it is created again.
+/// Records a change of the class, which shows only until the StatefulSet is created again.
 pub(super) fn begin(desired: &Desired, observed: &Observed) -> Option<Step> {
     let class = desired.disk.class.as_deref()?;
-    let before = match target(observed) {
-        Some(target) => Some(target),
-        None => {
-            let set = observed
-                .objects
-                .get(&(Kind::StatefulSet, desired.key.stateful_set()))?;
-            set["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"].as_str()
-        }
+    let before = target(observed).or_else(|| last_class(desired, observed))?;
+    (before != class).then(|| Step::Record(Record::MovingTo(Some(class.to_owned()))))
+}
+
+/// The class that the StatefulSet has or last had; empty for the default class.
+pub(in crate::cluster) fn last_class<'a>(
+    desired: &Desired,
+    observed: &'a Observed,
+) -> Option<&'a str> {
+    let set = (Kind::StatefulSet, desired.key.stateful_set());
+    let Some(set) = observed.objects.get(&set) else {
+        return observed.status.as_ref()?.storage_class_name.as_deref();
     };
-    (before != Some(class)).then(|| Step::Record(Record::MovingTo(Some(class.to_owned()))))
+    let class = set["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"].as_str();
+    Some(class.unwrap_or_default())
+}
+
+/// Names of the pods that exist only for a move. `desired` must have the present number of brokers.
+pub(super) fn helpers(desired: &Desired, observed: &Observed) -> Vec<String> {
+    let is_moving = target(observed).or(spread::moving(observed)).is_some();
+    let beyond = (desired.replicas_asked..desired.replicas).filter(|_| is_moving);
+    beyond.map(|ordinal| desired.key.pod(ordinal)).collect()
 }
 
 /// The number of brokers that a move needs; `None` if no data has to move.
 pub(in crate::cluster) fn size_while_moving(desired: &Desired, observed: &Observed) -> Option<u32> {
-    target(observed)?;
-    let has_data = outdated(desired, observed).any(|claim| claim.node_id.is_some());
+    let has_data = due(desired, observed).any(|claim| claim.node_id.is_some());
     has_data.then(|| NODES_MAX.min(desired.replicas_asked + 1))
 }
 
@@ -67,11 +79,20 @@ pub(super) fn next(desired: &Desired, observed: &Observed) -> Option<Plan> {
         let node_id = operation.node_id.as_deref().unwrap_or_default();
         return (operation.type_ == MOVE_VOLUME).then(|| evacuate(desired, observed, pod, node_id));
     }
-    let class = target(observed)?;
-    let Some(claim) = outdated(desired, observed).next() else {
-        return Some(Plan::of(vec![Step::Record(Record::MovingTo(None))]));
+    let class = target(observed);
+    let Some(claim) = due(desired, observed).next() else {
+        return class.map(|_| Plan::of(vec![Step::Record(Record::MovingTo(None))]));
     };
-    let what = format!("PVC {} has to move to StorageClass {class}", claim.name);
+    if class.is_none()
+        && absent(desired, observed).is_some()
+        && let Some(plan) = spread::give_up(observed)
+    {
+        return Some(plan);
+    }
+    let what = match class {
+        Some(class) => format!("PVC {} has to move to StorageClass {class}", claim.name),
+        None => format!("PVC {} has to move off a shared machine", claim.name),
+    };
     let pod = desired.key.pod(claim.ordinal);
     if let Some(why) = obstacle(desired, observed) {
         return Some(waits(&format!(
@@ -79,7 +100,7 @@ pub(super) fn next(desired: &Desired, observed: &Observed) -> Option<Plan> {
             desired.replicas
         )));
     }
-    if let Some(held) = hold::window(desired, observed, &what) {
+    if let Some(held) = class.and_then(|_| hold::window(desired, observed, &what)) {
         return Some(Plan::waiting(held));
     }
     let node_id = member(observed, &pod)?;
@@ -99,7 +120,15 @@ pub(super) fn pending(desired: &Desired, observed: &Observed) -> Vec<String> {
 }
 
 /// Why no broker may begin to hand its replicas over; `None` if one may.
-fn obstacle(desired: &Desired, observed: &Observed) -> Option<String> {
+pub(super) fn obstacle(desired: &Desired, observed: &Observed) -> Option<String> {
+    absent(desired, observed).or_else(|| match surviving(desired, observed) {
+        Some(view) => restless(&view),
+        None => Some("no broker has reported the shards".to_owned()),
+    })
+}
+
+/// Why the first broker that does not serve is missing.
+fn absent(desired: &Desired, observed: &Observed) -> Option<String> {
     for name in (0..desired.replicas).map(|ordinal| desired.key.pod(ordinal)) {
         let pod = observed.pods.iter().find(|pod| pod.name == name);
         if !pod.is_some_and(|it| it.ready && !it.leaving) || member(observed, &name).is_none() {
@@ -109,17 +138,17 @@ fn obstacle(desired: &Desired, observed: &Observed) -> Option<String> {
             );
         }
     }
-    match surviving(desired, observed) {
-        Some(view) => restless(&view),
-        None => Some("no broker has reported the shards".to_owned()),
-    }
+    None
 }
 
 fn evacuate(desired: &Desired, observed: &Observed, pod: &str, node_id: &str) -> Plan {
     let replacing = Step::Record(Record::Replacing {
         pod: pod.to_owned(),
         node_id: node_id.to_owned(),
-        message: "spec.storage.storageClassName has changed".to_owned(),
+        message: match target(observed) {
+            Some(_) => "spec.storage.storageClassName has changed".to_owned(),
+            None => "it shares its machine with another broker".to_owned(),
+        },
     });
     let Some(claim) = claim_of(observed, node_id).filter(|claim| !claim.leaving) else {
         return Plan::of(vec![replacing]);
@@ -127,7 +156,7 @@ fn evacuate(desired: &Desired, observed: &Observed, pod: &str, node_id: &str) ->
     let Some(view) = steerable(observed).and_then(|_| surviving(desired, observed)) else {
         return waits("the brokers have no majority, or do not answer");
     };
-    let is_due = outdated(desired, observed).any(|it| it == claim);
+    let is_due = due(desired, observed).any(|it| it == claim);
     let Some(node) = view.nodes.get(node_id).filter(|_| is_due) else {
         return finish(desired, observed);
     };
@@ -152,6 +181,15 @@ fn evacuate(desired: &Desired, observed: &Observed, pod: &str, node_id: &str) ->
     }
     let (claim, uid) = (claim.name.clone(), claim.uid.clone());
     Plan::of(vec![Step::DeleteClaim { claim, uid }, replacing])
+}
+
+/// The claims that have yet to be replaced.
+fn due<'a>(desired: &'a Desired, observed: &'a Observed) -> impl Iterator<Item = &'a Claim> {
+    let shared = observed.claims.iter().filter(|claim| {
+        claim.ordinal < desired.replicas_asked && spread::moving(observed) == Some(&claim.uid)
+    });
+    let outdated = outdated(desired, observed).filter(|_| target(observed).is_some());
+    outdated.chain(shared)
 }
 
 /// The claims of another class whose brokers stay.

@@ -13,10 +13,28 @@ use crate::fakes::{
 use crate::labels;
 
 mod access;
+mod nodes;
 mod refusals;
 
 const CLUSTER: &str = "/apis/millrace.dev/v1alpha1/namespaces/shop/brokerclusters/main";
 const SERVICE: &str = "/api/v1/namespaces/shop/services/main";
+
+fn no_references() -> References {
+    References {
+        claims: Vec::new(),
+        stateful_set_id: None,
+        running: None,
+        shards_setting: None,
+        fresh_id: ClusterId::parse("unused").unwrap(),
+        default_image: "millrace:1".to_owned(),
+        keys: TokenKeys::default(),
+        client_authorities: Vec::new(),
+        tenants: [].into(),
+        undecided: None,
+        platform: Default::default(),
+        restore_secret: Default::default(),
+    }
+}
 
 /// Reconciles the cluster; returns reason and message of each `Ready` condition that was written.
 async fn ready_after(api: &FakeApi) -> (Result<Action, ReconcileError>, Vec<(String, String)>) {
@@ -246,21 +264,7 @@ fn three_pods(status: &serde_json::Value) -> FakeApi {
     three["status"] = status.clone();
     let parsed: BrokerCluster = serde_json::from_value(three.clone()).unwrap();
     api.has(CLUSTER, three);
-    let references = References {
-        claims: Vec::new(),
-        stateful_set_id: None,
-        running: None,
-        shards_setting: None,
-        fresh_id: ClusterId::parse("unused").unwrap(),
-        default_image: "millrace:1".to_owned(),
-        keys: TokenKeys::default(),
-        client_authorities: Vec::new(),
-        tenants: [].into(),
-        undecided: None,
-        platform: Default::default(),
-        restore_secret: Default::default(),
-    };
-    let desired = validate(&parsed, references).unwrap();
+    let desired = validate(&parsed, no_references()).unwrap();
     for object in build::objects(&desired) {
         let resource = object.kind.api_resource();
         let prefix = match resource.group.as_str() {

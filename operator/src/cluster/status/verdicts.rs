@@ -358,6 +358,8 @@ fn warnings(inputs: Inputs<'_>) -> Vec<(&'static str, String)> {
     }
     let together = observed.and_then(|it| spread::majority_together(desired, it));
     warnings.extend(together.map(|it| (reasons::MAJORITY_TOGETHER, it)));
+    let unreadable = observed.and_then(|it| spread::unreadable(desired, it));
+    warnings.extend(unreadable.map(|it| (reasons::NODES_UNREADABLE, it)));
     warnings
 }
 

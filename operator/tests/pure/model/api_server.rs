@@ -27,6 +27,8 @@ pub(crate) enum Rule {
     Change(Kind, String),
     /// Removes the value at this JSON pointer.
     Remove(Kind, String),
+    /// Removes the annotations of new pods.
+    StripPods,
 }
 
 impl World {
@@ -101,8 +103,9 @@ impl World {
 
     pub(super) fn store(&mut self, object: &Object) {
         let mut body = self.admitted(object);
+        let revision = body["spec"]["template"].to_string();
         body["metadata"]["generation"] = json!(1);
-        body["status"] = json!({ "observedGeneration": 1 });
+        body["status"] = json!({ "observedGeneration": 1, "updateRevision": revision });
         self.observed
             .receipts
             .insert(object.title(), object.receipt(&body));

@@ -119,3 +119,19 @@ async fn a_stateful_set_is_deleted_only_after_its_replacement_has_passed_a_dry_r
         );
     }
 }
+
+#[tokio::test]
+async fn an_annotation_that_admission_strips_is_reported_and_not_sent_again_at_once() {
+    let pod = "/api/v1/namespaces/shop/pods/main-0";
+    let claim = "/api/v1/namespaces/shop/persistentvolumeclaims/data-main-0";
+    for (path, words) in [(pod, "tell pod main-0"), (claim, "patch PVC data-main-0")] {
+        let api = three_pods(&cluster()["status"]);
+        api.answer(Method::PATCH, path, 200, json!({ "metadata": {} }));
+
+        reconcile_often(&api).await;
+
+        assert_eq!(stored_writes(&api, path), 1, "{path}");
+        let is_told = says(&api, words) && says(&api, "would change metadata.annotations");
+        assert!(is_told, "{}", written(&api));
+    }
+}
