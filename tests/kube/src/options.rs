@@ -48,6 +48,12 @@ pub(crate) struct Options {
     /// OCI archive of the image for upgrades
     #[arg(long)]
     pub(crate) next_image_archive: Option<PathBuf>,
+    /// With `helm`: the operator's chart of the last release
+    #[arg(long, requires = "released_image_archive")]
+    pub(crate) released_chart: Option<PathBuf>,
+    /// OCI archive of the image that this chart names
+    #[arg(long)]
+    pub(crate) released_image_archive: Option<PathBuf>,
     /// Test program that compares the errors of the API server with those of
     /// `millrace topology check`
     #[arg(long)]

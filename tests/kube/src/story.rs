@@ -27,6 +27,7 @@ mod plugin;
 mod policy;
 mod protocols;
 mod queue_policy;
+mod released;
 mod remove;
 mod replicas;
 mod restore;
@@ -81,7 +82,7 @@ pub(crate) const MAIN: &[&[Case]] = &[
 pub(crate) const LIFECYCLE: &[&[Case]] = &[lifecycle::CASES, wrong_class::CASES];
 
 /// Releases in use, with Helm 3 and Helm 4.
-pub(crate) const HELM: &[&[Case]] = &[helm::CASES];
+pub(crate) const HELM: &[&[Case]] = &[released::CASES, helm::CASES];
 
 /// Deletions while the operator, the brokers or the Secret are missing.
 pub(crate) const DELETION: &[&[Case]] = &[deletion::CASES];

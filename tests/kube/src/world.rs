@@ -95,6 +95,7 @@ impl World {
         let archives = [
             &world.options.image_archive,
             &world.options.next_image_archive,
+            &world.options.released_image_archive,
         ];
         for archive in archives.into_iter().flatten() {
             world.driver.load(archive)?;

@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result};
 use crate::house::{House, succeed, test_program};
 use crate::machine::Machine;
 use crate::needs::Need;
+use crate::released;
 use crate::tally::Tally;
 
 /// The image under test, as containerd names it. The chart calls it `millrace`, and its tag is the
@@ -43,7 +44,7 @@ pub(crate) struct Options {
     #[arg(long, default_value = "short")]
     suite: String,
     /// Version of Kubernetes in the project's own test cluster
-    #[arg(long, default_value = "newest", conflicts_with = "kubeconfig")]
+    #[arg(long, default_value = "default", conflicts_with = "kubeconfig")]
     kubernetes: Kubernetes,
     /// Kubeconfig of the cluster to use; by default, the project's own test cluster is started
     #[arg(long)]
@@ -80,12 +81,9 @@ impl Options {
         }
     }
 
-    /// The same cases on the oldest Kubernetes that the charts accept.
-    pub(crate) fn on_oldest_kubernetes(self) -> Self {
-        Self {
-            kubernetes: Kubernetes::Oldest,
-            ..self
-        }
+    /// The same cases on another version of Kubernetes.
+    pub(crate) fn on(self, kubernetes: Kubernetes) -> Self {
+        Self { kubernetes, ..self }
     }
 
     fn driver(&self) -> Driver {
@@ -99,17 +97,20 @@ impl Options {
 
 /// The versions of Kubernetes that `tests/kube/testbed/build` pins.
 #[derive(Clone, Copy, Default, clap::ValueEnum)]
-enum Kubernetes {
+pub(crate) enum Kubernetes {
     #[default]
-    Newest,
+    Default,
     /// The oldest that the charts accept; needs micromamba
     Oldest,
+    /// The newest that is tested; it is compiled once
+    Newest,
 }
 
 impl Kubernetes {
     /// Creates a command that selects this version of the test cluster.
     fn command(self, house: &House, program: &Path) -> Command {
         let name = match self {
+            Self::Default => "default",
             Self::Newest => "newest",
             Self::Oldest => "oldest",
         };
@@ -252,6 +253,18 @@ fn add_images(house: &House, name: &str, suite: &mut Command) -> Result<()> {
     if UPGRADING.contains(&name) {
         suite.args(["--next-image", NEXT_IMAGE, "--next-image-archive"]);
         suite.arg(image.archive(house, NEXT_IMAGE, "millrace-next.tar")?);
+    }
+    if name == "helm" {
+        let last = released::last(house)?;
+        let tag = format!("docker.io/library/millrace:{}", last.version);
+        let binaries = [
+            ("millrace", last.broker),
+            ("millrace-operator", last.operator),
+        ];
+        let image = Image { binaries, ..image };
+        suite.arg("--released-chart").arg(last.chart);
+        suite.arg("--released-image-archive");
+        suite.arg(image.archive(house, &tag, "millrace-released.tar")?);
     }
     Ok(())
 }

@@ -40,7 +40,7 @@ pub(crate) enum Area {
     KubeBackup,
     /// Kubernetes: the manual's failover drill with two clusters
     KubeLink,
-    /// Kubernetes: Helm 3 and 4, and the oldest version of Kubernetes that the charts accept
+    /// Kubernetes: Helm 3 and 4, the last release's operator, and the oldest and newest Kubernetes
     KubeInstall,
     /// Kubernetes: workers that KEDA scales, verdicts in status, and the page
     KubeKeda,
@@ -240,9 +240,13 @@ fn kube_suites(house: &House, report: &Report, suites: &[&str]) {
 
 fn kube_install(house: &House, report: &Report) {
     kube_suites(house, report, &["helm"]);
-    let oldest = kube::Options::of_suite("short").on_oldest_kubernetes();
+    let oldest = kube::Options::of_suite("short").on(kube::Kubernetes::Oldest);
     let needs = [&kube::NEEDS[..], &[Need::Micromamba]].concat();
     report.run("oldest kubernetes", &needs, || kube::run(house, &oldest));
+    let newest = kube::Options::of_suite("short").on(kube::Kubernetes::Newest);
+    report.run("newest kubernetes", &kube::NEEDS, || {
+        kube::run(house, &newest)
+    });
 }
 
 fn kube_backup(house: &House, report: &Report) {

@@ -135,6 +135,37 @@ pub(crate) fn optimised(house: &House, version: &str) -> Result<PathBuf> {
     Ok(place.join("millrace"))
 }
 
+/// The programs and the operator's chart of a release.
+pub(crate) struct Shipped {
+    pub(crate) version: &'static str,
+    pub(crate) broker: PathBuf,
+    pub(crate) operator: PathBuf,
+    pub(crate) chart: PathBuf,
+}
+
+/// Builds broker and operator of the last release, unless the cache has them.
+///
+/// # Errors
+/// When the clone lacks its commit, or it does not build.
+pub(crate) fn last(house: &House) -> Result<Shipped> {
+    let release = &RELEASES[0];
+    release.build(house, Wanted::BrokerAndOperator)?;
+    let place = release.place(house);
+    let chart = place.join("charts");
+    if !chart.exists() {
+        let source = place.join("source");
+        release.unpack(house, &source)?;
+        fs::rename(source.join("charts"), &chart)?;
+        fs::remove_dir_all(&source)?;
+    }
+    Ok(Shipped {
+        version: release.version,
+        broker: place.join("millrace"),
+        operator: place.join("millrace-operator"),
+        chart: chart.join("millrace"),
+    })
+}
+
 struct Release {
     version: &'static str,
     commit: &'static str,
@@ -145,6 +176,7 @@ struct Release {
 enum Wanted {
     Broker,
     OptimisedBroker,
+    BrokerAndOperator,
     /// The example is that of this clone, so it may not compile with the sources of old releases.
     BrokerAndChecksums,
 }
@@ -168,10 +200,11 @@ impl Release {
         let optimised = house.optimised_profile();
         let (place, profile) = match wanted {
             Wanted::OptimisedBroker => (self.place(house).join(optimised), optimised),
-            Wanted::Broker | Wanted::BrokerAndChecksums => (self.place(house), "debug"),
+            _ => (self.place(house), "debug"),
         };
         let programs: &[&str] = match wanted {
             Wanted::Broker | Wanted::OptimisedBroker => &["millrace"],
+            Wanted::BrokerAndOperator => &["millrace", "millrace-operator"],
             Wanted::BrokerAndChecksums => &["millrace", "examples/checksums"],
         };
         let kept = |program: &str| place.join(program.trim_start_matches("examples/"));
@@ -188,6 +221,9 @@ impl Release {
         } else {
             // The workspace and a test are selected for the same reason as in `House::build`.
             build.args(["--workspace", "--test", "rules"]);
+        }
+        if let Wanted::BrokerAndOperator = wanted {
+            build.args(["--bin", "millrace-operator"]);
         }
         if let Wanted::BrokerAndChecksums = wanted {
             let mut copy = house.command("cp");

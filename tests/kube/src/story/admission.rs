@@ -29,11 +29,13 @@ fn all(world: &mut World) -> Result<Verdict> {
         return Ok(Verdict::Skipped(CLOSED.to_owned()));
     };
     let shell = &world.shell;
-    let result = lab.all(&["webhook", "policy", "invalid label", "quota"], |name| {
+    let names = ["webhook", "stripping", "policy", "invalid label", "quota"];
+    let result = lab.all(&names, |name| {
         let room = Room::new(&lab)?;
         let mut site = Site { shell, room };
         let result = match *name {
             "webhook" => site.mutated(),
+            "stripping" => site.stripped(),
             "policy" => site.denied(),
             "invalid label" => site.invalid(),
             _ => site.over_quota(),
@@ -60,6 +62,13 @@ fn mutate(request: &Value) -> Vec<Value> {
         ));
     }
     patch
+}
+
+/// Removes all annotations.
+fn strip(request: &Value) -> Vec<Value> {
+    let remove = json!({ "op": "remove", "path": "/metadata/annotations" });
+    let has_some = request["object"]["metadata"]["annotations"].is_object();
+    Vec::from_iter(has_some.then_some(remove))
 }
 
 /// A room, and kubectl for the objects that rooms do not know.
@@ -98,6 +107,41 @@ impl Site<'_> {
         self.declare(&spec)?;
         self.room.wait_declared()?;
         ensure!(self.uids("pods")? == second, "a new operator restarts pods");
+        Ok(())
+    }
+
+    fn stripped(&mut self) -> Result<()> {
+        let pods = json!([{
+            "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"],
+            "operations": ["CREATE", "UPDATE"],
+        }]);
+        let webhook = json!({
+            "name": "strip.millrace.dev", "clientConfig": self.room.lab.webhook(strip)?,
+            "rules": pods, "namespaceSelector": self.selector(),
+            "sideEffects": "None", "admissionReviewVersions": ["v1"],
+        });
+        let (kind, namespace) = ("MutatingWebhookConfiguration", self.room.namespace.clone());
+        self.declare(&json!({}))?;
+        self.room.wait_declared()?;
+        self.register(kind, "webhooks", &json!([webhook]))?;
+        wait::until_true("the rule is in force", LIMIT, || {
+            let probe = ["annotate", "-n", &namespace, "pod/main-0", "a=b"];
+            let probed = self
+                .shell
+                .json(&[&probe[..], &["--dry-run=server"]].concat())?;
+            Ok(probed["metadata"]["annotations"].is_null())
+        })?;
+        let first = self.uids("pods")?;
+        self.declare(&json!({ "pod": { "labels": { "a": "b" } } }))?;
+        let second = wait::until("all pods are restarted", LIMIT, || {
+            let now = self.uids("pods")?;
+            let is_new = now.len() == 3 && now.iter().all(|it| !first.contains(it));
+            Ok(is_new.then_some(now))
+        })?;
+        self.wait_stalled("ObjectChanged", "metadata.annotations")?;
+        self.shell.kubectl(&["delete", kind, &namespace])?;
+        self.room.wait_declared()?;
+        ensure!(self.uids("pods")? == second, "a pod has restarted twice");
         Ok(())
     }
 

@@ -7,13 +7,14 @@ mod control;
 mod disks;
 mod node;
 mod scale;
+mod zonal;
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
-use super::replicas::{self, is_ready, wait_stable};
+use super::replicas::{self, is_ready, wait_spread, wait_stable};
 use crate::case::{Case, Need};
 use crate::load::Load;
 use crate::wait;
@@ -100,6 +101,11 @@ pub(super) const CASES: &[Case] = &[
         run: node::replaced,
     },
     Case {
+        name: "a deleted node's local volume is replaced by itself under load, a zonal one is not",
+        need: Need::None,
+        run: node::healed,
+    },
+    Case {
         name: "a lost only copy begins empty after a confirmation",
         need: Need::None,
         run: disks::only_copy_lost,
@@ -124,8 +130,8 @@ fn patch(world: &World, spec: &Value) -> Result<()> {
     world.shell.kubectl(&patch).map(drop)
 }
 
-/// Runs an action under load, waits until the cluster is stable again, and records the load in the
-/// ledger.
+/// Runs an action under load, waits until the cluster is stable and spread again, and records the
+/// load in the ledger.
 fn under_load(
     world: &mut World,
     name: &'static str,
@@ -134,6 +140,7 @@ fn under_load(
     let load = Load::start(world, name, SHOP)?;
     let start = Instant::now();
     let done = act(world, &load).and_then(|()| wait_stable(world, SHOP));
+    let done = done.and_then(|()| wait_spread(world, SHOP));
     println!("{name}: {} s", start.elapsed().as_secs());
     load.finish(world)?;
     done

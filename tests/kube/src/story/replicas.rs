@@ -27,6 +27,8 @@ const NOTICE_LIMIT: Duration = Duration::from_secs(120);
 const RETURN_LIMIT: Duration = Duration::from_secs(240);
 /// Time limit for restarting three pods one after the other.
 const ROLL_LIMIT: Duration = Duration::from_secs(300);
+/// Time limit until the operator has noticed a free node, and has moved a disk there.
+const SPREAD_LIMIT: Duration = Duration::from_secs(360);
 /// The longest allowed time without messages while a majority of the brokers runs.
 pub(super) const GOES_ON_LIMIT: Duration = Duration::from_secs(45);
 
@@ -154,7 +156,7 @@ fn grown(world: &mut World) -> Result<Verdict> {
     world
         .shell
         .kubectl(&["scale", "-n", SHOP, &object, "--replicas=3"])?;
-    let grew = wait_votes(world, 3).and_then(|()| wait_stable(world, SHOP));
+    let grew = wait_votes(world, 3).and_then(|()| wait_spread(world, SHOP));
     let went_on = load.goes_on(world, GOES_ON_LIMIT);
     load.finish(world)?;
     grew?;
@@ -176,7 +178,8 @@ pub(super) fn replicated(world: &mut World) -> Result<Verdict> {
             },
         });
         world.shell.apply(HOME, &cluster.to_string())?;
-        wait_stable(world, HOME)
+        wait_stable(world, HOME)?;
+        wait_spread(world, HOME)
     };
     let story = |world: &mut World| {
         world.shell.apply(HOME, LOAD)?;
@@ -431,4 +434,27 @@ pub(super) fn wait_votes(world: &World, brokers: usize) -> Result<()> {
         ensure!(voting.count() == brokers, "{}", status["nodes"]);
         Ok(true)
     })
+}
+
+/// Waits until the cluster is stable, and no node is free while brokers share one.
+pub(super) fn wait_spread(world: &World, namespace: &str) -> Result<()> {
+    wait::until_true("the brokers are spread", SPREAD_LIMIT, || {
+        let nodes = world.shell.json(&["get", "nodes"])?;
+        let nodes = nodes["items"].as_array().into_iter().flatten();
+        let usable = nodes.filter(|it| it["spec"]["taints"].is_null()).count();
+        let cluster = world.get(namespace, &format!("brokercluster/{CLUSTER}"))?;
+        let mut used = Vec::new();
+        for ordinal in 0..cluster["spec"]["replicas"].as_u64().unwrap_or(1) {
+            let pod = world.get(namespace, &format!("pod/{CLUSTER}-{ordinal}"))?;
+            used.push(pod["spec"]["nodeName"].to_string());
+        }
+        let different = used.iter().collect::<BTreeSet<_>>().len();
+        let stable = find_condition(&cluster["status"], "Stable")?;
+        ensure!(
+            different >= usable.min(used.len()) && stable["status"] == "True",
+            "they are on {used:?} of {usable} nodes; {stable}"
+        );
+        Ok(true)
+    })?;
+    wait_stable(world, namespace)
 }

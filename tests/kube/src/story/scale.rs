@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use super::replicas::{GOES_ON_LIMIT, find_condition, status, wait_stable, wait_votes};
+use super::replicas::{
+    GOES_ON_LIMIT, find_condition, status, wait_spread, wait_stable, wait_votes,
+};
 use crate::case::{Case, Need, Verdict};
 use crate::load::Load;
 use crate::wait;
@@ -58,7 +60,7 @@ fn shrink_and_grow(world: &World, load: &Load) -> Result<()> {
     // The old disks are used again, and the brokers on them may join.
     scale(world, SHOP, 3)?;
     wait_votes(world, 3)?;
-    wait_stable(world, SHOP)?;
+    wait_spread(world, SHOP)?;
     load.goes_on(world, GOES_ON_LIMIT)
 }
 
@@ -73,7 +75,7 @@ fn five(world: &mut World) -> Result<Verdict> {
     let founders = founding.as_array().map_or(0, Vec::len);
     ensure!(founders == 5, "{founders} founders");
     let warning = |world: &World| find_condition(&status(world, SECOND)?, "Warning");
-    // Where the brokers land is the scheduler's choice.
+    // Where the brokers land is the scheduler's choice, and there may be one node or zone.
     let is_warned =
         |world: &World| warning(world).is_ok_and(|it| it["reason"] != "MajorityTogether");
     ensure!(!is_warned(world), "five are warned of");
@@ -137,5 +139,10 @@ pub(super) fn wait_brokers(world: &World, namespace: &str, brokers: u64) -> Resu
         );
         Ok(true)
     })?;
-    wait_stable(world, namespace)
+    wait_stable(world, namespace)?;
+    // Two brokers stop with either machine, so the operator leaves them where they are.
+    match brokers {
+        ..3 => Ok(()),
+        _ => wait_spread(world, namespace),
+    }
 }

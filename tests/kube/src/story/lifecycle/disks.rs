@@ -9,7 +9,9 @@ use super::{patch, pods, under_load, wait_held};
 use crate::broker::Broker;
 use crate::case::Verdict;
 use crate::story::change::{numbered, take_numbered};
-use crate::story::replicas::{GOES_ON_LIMIT, STABLE_LIMIT, find_condition, status, wait_stable};
+use crate::story::replicas::{
+    GOES_ON_LIMIT, STABLE_LIMIT, find_condition, status, wait_spread, wait_stable,
+};
 use crate::wait;
 use crate::world::{CLUSTER, SHOP, World};
 
@@ -110,6 +112,7 @@ pub(super) fn majority_lost(world: &mut World) -> Result<Verdict> {
     lose(world, &ordinals[..2])?;
     obey(world, "RecoveryNeeded")?;
     wait_stable(world, SHOP)?;
+    wait_spread(world, SHOP)?;
     take_numbered(world, "before the loss", 20)?;
     Ok(Verdict::Holds)
 }

@@ -1,10 +1,11 @@
 //! Tests nodes that are drained for a while, and one that is lost for good.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
+use super::zonal::Zonal;
 use super::{node_of, patch, pods, under_load, wait_held};
 use crate::case::Verdict;
 use crate::driver::Act;
@@ -48,15 +49,7 @@ pub(super) fn replaced(world: &mut World) -> Result<Verdict> {
         let why = format!("the {} driver cannot stop a node", world.driver.name());
         return Ok(Verdict::Skipped(why));
     }
-    let home = world.home.clone();
-    let mut lost = None;
-    for (ordinal, pod) in pods(world).iter().enumerate() {
-        let node = node_of(pod)?;
-        if Some(&node) != home.as_ref() {
-            lost = Some((ordinal, node));
-        }
-    }
-    let Some((ordinal, node)) = lost else {
+    let Some((ordinal, node)) = victim(world)? else {
         let why = "every broker is where clients and operator are".to_owned();
         return Ok(Verdict::Skipped(why));
     };
@@ -90,7 +83,60 @@ pub(super) fn replaced(world: &mut World) -> Result<Verdict> {
     world.driver.act(Act::StartNode, &node)?;
     done?;
     patch(world, &json!({ "replaceNodes": null }))?;
-    wait_stable(world, SHOP)?;
+    wait_returned(world, &node)
+}
+
+/// Nobody types anything after the Node is deleted.
+pub(super) fn healed(world: &mut World) -> Result<Verdict> {
+    let can = world.driver.can(Act::StopNode) && world.driver.shares_files();
+    let Some((ordinal, node)) = victim(world)?.filter(|_| can) else {
+        let why = "it needs a node that can be stopped, and files that all nodes see";
+        return Ok(Verdict::Skipped(why.to_owned()));
+    };
+    patch(world, &json!({ "replaceLostAfter": "1m" }))?;
+    let zonal = Zonal::found(world, &node)?;
+    let done = under_load(world, "heal", |world, load| {
+        let old = status(world, SHOP)?["nodes"][ordinal]["nodeID"].clone();
+        world.driver.act(Act::StopNode, &node)?;
+        let start = Instant::now();
+        world.shell.kubectl(&["delete", "node", &node])?;
+        load.goes_on(world, GOES_ON_LIMIT)?;
+        wait::until_true("an empty disk took its place", GONE_LIMIT * 2, || {
+            let status = status(world, SHOP)?;
+            let id = &status["nodes"][ordinal]["nodeID"];
+            ensure!(id.is_string() && *id != old, "{}", status["conditions"]);
+            Ok(true)
+        })?;
+        ensure!(start.elapsed() > Duration::from_secs(60), "it did not wait");
+        wait_stable(world, SHOP)?;
+        load.goes_on(world, GOES_ON_LIMIT)
+    });
+    let kept = done.and_then(|()| zonal.attach_elsewhere(world));
+    // Do this even after a failure, because the cluster needs its nodes.
+    world.driver.act(Act::StartNode, &node)?;
+    zonal.remove(world)?;
+    kept?;
+    patch(world, &json!({ "replaceLostAfter": null }))?;
+    wait_returned(world, &node)
+}
+
+/// A broker that is not on the node of clients and operator, with its node. It has the fewest
+/// votes, because an only copy would rightly block its replacement.
+fn victim(world: &World) -> Result<Option<(usize, String)>> {
+    let nodes: Vec<String> = pods(world).iter().map(node_of).collect::<Result<_>>()?;
+    let brokers = &status(world, SHOP)?["nodes"];
+    let nodes = nodes.into_iter().enumerate();
+    let others = nodes.filter(|(_, node)| Some(node) != world.home.as_ref());
+    Ok(others.min_by_key(|(ordinal, _)| brokers[ordinal]["votes"].as_u64()))
+}
+
+/// The replacement had to share a node. Waits until it has moved to the one that is back.
+fn wait_returned(world: &mut World, node: &str) -> Result<Verdict> {
+    under_load(world, "spread", |world, _| {
+        wait::until_true("the node is back", GONE_LIMIT, || {
+            Ok(world.get(SHOP, &format!("node/{node}"))?["spec"]["taints"].is_null())
+        })
+    })?;
     Ok(Verdict::Holds)
 }
 
