@@ -78,10 +78,11 @@ pub(super) async fn step(pumps: &Arc<Pumps>, shard: ShardId, log: LogId) -> Resu
     sent.map_err(|(_, ended)| ended)
 }
 
-/// True if the queue that has refused the lane's first message has no room for it yet. Each further
-/// try would cost an entry in the log of its shard.
+/// True if the queue that has refused the first dead letter has no room for it yet. Each further
+/// try would cost an entry in the log of its shard. Copies do try again, because their refusals are
+/// what tells the queue's health status that they wait.
 async fn is_still_full(pumps: &Pumps, job: Job, target: LaneTarget, bytes: u32) -> bool {
-    if target.kind == TargetKind::Partition || pumps.wait_of(job) != LetterWait::TargetFull {
+    if target.kind != TargetKind::DeadLetters || pumps.wait_of(job) != LetterWait::TargetFull {
         return false;
     }
     let way = Way::of_source(target.source(job.shard()));
