@@ -266,11 +266,12 @@ impl<'a> Commit<'a> {
             let ask = |route: Route| {
                 let request = self.request.clone();
                 let mut leader_watch = self.client.leader_watch(&route);
+                let routing = self.client.routing();
                 async move {
                     let mut committer = route.committer();
                     tokio::select! {
                         biased;
-                        answer = committer.commit(request) => answer,
+                        answer = routing.watched(&route, committer.commit(request)) => answer,
                         () = leader_watch.silent() => Err(Status::unavailable(SILENT)),
                     }
                 }

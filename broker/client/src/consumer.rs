@@ -2,10 +2,12 @@
 //!
 //! Promises: each lease is handed out once. The consumer extends a lease until its delivery is
 //! settled or dropped, however long the handler takes. A message that nobody takes from the
-//! consumer's buffer within half of its lease goes back to the queue, for other consumers. After a
-//! reconnect, the consumer still holds its leases, as long as the server has kept the session. A
-//! settlement succeeds only when the server has confirmed it. If the confirmation is lost, the
-//! settlement is sent again; if the lease is over by then, the error has `Applied::Unknown`.
+//! consumer's buffer within half a second goes back to the queue, for other consumers; with a
+//! fixed buffer, or below feature level 5, within half of its lease.
+//!
+//! After a reconnect, the consumer still holds its leases, as long as the server has kept the
+//! session. A settlement succeeds only when the server has confirmed it. If the confirmation is
+//! lost, it is sent again; if the lease is over by then, the error has `Applied::Unknown`.
 
 mod alarm;
 mod buffer;
@@ -27,10 +29,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_proto::v1::Message;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
-pub use self::worker::{Failure, WorkOptions};
+pub use self::worker::{BatchOptions, Failure, WorkOptions, Worker};
 
-use self::buffer::{ConsumerEnd, buffer};
+use self::buffer::{ConsumerEnd, TakenDelivery, buffer};
 use self::driver::{Command, SessionDriver};
 use self::prefetch::Prefetch;
 use crate::client::Client;
@@ -51,8 +54,7 @@ pub struct ConsumerOptions {
     pub in_flight_bytes_max: u64,
     /// Upper bound for messages that wait in the consumer's buffer, 4 096 by default. A slow
     /// consumer gets fewer, so that other consumers get the rest: as many as it handles in a fifth
-    /// of a second, and at least 2. A worker of [`Client::work`] has no such minimum: with long
-    /// jobs, or with 0, it requests a message only for a handler that is free.
+    /// of a second. With long jobs, or with 0, it requests a message only when it can begin one.
     pub prefetch_messages: u32,
     /// Upper bound for the bytes in the buffer. A single message may exceed it.
     pub prefetch_bytes: u64,
@@ -99,10 +101,10 @@ impl Consumer {
         selector: String,
     ) -> Self {
         let prefetch = Prefetch::new(options.prefetch_messages);
-        Self::with_prefetch(client, address, options, lease, selector, prefetch)
+        Self::start(client, address, options, lease, selector, prefetch)
     }
 
-    fn with_prefetch(
+    fn start(
         client: Client,
         address: String,
         options: ConsumerOptions,
@@ -127,6 +129,14 @@ impl Consumer {
         }
     }
 
+    /// Keeps this many messages in the buffer, up to `prefetch_messages`, however long they take
+    /// to handle; 0 keeps none. They return to the queue only after half their lease.
+    #[must_use]
+    pub fn with_prefetch(self, messages: u32) -> Self {
+        self.deliveries.fix_prefetch(messages);
+        self
+    }
+
     /// Waits for the next delivery. Returns `None` after `messages_max` deliveries, and after an
     /// error. An error ends the consumer: the queue does not exist, the server refuses the
     /// consumer, or it was unreachable for longer than `give_up_after`. The future can be dropped
@@ -137,7 +147,7 @@ impl Consumer {
 
     fn poll(&mut self, context: &Context<'_>) -> Poll<Option<Result<Delivery, Error>>> {
         let taken = self.deliveries.poll(context);
-        taken.map_ok(|received| Delivery {
+        taken.map_ok(|TakenDelivery { received, expires }| Delivery {
             handle: Handle {
                 tag: received.tag.clone(),
                 is_settled: AtomicBool::new(false),
@@ -145,6 +155,7 @@ impl Consumer {
                 cohort: self.client.cohorts().join(&mut self.cohort),
             },
             received,
+            expires,
             queue: Arc::clone(&self.address),
             is_in_commit: AtomicBool::new(false),
             may_commit_later: AtomicBool::new(false),
@@ -193,6 +204,8 @@ impl futures::Stream for Consumer {
 #[derive(Debug)]
 pub struct Delivery {
     received: Received,
+    /// When the message is of no use any more, as after its caller has given up.
+    expires: Option<Instant>,
     pub(crate) queue: Arc<str>,
     /// True if the message was given to a commit, whether or not that was sent.
     pub(crate) is_in_commit: AtomicBool,
@@ -246,7 +259,9 @@ impl Delivery {
     /// `INVALID_ARGUMENT` if the message asks for no answer; otherwise why the answer could not be
     /// published.
     pub async fn reply(&self, answer: Message) -> Result<bool, Error> {
-        self.client.reply(&self.received.message, answer).await
+        let (request, now) = (&self.received.message, Instant::now());
+        let left = self.expires.map(|at| at.saturating_duration_since(now));
+        self.client.reply_within(request, answer, left).await
     }
 
     /// The message was not handled: returns it to the queue at once, without counting a failure.

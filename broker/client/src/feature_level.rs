@@ -11,6 +11,7 @@ use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::error::{Applied, Error};
 use crate::routing::Route;
+use crate::task;
 
 /// Feature level from which on brokers know all fields of a message, and take a partition whatever
 /// the keys are.
@@ -79,9 +80,26 @@ impl Client {
         }
     }
 
+    /// Asks for the feature level in the background, unless it is known.
+    pub(crate) fn learn_level(&self) {
+        if self.feature_level() > 0 {
+            return;
+        }
+        let client = self.clone();
+        task::spawn(async move {
+            if let Ok(Some(level)) = client.ask_level().await {
+                client.reached_level(level);
+            }
+        });
+    }
+
     /// The feature level of the cluster; `None` if its brokers are too old to report one.
     async fn ask_level(&self) -> Result<Option<u32>, Error> {
-        let ask = |route: Route| async move { route.routing().metadata(RoutingRequest {}).await };
+        let ask = |route: Route| async move {
+            let mut rpc = route.routing();
+            let asked = rpc.metadata(RoutingRequest {});
+            self.routing().watched(&route, asked).await
+        };
         match self.call(None, Duration::ZERO, ask).await {
             Ok(state) => Ok(state.feature_level),
             Err(error) if error.code == Code::Unimplemented => Ok(None),

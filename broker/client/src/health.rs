@@ -5,13 +5,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use millrace_proto::v1::RoutingRequest;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::Client;
 use crate::routing::Route;
+use crate::task;
 
 /// Time that a broker has to answer the question of [`Client::health`].
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+/// Pause between two probes of [`Client::on_connection`].
+const PROBE_EVERY: Duration = Duration::from_secs(1);
 /// Messages that a consumer takes within this time share a cohort, so that taking one needs no lock
 /// and no allocation.
 const COHORT_SPAN: Duration = Duration::from_millis(100);
@@ -31,6 +34,23 @@ pub struct Health {
 }
 
 impl Client {
+    /// Calls `callback` with true when a broker answers, and with false when none does any more.
+    /// Probes a broker once a second, until the client and all that it has created are dropped.
+    pub fn on_connection(&self, mut callback: impl FnMut(bool) + Send + 'static) {
+        let routing = Arc::downgrade(&self.routing());
+        task::spawn(async move {
+            let mut was_connected = false;
+            while let Some(routing) = routing.upgrade() {
+                let is_connected = routing.is_connected().await;
+                drop(routing);
+                if is_connected != std::mem::replace(&mut was_connected, is_connected) {
+                    callback(is_connected);
+                }
+                sleep(PROBE_EVERY).await;
+            }
+        });
+    }
+
     /// Returns the state of the client. Calls a broker, and waits at most 2 s for its answer.
     pub async fn health(&self) -> Health {
         let ask = |route: Route| async move { route.routing().metadata(RoutingRequest {}).await };

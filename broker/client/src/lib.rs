@@ -59,7 +59,9 @@ mod transactions;
 pub use admin::Admin;
 pub use client::{Client, ClientOptions};
 pub use commit::{Commit, Committed};
-pub use consumer::{Consumer, ConsumerOptions, Delivery, Failure, Settling, WorkOptions};
+pub use consumer::{
+    BatchOptions, Consumer, ConsumerOptions, Delivery, Failure, Settling, WorkOptions, Worker,
+};
 pub use control::Control;
 pub use error::{Applied, Error};
 pub use health::Health;

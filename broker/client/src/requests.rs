@@ -35,6 +35,8 @@ use crate::task;
 const PUBLISHERS_MAX: usize = 64;
 /// How long an answer is published again while brokers restart.
 const REPLY_WITHIN: Duration = Duration::from_secs(5);
+/// How long an answer is still tried after its request has expired.
+const REPLY_MARGIN: Duration = Duration::from_secs(1);
 /// Beginning of the addresses that clients open for answers.
 const ANSWER_ADDRESS: &str = "reply/";
 
@@ -122,6 +124,31 @@ impl Client {
     /// `INVALID_ARGUMENT` if the message asks for no answer; otherwise why the answer could not be
     /// published.
     pub async fn reply(&self, request: &Message, answer: Message) -> Result<bool, Error> {
+        let ttl = request.ttl.and_then(|ttl| Duration::try_from(ttl).ok());
+        self.reply_within(request, answer, ttl).await
+    }
+
+    /// As `reply`, to a caller that waits at most for the time that is `left`.
+    pub(crate) async fn reply_within(
+        &self,
+        request: &Message,
+        answer: Message,
+        left: Option<Duration>,
+    ) -> Result<bool, Error> {
+        let replying = self.repeat_reply(request, answer);
+        if !request.reply_to.starts_with(ANSWER_ADDRESS) {
+            return replying.await;
+        }
+        // A frozen broker with the caller's inbox must not hold up the handler.
+        let needed = left.map_or(Duration::MAX, |left| left.saturating_add(REPLY_MARGIN));
+        match timeout(needed.min(REPLY_WITHIN), replying).await {
+            Ok(replied) => replied,
+            Err(_) if needed <= REPLY_WITHIN => Ok(false),
+            Err(_) => Err(Error::connection_lost()),
+        }
+    }
+
+    async fn repeat_reply(&self, request: &Message, answer: Message) -> Result<bool, Error> {
         if request.reply_to.is_empty() {
             let text = "the message asks for no reply: it has no reply_to".to_owned();
             let code = Code::InvalidArgument;
@@ -158,7 +185,10 @@ impl Client {
     async fn publish_answer(&self, publish: &PublishRequest) -> Result<(), Error> {
         let ask = |route: Route| {
             let publish = publish.clone();
-            async move { route.publisher().publish(publish).await }
+            async move {
+                let mut rpc = route.publisher();
+                self.routing().watched(&route, rpc.publish(publish)).await
+            }
         };
         let answer = self.call(None, Duration::ZERO, ask).await?;
         match answer.results.into_iter().next().and_then(|it| it.outcome) {

@@ -1,6 +1,7 @@
 //! Decides to which server a call goes: to the leader of its queue or partition if that is known
 //! and reachable, otherwise to the configured server, which forwards the call. If several servers
-//! are configured, the next one is used when the current one cannot be reached.
+//! are configured, the next one is used when the current one cannot be reached. While
+//! the configured server is frozen, any node that answers takes its place.
 //!
 //! Promises: no call fails because of routing that the configured server would accept. A node that
 //! could not be reached is avoided for a while. Does not decide which calls are repeated.
@@ -9,7 +10,9 @@ mod cluster_view;
 mod leader_watch;
 mod learning;
 mod route;
+mod watchdog;
 
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -23,7 +26,8 @@ pub(crate) use self::leader_watch::{LeaderWatch, leader_changed};
 pub(crate) use self::route::{Route, RouteId};
 
 use self::cluster_view::ClusterView;
-use self::route::{Purpose, Recipient};
+use self::route::{Purpose, Recipient, Target};
+use self::watchdog::LastProbe;
 use crate::client::{self, ClientOptions};
 use crate::error::Error;
 use crate::identity::IdentityFiles;
@@ -57,6 +61,7 @@ pub(crate) struct Routing {
     learning: OnceLock<()>,
     /// Feature level of the cluster, once a call has asked for it.
     feature_level: AtomicU32,
+    probes: Mutex<HashMap<Target, LastProbe>>,
 }
 
 /// A configured server, with the connection to it.
@@ -144,6 +149,7 @@ impl Routing {
             learned: watch::Sender::new(0),
             learning: OnceLock::new(),
             feature_level: AtomicU32::new(0),
+            probes: Mutex::default(),
         })
     }
 
@@ -174,9 +180,15 @@ impl Routing {
         self.servers.len()
     }
 
-    /// The route to the configured server; of several, to the one in use.
+    /// The route to the configured server; of several, to the one in use. While that is frozen, to
+    /// the node that takes its place.
     pub(crate) fn configured(&self) -> Route {
-        let at = self.server();
+        let substitute = self.known().substitute();
+        let substitute = substitute.and_then(|(node, client)| self.direct(node, &client));
+        substitute.unwrap_or_else(|| self.server_route(self.server()))
+    }
+
+    fn server_route(&self, at: usize) -> Route {
         match self.servers.get(at) {
             Some(server) => {
                 let channel = server.channel(&self.options, &self.identity);

@@ -13,7 +13,7 @@ use prost::Message as _;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::prefetch::Prefetch;
+use super::prefetch::{Handled, Prefetch};
 use crate::error::Error;
 use crate::queue::Received;
 use crate::requests::Callers;
@@ -26,8 +26,8 @@ const DEATH_BYTES_MAX: u64 = 2048;
 /// Assumed lease if the server does not report its length: such a server ends leases by itself.
 const LEASE_UNKNOWN: Duration = Duration::from_secs(24 * 3600);
 
-/// How long a message waits in the buffer of a worker before other workers get it.
-const WORKER_WAIT_MAX: Duration = Duration::from_millis(500);
+/// How long a message waits in the buffer before other consumers get it, unless its size is fixed.
+const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The longest delay of a release that all brokers accept.
 const DELAY_MAX: Duration = Duration::from_hours(12);
@@ -82,6 +82,12 @@ struct BufferedDelivery {
     /// After this, the message goes back to the queue for other consumers.
     until: Instant,
     expires: Option<Expiry>,
+}
+
+/// A message that the consumer has taken.
+pub(super) struct TakenDelivery {
+    pub(super) received: Received,
+    pub(super) expires: Option<Instant>,
 }
 
 /// When a message is of no use any more.
@@ -245,14 +251,11 @@ impl DriverEnd {
         stale
     }
 
-    /// Time at which a worker should return its buffer, unless it takes a message before.
+    /// Time at which the consumer should return its buffer, unless it takes a message before.
     pub(super) fn share_at(&self) -> Option<Instant> {
         let state = self.0.state();
-        let oldest = state
-            .waiting
-            .front()
-            .filter(|_| state.prefetch.is_for_worker());
-        oldest.map(|waiting| waiting.since + WORKER_WAIT_MAX)
+        let oldest = state.waiting.front().filter(|_| !state.prefetch.is_fixed());
+        oldest.map(|waiting| waiting.since + WAIT_MAX)
     }
 
     /// Withdraws all messages after a drain, which has also ended the credit for messages.
@@ -264,6 +267,9 @@ impl DriverEnd {
             tags.push(waiting.received.tag);
         }
         state.ahead = 0;
+        if !tags.is_empty() {
+            state.prefetch.unused();
+        }
         state.prefetch.slow_down();
         tags
     }
@@ -330,42 +336,47 @@ impl Drop for DriverEnd {
 }
 
 impl ConsumerEnd {
-    /// Tells how many handlers of a worker are free now, and how long one took that has ended.
-    pub(super) fn note_handlers(&self, free: usize, took: Option<Duration>) {
+    /// Tells how many messages a worker could begin now, and the handler that has ended.
+    pub(super) fn note_handlers(&self, free: usize, handled: Option<Handled>) {
         let mut state = self.0.state();
         let was_due = state.are_messages_due();
         state.prefetch.set_free(free);
-        if let Some(took) = took {
-            state.prefetch.handled(took);
+        if let Some(handled) = handled {
+            state.prefetch.handled(handled);
         }
         if !was_due && state.are_messages_due() {
             self.0.taken.notify_one();
         }
     }
 
+    pub(super) fn fix_prefetch(&self, messages: u32) {
+        self.0.state().prefetch.fix(messages);
+        self.0.taken.notify_one();
+    }
+
     /// Returns the next message, or the error that ended the consumer; `None` after the end.
-    pub(super) fn poll(&self, context: &Context<'_>) -> Poll<Option<Result<Received, Error>>> {
+    pub(super) fn poll(&self, context: &Context<'_>) -> Poll<Option<Result<TakenDelivery, Error>>> {
         let mut state = self.0.state();
         if state.left == 0 {
             return Poll::Ready(None);
         }
+        let were_due = (state.are_messages_due(), self.0.are_bytes_due(&state));
+        state.prefetch.asks(Instant::now);
         let has_withdrawn = state.withdraw_expired();
-        if std::mem::take(&mut state.is_busy) || has_withdrawn {
-            self.0.taken.notify_one();
-        }
-        if let Some(BufferedDelivery { received, .. }) = state.waiting.pop_front() {
+        let next = state.waiting.pop_front();
+        if let Some(BufferedDelivery { received, .. }) = &next {
             state.left -= 1;
             state.begun.push(received.tag.clone());
-            let were_due = (state.are_messages_due(), self.0.are_bytes_due(&state));
             state.prefetch.took(Instant::now);
-            state.give_back(&received);
-            if !were_due.0 && state.are_messages_due() {
-                state.prefetch.adjust(Instant::now());
-            }
-            if were_due != (state.are_messages_due(), self.0.are_bytes_due(&state)) {
-                self.0.taken.notify_one();
-            }
-            return Poll::Ready(Some(Ok(received)));
+            state.give_back(received);
+        }
+        let are_due = (state.are_messages_due(), self.0.are_bytes_due(&state));
+        if std::mem::take(&mut state.is_busy) || has_withdrawn || were_due != are_due {
+            self.0.taken.notify_one();
+        }
+        if let Some(next) = next {
+            let (received, expires) = (next.received, next.expires.map(|at| at.here));
+            return Poll::Ready(Some(Ok(TakenDelivery { received, expires })));
         }
         if let Some(error) = state.error.take() {
             return Poll::Ready(Some(Err(error)));
@@ -373,7 +384,6 @@ impl ConsumerEnd {
         if state.is_ended {
             return Poll::Ready(None);
         }
-        state.prefetch.waits(Instant::now);
         state.consumer = Some(context.waker().clone());
         Poll::Pending
     }

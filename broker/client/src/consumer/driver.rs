@@ -246,7 +246,8 @@ impl SessionDriver {
             ..ConsumeFrame::default()
         };
         let path = "/millrace.v1.Consumer/Consume";
-        Duplex::open(Some(first), |frames| route.queue_stream(path, frames)).await
+        let open = Duplex::open(Some(first), |frames| route.queue_stream(path, frames));
+        self.client.routing().opening(route, open).await
     }
 
     /// Runs one stream until it ends.
@@ -435,6 +436,7 @@ impl SessionDriver {
                 }
                 self.session = opened.session;
                 self.has_opened = true;
+                self.client.learn_level();
             }
             Some(Reply::Deliveries(deliveries)) => {
                 let now = Instant::now();

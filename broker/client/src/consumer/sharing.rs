@@ -1,11 +1,11 @@
-//! The steps by which a worker whose jobs have turned long returns its buffer to the queue.
+//! The steps by which a consumer whose jobs have turned long returns its buffer to the queue.
 //!
-//! The worker first withdraws its credit with a drain. Otherwise the server would deliver the
+//! The consumer first withdraws its credit with a drain. Otherwise the server would deliver the
 //! released messages to it again at once, or later ones before them.
 
 use bytes::Bytes;
 
-/// How far the return has come. The worker grants credit only when there is none.
+/// How far the return has come. The consumer grants credit only when there is none.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Sharing {
     No,

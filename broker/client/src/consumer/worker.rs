@@ -11,16 +11,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::task::{Id, JoinError, JoinSet};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Code;
 
-use super::prefetch::Prefetch;
+use super::prefetch::{Handled, Prefetch};
 use super::{Consumer, ConsumerOptions, Delivery};
 use crate::client::Client;
 use crate::commit::{NOT_COMMITTED, REFUSAL_PAUSE};
 use crate::error::{Applied, Error};
 use crate::queue::Settle;
-use crate::{feature_level, task};
+use crate::task;
 
 /// Upper bound for the messages that wait for an earlier one with the same key, per concurrent
 /// handler. Other consumers can handle the rest.
@@ -29,6 +29,8 @@ const BEHIND_MAX: usize = 10;
 const NOTE_BYTES_MAX: usize = 1024;
 /// How long a worker that ends waits for the confirmation of its settlements.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(5);
+/// Upper bound for the wait of a batch: the longest lease.
+const BATCH_WAIT_MAX: Duration = Duration::from_hours(12);
 
 /// Settings of [`Client::work`].
 #[derive(Clone, Debug)]
@@ -53,6 +55,33 @@ impl Default for WorkOptions {
             consumer: ConsumerOptions::default(),
         }
     }
+}
+
+/// How [`Client::work_batches`] forms batches.
+#[derive(Clone, Copy, Debug)]
+pub struct BatchOptions {
+    /// Upper bound for the messages of one call of the handler, 100 by default.
+    pub size: usize,
+    /// How long the first message of a batch waits for more, 50 ms by default.
+    pub wait: Duration,
+}
+
+impl Default for BatchOptions {
+    fn default() -> Self {
+        let wait = Duration::from_millis(50);
+        Self { size: 100, wait }
+    }
+}
+
+/// A worker that does not run yet, for settings beyond [`WorkOptions`].
+#[derive(Debug)]
+#[must_use = "nothing is taken before `run` or `run_batches`"]
+pub struct Worker {
+    client: Client,
+    address: String,
+    options: WorkOptions,
+    selector: String,
+    prefetch: Option<u32>,
 }
 
 /// Why a handler has not handled its message. `?` turns any error into a retry after the queue's
@@ -110,39 +139,119 @@ impl Client {
     where
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
-        if options.concurrency == 0 {
-            let (code, text) = (
-                Code::InvalidArgument,
-                "concurrency 0: at least 1".to_owned(),
-            );
+        self.worker(address, options).run(handler, stop).await
+    }
+
+    /// As `work`, but calls `handler` with several messages. It may settle single ones; its result
+    /// settles all others. `concurrency` counts batches.
+    ///
+    /// # Errors
+    /// As `work`, when `size` is 0, and with `order_by_key`.
+    pub async fn work_batches<F>(
+        &self,
+        address: impl Into<String>,
+        handler: impl Fn(Vec<Arc<Delivery>>) -> F,
+        batches: BatchOptions,
+        options: WorkOptions,
+        stop: impl Future,
+    ) -> Result<(), Error>
+    where
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
+        let worker = self.worker(address, options);
+        worker.run_batches(handler, batches, stop).await
+    }
+
+    /// Prepares a worker, to give it a selector or a fixed buffer.
+    pub fn worker(&self, address: impl Into<String>, options: WorkOptions) -> Worker {
+        Worker {
+            client: self.clone(),
+            address: address.into(),
+            options,
+            selector: String::new(),
+            prefetch: None,
+        }
+    }
+}
+
+impl Worker {
+    /// Takes only messages that fulfil a condition, such as `region = 'eu'`. Needs feature level 5.
+    pub fn with_selector(self, selector: impl Into<String>) -> Self {
+        let selector = selector.into();
+        Self { selector, ..self }
+    }
+
+    /// As [`Consumer::with_prefetch`].
+    pub fn with_prefetch(self, messages: u32) -> Self {
+        let prefetch = Some(messages);
+        Self { prefetch, ..self }
+    }
+
+    /// Runs as [`Client::work`] does.
+    ///
+    /// # Errors
+    /// As [`Client::work`].
+    pub async fn run<F>(
+        self,
+        handler: impl Fn(Arc<Delivery>) -> F,
+        stop: impl Future,
+    ) -> Result<(), Error>
+    where
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
+        let single = move |mut batch: Vec<Arc<Delivery>>| handler(batch.swap_remove(0));
+        let (size, wait) = (1, Duration::ZERO);
+        self.run_batches(single, BatchOptions { size, wait }, stop)
+            .await
+    }
+
+    /// Runs as [`Client::work_batches`] does.
+    ///
+    /// # Errors
+    /// As [`Client::work_batches`].
+    pub async fn run_batches<F>(
+        self,
+        handler: impl Fn(Vec<Arc<Delivery>>) -> F,
+        batches: BatchOptions,
+        stop: impl Future,
+    ) -> Result<(), Error>
+    where
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
+        let options = self.options;
+        let mistake = match (options.concurrency, batches.size) {
+            (0, _) => Some("concurrency 0: at least 1"),
+            (_, 0) => Some("size 0: at least 1"),
+            (_, 2..) if options.order_by_key => Some("order_by_key is not for batches"),
+            _ => None,
+        };
+        if let Some(text) = mistake {
+            let (code, text) = (Code::InvalidArgument, text.to_owned());
             return Err(Error::local(Error::INVALID_OPTION, code, Applied::No, text));
         }
-        let (client, settings) = (self.clone(), options.consumer.clone());
-        let prefetch = Prefetch::for_worker(settings.prefetch_messages, options.concurrency);
-        let (address, selector) = (address.into(), String::new());
-        let mut consumer =
-            Consumer::with_prefetch(client, address, settings, None, selector, prefetch);
-        let mut worker = Worker {
+        let (settings, places) = (options.consumer.clone(), options.concurrency);
+        let free = places.saturating_mul(batches.size);
+        let mut prefetch = Prefetch::for_worker(settings.prefetch_messages, places, free);
+        if let Some(messages) = self.prefetch {
+            prefetch.fix(messages);
+        }
+        let (client, address, selector) = (self.client, self.address, self.selector);
+        let mut consumer = Consumer::start(client, address, settings, None, selector, prefetch);
+        let mut schedule = Schedule {
             handler,
             options,
+            batches,
+            batch: Vec::new(),
+            batch_due: Instant::now(),
             tasks: JoinSet::new(),
             running: HashMap::new(),
             behind: HashMap::new(),
             behind_count: 0,
         };
-        let stop = async {
-            let mut stop = pin!(stop);
-            // Below this level, the buffer returns to the queue only after half a lease.
-            let level = self.require_level(feature_level::DRAINS, "drain", None);
-            tokio::select! {
-                biased;
-                _ = &mut stop => return,
-                _ = level => {}
-            }
-            stop.await;
-        };
-        let result = worker.run(&mut consumer, stop).await;
-        consumer.close_after(worker.finish(), CONFIRM_WITHIN).await;
+        let result = schedule.run(&mut consumer, stop).await;
+        consumer
+            .close_after(schedule.finish(), CONFIRM_WITHIN)
+            .await;
         result
     }
 }
@@ -150,47 +259,58 @@ impl Client {
 /// The task of a handler and its result, or why it has none.
 type Joined = Result<(Id, Result<(), Failure>), JoinError>;
 
-struct Worker<H> {
+/// Decides which messages the handlers of a running worker begin.
+struct Schedule<H> {
     handler: H,
     options: WorkOptions,
+    batches: BatchOptions,
+    /// The next batch, and when it begins even if it is not full. A handler is free for it.
+    batch: Vec<Arc<Delivery>>,
+    batch_due: Instant,
     tasks: JoinSet<Result<(), Failure>>,
-    /// The message of each task, and when it began.
-    running: HashMap<Id, (Arc<Delivery>, Instant)>,
+    /// The messages of each task, and when it began.
+    running: HashMap<Id, (Vec<Arc<Delivery>>, Instant)>,
     /// For each key that is being handled, the messages that wait for it.
     behind: HashMap<Vec<u8>, VecDeque<Delivery>>,
     behind_count: usize,
 }
 
-impl<H, F> Worker<H>
+impl<H, F> Schedule<H>
 where
-    H: Fn(Arc<Delivery>) -> F,
+    H: Fn(Vec<Arc<Delivery>>) -> F,
     F: Future<Output = Result<(), Failure>> + Send + 'static,
 {
     /// Runs until `stop` resolves, the consumer fails, or its last message is handled.
     async fn run(&mut self, consumer: &mut Consumer, stop: impl Future) -> Result<(), Error> {
         let mut stop = pin!(stop);
-        let (mut has_more, mut took) = (true, None);
+        let (mut has_more, mut handled) = (true, None);
         while has_more || !self.tasks.is_empty() {
-            let places = self.options.concurrency;
-            let has_room =
-                self.tasks.len() < places && self.behind_count < places.saturating_mul(BEHIND_MAX);
-            let free = if has_room {
-                places - self.tasks.len()
-            } else {
-                0
-            };
-            consumer.deliveries.note_handlers(free, took.take());
+            let free = self.free();
+            consumer.deliveries.note_handlers(free, handled.take());
             tokio::select! {
                 biased;
                 _ = &mut stop => break,
-                Some(joined) = self.tasks.join_next_with_id() => took = self.settle(joined),
-                delivery = consumer.next(), if has_more && has_room => match delivery {
+                Some(joined) = self.tasks.join_next_with_id() => handled = self.settle(joined),
+                delivery = consumer.next(), if has_more && free > 0 => match delivery {
                     Some(delivery) => self.hand_over(delivery?),
-                    None => has_more = false,
+                    None => {
+                        has_more = false;
+                        self.start();
+                    }
                 },
+                () = sleep_until(self.batch_due), if !self.batch.is_empty() => self.start(),
             }
         }
         Ok(())
+    }
+
+    /// Number of messages that handlers could begin now.
+    fn free(&self) -> usize {
+        let places = self.options.concurrency;
+        if self.behind_count >= places.saturating_mul(BEHIND_MAX) {
+            return 0;
+        }
+        (places - self.tasks.len()).saturating_mul(self.batches.size) - self.batch.len()
     }
 
     fn hand_over(&mut self, delivery: Delivery) {
@@ -203,51 +323,50 @@ where
             }
             self.behind.insert(key.to_vec(), VecDeque::new());
         }
-        self.start(delivery);
+        self.add(delivery);
     }
 
-    fn start(&mut self, delivery: Delivery) {
-        let delivery = Arc::new(delivery);
-        let begun = Instant::now();
-        let handling = task::guarded(&self.handler, Arc::clone(&delivery));
+    fn add(&mut self, delivery: Delivery) {
+        self.batch.push(Arc::new(delivery));
+        if self.batch.len() == self.batches.size {
+            self.start();
+        } else if self.batch.len() == 1 {
+            self.batch_due = Instant::now() + self.batches.wait.min(BATCH_WAIT_MAX);
+        }
+    }
+
+    fn start(&mut self) {
+        if self.batch.is_empty() {
+            return;
+        }
+        let (batch, begun) = (std::mem::take(&mut self.batch), Instant::now());
+        let handling = task::guarded(&self.handler, batch.clone());
         let task = self.tasks.spawn(handling);
-        self.running.insert(task.id(), (delivery, begun));
+        self.running.insert(task.id(), (batch, begun));
     }
 
-    /// Settles the message of a task that has ended, and starts the next one with its key.
-    /// Returns how long the handler took.
-    fn settle(&mut self, joined: Joined) -> Option<Duration> {
+    /// Settles the messages of a task that has ended, and starts the next one with its key.
+    fn settle(&mut self, joined: Joined) -> Option<Handled> {
         let (id, result) = joined.unwrap_or_else(|panic| (panic.id(), Err(panic.into())));
-        let (delivery, begun) = self.running.remove(&id)?;
-        if !delivery.handle.is_settled.load(Ordering::Relaxed) {
-            let is_later = delivery.may_commit_later.load(Ordering::Relaxed);
-            let is_in_commit = delivery.is_in_commit.load(Ordering::Relaxed);
-            let result = match result {
-                Ok(()) if is_in_commit => Err(NOT_COMMITTED.into()),
-                result => result,
-            };
-            let settle = match result {
-                Ok(()) => Settle::Accept,
-                Err(Failure(Settle::Retry { delay: None, .. })) if is_later => Settle::Release {
-                    delay: REFUSAL_PAUSE,
-                },
-                Err(Failure(settle)) => settle,
-            };
-            // The driver repeats the settlement until it is confirmed.
-            drop(delivery.settle(settle));
+        let (batch, begun) = self.running.remove(&id)?;
+        let (messages, took) = (batch.len(), begun.elapsed());
+        for delivery in batch {
+            if !delivery.handle.is_settled.load(Ordering::Relaxed) {
+                // The driver repeats the settlement until it is confirmed.
+                drop(delivery.settle(settlement(&delivery, result.clone())));
+            }
+            if let Some(key) = delivery.message.key_bytes() {
+                self.start_next(key);
+            }
         }
-        let took = begun.elapsed();
-        if let Some(key) = delivery.message.key_bytes() {
-            self.start_next(key);
-        }
-        Some(took)
+        Some(Handled { messages, took })
     }
 
     fn start_next(&mut self, key: &[u8]) {
         match self.behind.get_mut(key).and_then(VecDeque::pop_front) {
             Some(next) => {
                 self.behind_count -= 1;
-                self.start(next);
+                self.add(next);
             }
             None => drop(self.behind.remove(key)),
         }
@@ -255,6 +374,9 @@ where
 
     /// Releases the messages that wait, and gives running handlers the grace period.
     async fn finish(mut self) {
+        for delivery in self.batch.drain(..) {
+            drop(delivery.release());
+        }
         for delivery in self.behind.drain().flat_map(|(_, waiting)| waiting) {
             drop(delivery.release());
         }
@@ -266,5 +388,21 @@ where
         };
         // Dropping `tasks` cancels late handlers, and closing the session releases their messages.
         timeout(grace, finishing).await.ok();
+    }
+}
+
+/// What the result of a handler means for one of its messages.
+fn settlement(delivery: &Delivery, result: Result<(), Failure>) -> Settle {
+    let is_later = delivery.may_commit_later.load(Ordering::Relaxed);
+    let result = match result {
+        Ok(()) if delivery.is_in_commit.load(Ordering::Relaxed) => Err(NOT_COMMITTED.into()),
+        result => result,
+    };
+    match result {
+        Ok(()) => Settle::Accept,
+        Err(Failure(Settle::Retry { delay: None, .. })) if is_later => Settle::Release {
+            delay: REFUSAL_PAUSE,
+        },
+        Err(Failure(settle)) => settle,
     }
 }

@@ -172,7 +172,10 @@ impl PublishDriver {
         match joined {
             Some(stream) => Ok(stream),
             // Boxed, so that a publisher does not keep the memory of this call.
-            None => Box::pin(PublishStream::open(route)).await,
+            None => {
+                let routing = self.client.routing();
+                Box::pin(routing.opening(route, PublishStream::open(route))).await
+            }
         }
     }
 

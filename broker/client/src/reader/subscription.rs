@@ -155,7 +155,7 @@ impl Subscription {
             self.route = Some(route.clone());
             let (first, mut rpc) = (self.opening(), route.reader());
             let opened = Duplex::open(Some(first), async |frames| rpc.subscribe(frames).await);
-            let stream = opened.await?;
+            let stream = self.client.routing().opening(&route, opened).await?;
             self.leader_watch = Some(self.client.leader_watch(&route));
             self.renewal = Some(self.client.renewal().boxed());
             self.returned = ConsumeCredit::default();

@@ -18,6 +18,8 @@ pub(super) struct Awaited {
     asked: Mutex<Asked>,
     /// Notified when a request has ended.
     ended: Notify,
+    /// Notified when a request has begun.
+    begun: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -51,6 +53,7 @@ impl Awaited {
             prefix: getrandom::u64().unwrap_or(0),
             asked: Mutex::default(),
             ended: Notify::new(),
+            begun: Notify::new(),
         }
     }
 
@@ -73,6 +76,7 @@ impl Awaited {
             answer: sender,
         };
         asked.requests.insert(id.clone(), asking);
+        self.begun.notify_waiters();
         Some(Expected {
             id,
             answer,
@@ -99,6 +103,17 @@ impl Awaited {
             drop(asking.answer.send(Err(error.clone())));
         }
         self.ended.notify_waiters();
+    }
+
+    /// Waits until a request waits for its answer.
+    pub(super) async fn any(&self) {
+        loop {
+            let begun = self.begun.notified();
+            if !lock(&self.asked).requests.is_empty() {
+                return;
+            }
+            begun.await;
+        }
     }
 
     /// Waits until no request waits for an answer at this address. No new one may begin.

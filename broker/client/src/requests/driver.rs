@@ -1,6 +1,6 @@
 //! The task that receives a client's answers. It keeps one address open, and resumes it after a
-//! lost connection. An address whose broker stops is replaced at once, and left when all its
-//! requests have their answers.
+//! lost connection. An address whose broker stops or freezes is replaced at once, and left when
+//! all its requests have their answers.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -134,6 +134,7 @@ impl AnswerDriver {
         let session = session.unwrap_or_default();
         let mut answers = route.answers();
         let opening = answers.open(OpenAnswersRequest { session });
+        let opening = Arc::clone(&self.routing).watched(route, opening);
         let opened = timeout(OPEN_TIMEOUT, opening).await;
         let mut replies = opened.map_err(|_| unopened())??.into_inner();
         loop {
@@ -145,6 +146,10 @@ impl AnswerDriver {
                     task::spawn(finish(replies, Arc::clone(&self.awaited)));
                     return Ok(());
                 }
+                () = self.silent(route) => {
+                    self.replace(replies);
+                    return Ok(());
+                }
             };
             match reply.reply {
                 Some(Reply::Opened(opened)) => self.opened(opened, route),
@@ -152,17 +157,32 @@ impl AnswerDriver {
                     self.awaited.answered(answer.message.unwrap_or_default());
                 }
                 Some(Reply::Drain(_)) => {
-                    self.place.send_replace(AddressState::Opening(None));
-                    if let Some(session) = self.session.take() {
-                        self.awaited.leaving(session.number);
-                        let awaited = Arc::clone(&self.awaited);
-                        task::spawn(leave(replies, awaited, session.number));
-                    }
+                    self.replace(replies);
                     return Ok(());
                 }
                 // A reply of a newer protocol version, which can be ignored.
                 None => {}
             }
+        }
+    }
+
+    /// Resolves when requests wait, and the server is frozen.
+    async fn silent(&self, route: &Route) {
+        loop {
+            self.awaited.any().await;
+            if self.routing.stays_silent(route).await {
+                return;
+            }
+        }
+    }
+
+    /// Lets new requests wait for another address. Earlier ones can still get their answers.
+    fn replace(&mut self, replies: Streaming<AnswersReply>) {
+        self.place.send_replace(AddressState::Opening(None));
+        if let Some(session) = self.session.take() {
+            self.awaited.leaving(session.number);
+            let awaited = Arc::clone(&self.awaited);
+            task::spawn(leave(replies, awaited, session.number));
         }
     }
 

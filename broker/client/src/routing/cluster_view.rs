@@ -28,6 +28,8 @@ pub(super) struct ClusterView {
     /// Id of the node behind a configured server, and the index of that server.
     configured_node: String,
     configured_server: usize,
+    /// Id of the node that takes the place of the configured server, until that reports again.
+    substitute: Option<String>,
     nodes: BTreeMap<String, Node>,
     leaders: BTreeMap<u32, String>,
     /// The leaders by shard, as each of the two watched nodes reported them last.
@@ -71,7 +73,7 @@ impl ClusterView {
     pub(super) fn update(&mut self, source: Source, state: RoutingState) {
         match source {
             Source::Configured(server) => {
-                self.cluster = state.cluster_id;
+                (self.cluster, self.substitute) = (state.cluster_id, None);
                 (self.configured_node, self.configured_server) = (state.node_id, server);
             }
             // A node of another cluster has taken over the address.
@@ -149,6 +151,23 @@ impl ClusterView {
         Some(((*id).clone(), node.client.clone()))
     }
 
+    /// Ids and addresses of all nodes.
+    pub(super) fn addresses(&self) -> Vec<(String, String)> {
+        let nodes = self.nodes.iter();
+        let nodes = nodes.map(|(id, node)| (id.clone(), node.client.clone()));
+        nodes.collect()
+    }
+
+    /// Id and address of the node that takes the place of the configured server.
+    pub(super) fn substitute(&self) -> Option<(String, String)> {
+        let (id, node) = self.nodes.get_key_value(self.substitute.as_ref()?)?;
+        Some((id.clone(), node.client.clone()))
+    }
+
+    pub(super) fn set_substitute(&mut self, node: Option<&str>) {
+        self.substitute = node.map(str::to_owned);
+    }
+
     /// Whether the cluster has other nodes than that of the configured server.
     pub(super) fn has_several_nodes(&self) -> bool {
         self.nodes.keys().any(|node| *node != self.configured_node)
@@ -182,7 +201,8 @@ impl ClusterView {
         now: Instant,
     ) -> Option<(String, String)> {
         let leader = self.leaders.get(&shard)?;
-        let is_configured = *leader == self.configured_node && server == self.configured_server;
+        let is_in_use = server == self.configured_server && self.substitute.is_none();
+        let is_configured = *leader == self.configured_node && is_in_use;
         let node = self.nodes.get(leader).filter(|_| !is_configured)?;
         (!node.is_avoided(now)).then(|| (leader.clone(), node.client.clone()))
     }
@@ -211,6 +231,7 @@ impl ClusterView {
 
     /// Avoids a node that could not be reached for a while.
     pub(super) fn avoid(&mut self, node: &str, now: Instant) {
+        self.substitute.take_if(|substitute| substitute == node);
         if let Some(node) = self.nodes.get_mut(node) {
             let length = node.avoided.map_or(AVOID_MIN, |avoided| avoided.next);
             node.avoided = Some(Avoided {

@@ -38,7 +38,7 @@ pub(super) async fn run(routing: Weak<Routing>, mut alive: watch::Receiver<u64>)
 async fn learn(routing: Weak<Routing>) {
     let mut backoff = Backoff::new();
     loop {
-        let Some(route) = routing.upgrade().map(|routing| routing.configured()) else {
+        let Some(route) = routing.upgrade().map(|it| it.server_route(it.server())) else {
             return;
         };
         let source = Source::Configured(route.server());
@@ -147,6 +147,9 @@ async fn follow(
             Ok(Some(state)) => {
                 backoff.reset();
                 let routing = routing.upgrade()?;
+                if source != Source::Other {
+                    routing.reached_level(state.feature_level.unwrap_or(0));
+                }
                 routing.known().update(source, state);
                 routing.learned.send_modify(|times| *times += 1);
             }

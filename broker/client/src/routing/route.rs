@@ -85,8 +85,8 @@ pub(super) struct Purpose {
     pub(super) leader: Option<String>,
 }
 
-#[derive(Clone, Debug)]
-enum Target {
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Target {
     /// The configured server with this index.
     Configured(usize),
     /// The node with this id, which the cluster reported.
@@ -138,6 +138,10 @@ impl Route {
             channel: Arc::as_ptr(&self.channel).addr(),
             purpose: self.purpose.clone(),
         }
+    }
+
+    pub(super) const fn target(&self) -> &Target {
+        &self.to
     }
 
     /// Id of the node; `None` for a configured server.

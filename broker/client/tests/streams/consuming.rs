@@ -297,7 +297,7 @@ async fn what_is_taken_is_asked_for_again_and_never_more_than_allowed() {
         prefetch_messages: 3,
         ..ConsumerOptions::default()
     };
-    let mut consumer = server.client().consumer(QUEUE, options);
+    let mut consumer = server.client().consumer(QUEUE, options).with_prefetch(3);
     let mut stream = server.consume().await;
     let open = opened(&mut stream, b"s").await;
     let mut credit = open.credit.unwrap().messages;
@@ -320,7 +320,7 @@ async fn no_more_messages_are_asked_for_than_are_wanted() {
         prefetch_messages: 2,
         ..ConsumerOptions::default()
     };
-    let mut consumer = server.client().consumer(QUEUE, options);
+    let mut consumer = server.client().consumer(QUEUE, options).with_prefetch(2);
     let mut stream = server.consume().await;
     assert_eq!(opened(&mut stream, b"s").await.credit.unwrap().messages, 2);
     deliver(&stream, &["a", "b"]).await;
@@ -344,7 +344,7 @@ async fn a_message_that_is_lost_before_it_was_taken_is_asked_for_again() {
         messages_max: Some(2),
         ..ConsumerOptions::default()
     };
-    let _consumer = server.client().consumer(QUEUE, options);
+    let _consumer = server.client().consumer(QUEUE, options).with_prefetch(2);
     let mut stream = server.consume().await;
     assert_eq!(opened(&mut stream, b"s").await.credit.unwrap().messages, 2);
     deliver(&stream, &["a", "b"]).await;
@@ -363,7 +363,7 @@ async fn a_message_that_comes_twice_uses_up_no_credit() {
         prefetch_messages: 1,
         ..ConsumerOptions::default()
     };
-    let mut consumer = server.client().consumer(QUEUE, options);
+    let mut consumer = server.client().consumer(QUEUE, options).with_prefetch(1);
     let mut stream = server.consume().await;
     opened(&mut stream, b"s").await;
     deliver(&stream, &["held"]).await;
@@ -480,12 +480,14 @@ async fn leases_are_extended_until_their_deliveries_are_settled_or_dropped() {
 #[tokio::test]
 async fn a_message_that_waits_for_half_its_lease_is_left_to_consumers_that_are_free() {
     let mut server = Server::start().await;
-    let mut consumer = server.client().consumer(QUEUE, ConsumerOptions::default());
+    let mut consumer = server
+        .client()
+        .consumer(QUEUE, ConsumerOptions::default())
+        .with_prefetch(1);
     let mut stream = server.consume().await;
     assert_eq!(opened(&mut stream, b"s").await.credit.unwrap().messages, 2);
     deliver(&stream, &["long"]).await;
     let long = next(&mut consumer).await;
-    assert_eq!(asked(&mut stream).await, 1);
     deliver_for(&stream, &["waits"], Duration::from_millis(40)).await;
 
     let mut outcome = settled(&mut stream).await;
@@ -502,7 +504,7 @@ async fn a_message_that_waits_for_half_its_lease_is_left_to_consumers_that_are_f
     assert_eq!(settled(&mut stream).await.1, Outcome::Accept);
     accepted.await.unwrap();
     let free = tokio::spawn(async move { next(&mut consumer).await.message.payload.clone() });
-    assert_eq!(asked(&mut stream).await, 1);
+    assert_eq!(asked(&mut stream).await, 2);
     deliver(&stream, &["again"]).await;
     assert_eq!(free.await.unwrap(), "again");
 }

@@ -1,22 +1,25 @@
 //! A fake server: the test receives the client's frames and sends the replies itself.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
 use millrace_client::Client;
 use millrace_proto::v1::answers_reply::Reply;
 use millrace_proto::v1::answers_server::{Answers, AnswersServer};
 use millrace_proto::v1::consumer_server::{Consumer, ConsumerServer};
 use millrace_proto::v1::publish_result::Outcome;
 use millrace_proto::v1::publisher_server::{Publisher, PublisherServer};
+use millrace_proto::v1::routing_server::{Routing, RoutingServer};
 use millrace_proto::v1::stream_reader_server::{StreamReader, StreamReaderServer};
 use millrace_proto::v1::{
-    Acknowledgement, AnswersReply, ConsumeFrame, ConsumeReply, OpenAnswersRequest, PeekRequest,
-    PeekResponse, PublishFrame, PublishReply, PublishRequest, PublishResponse, PublishResult,
-    ReadRequest, ReadResponse, ReceiveRequest, ReceiveResponse, SettleRequest, SettleResponse,
-    SubscribeFrame, SubscribeReply,
+    Acknowledgement, AnswersReply, ConsumeFrame, ConsumeReply, LocateRequest, LocateResponse,
+    OpenAnswersRequest, PeekRequest, PeekResponse, PublishFrame, PublishReply, PublishRequest,
+    PublishResponse, PublishResult, ReadRequest, ReadResponse, ReceiveRequest, ReceiveResponse,
+    RoutingRequest, RoutingState, SettleRequest, SettleResponse, SubscribeFrame, SubscribeReply,
 };
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -99,7 +102,8 @@ type Sink<F, R> = mpsc::UnboundedSender<Call<F, R>>;
 
 /// The fake server, as the test controls it.
 pub(crate) struct Server {
-    address: SocketAddr,
+    pub(crate) address: SocketAddr,
+    routing: Arc<OnceLock<RoutingState>>,
     publishes: Calls<PublishFrame, PublishReply>,
     consumes: Calls<ConsumeFrame, ConsumeReply>,
     subscribes: Calls<SubscribeFrame, SubscribeReply>,
@@ -115,7 +119,9 @@ impl Server {
         let (answer, answers) = mpsc::unbounded_channel();
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("an address");
+        let routing = Arc::default();
         let services = Services {
+            routing: Arc::clone(&routing),
             publish,
             consume,
             subscribe,
@@ -126,16 +132,23 @@ impl Server {
             .add_service(PublisherServer::new(services.clone()))
             .add_service(ConsumerServer::new(services.clone()))
             .add_service(AnswersServer::new(services.clone()))
+            .add_service(RoutingServer::new(services.clone()))
             .add_service(StreamReaderServer::new(services))
             .serve_with_incoming(TcpListenerStream::new(listener));
         tokio::spawn(server);
         Self {
             address,
+            routing,
             publishes,
             consumes,
             subscribes,
             answers,
         }
+    }
+
+    /// Sets what the server says about its cluster. Without it, the server knows no routing.
+    pub(crate) fn report(&self, state: RoutingState) {
+        self.routing.set(state).expect("it is set once");
     }
 
     pub(crate) fn client(&self) -> Client {
@@ -167,6 +180,7 @@ async fn next<F, R>(calls: &mut Calls<F, R>) -> Call<F, R> {
 
 #[derive(Clone)]
 struct Services {
+    routing: Arc<OnceLock<RoutingState>>,
     publish: Sink<PublishFrame, PublishReply>,
     consume: Sink<ConsumeFrame, ConsumeReply>,
     subscribe: Sink<SubscribeFrame, SubscribeReply>,
@@ -266,5 +280,27 @@ impl StreamReader for Services {
         request: Request<Streaming<SubscribeFrame>>,
     ) -> Result<Response<Self::SubscribeStream>, Status> {
         Ok(open(&self.subscribe, request.into_inner()))
+    }
+}
+
+#[tonic::async_trait]
+impl Routing for Services {
+    type WatchMetadataStream = BoxStream<'static, Result<RoutingState, Status>>;
+
+    async fn metadata(&self, _: Request<RoutingRequest>) -> Result<Response<RoutingState>, Status> {
+        let state = self.routing.get().cloned();
+        state.map_or_else(unused, |state| Ok(Response::new(state)))
+    }
+
+    async fn watch_metadata(
+        &self,
+        request: Request<RoutingRequest>,
+    ) -> Result<Response<Self::WatchMetadataStream>, Status> {
+        let state = self.metadata(request).await?;
+        Ok(state.map(|state| stream::iter([Ok(state)]).chain(stream::pending()).boxed()))
+    }
+
+    async fn locate(&self, _: Request<LocateRequest>) -> Result<Response<LocateResponse>, Status> {
+        unused()
     }
 }

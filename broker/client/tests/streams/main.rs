@@ -2,9 +2,11 @@
 
 mod consuming;
 mod fake;
+mod frozen;
 mod pooling;
 mod publishing;
 mod requesting;
+mod sharing;
 mod subscribing;
 mod withdrawing;
 mod working;

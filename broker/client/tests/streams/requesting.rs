@@ -18,12 +18,12 @@ use crate::fake::{AnswersCall, Call, Server};
 const LONG: Duration = Duration::from_secs(20);
 const QUEUE: &str = "queue/a/rates";
 
-fn request(client: &Client) -> tokio::task::JoinHandle<Result<Message, Error>> {
+pub(crate) fn request(client: &Client) -> tokio::task::JoinHandle<Result<Message, Error>> {
     let client = client.clone();
     tokio::spawn(async move { client.request(QUEUE, Message::default(), LONG).await })
 }
 
-async fn open(call: &AnswersCall, address: &str) {
+pub(crate) async fn open(call: &AnswersCall, address: &str) {
     let opened = AnswersOpened {
         address: address.to_owned(),
         session: address.to_owned().into(),
@@ -35,7 +35,7 @@ async fn open(call: &AnswersCall, address: &str) {
     call.say(Reply::Opened(opened)).await;
 }
 
-async fn answer(call: &AnswersCall, request: &Message) {
+pub(crate) async fn answer(call: &AnswersCall, request: &Message) {
     let message = Some(Message {
         payload: "1.08".into(),
         correlation_id: request.correlation_id.clone(),
@@ -45,10 +45,10 @@ async fn answer(call: &AnswersCall, request: &Message) {
 }
 
 /// The requests that clients publish to the fake server.
-struct Requests(Call<PublishFrame, PublishReply>);
+pub(crate) struct Requests(Call<PublishFrame, PublishReply>);
 
 impl Requests {
-    async fn open(server: &mut Server) -> Self {
+    pub(crate) async fn open(server: &mut Server) -> Self {
         let call = server.publish_stream().await;
         let credit = PublishCredit {
             messages: 100,
@@ -60,7 +60,7 @@ impl Requests {
     }
 
     /// Stores the next request.
-    async fn next(&mut self) -> Message {
+    pub(crate) async fn next(&mut self) -> Message {
         let frame = self.0.frame().await;
         let acknowledged = Acknowledgement {
             offsets: Some(v1::OffsetRange { first: 0, end: 1 }),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use millrace_client::{
-    Client, ConsumerOptions, Delivery, Error, Failure, Value, WorkOptions, header,
+    BatchOptions, Client, ConsumerOptions, Delivery, Error, Failure, Value, WorkOptions, header,
 };
 use millrace_proto::v1;
 use millrace_proto::v1::consume_frame::Frame;
@@ -77,6 +77,80 @@ async fn the_result_of_a_handler_settles_its_message() {
     assert_eq!(settled["early panic"].0, Outcome::Retry);
     assert_eq!(settled["unsent"].0, Outcome::Retry);
     assert!(settled["unsent"].1.contains("commit has not succeeded"));
+}
+
+#[tokio::test]
+async fn the_result_of_a_batch_settles_the_messages_that_its_handler_has_left() {
+    let mut server = Server::start().await;
+    let (client, done) = (server.client(), Notify::new());
+    let serving = async {
+        let mut stream = server.consume().await;
+        assert_eq!(opened(&mut stream, b"s").await.credit.unwrap().messages, 3);
+        deliver(
+            &stream,
+            &["a", "own", "unsent", "panic", "b", "c", "reject"],
+        )
+        .await;
+        settled_until_close(stream).await
+    };
+    let handler = |batch: Vec<Arc<Delivery>>| {
+        for order in &batch {
+            match &order.message.payload[..] {
+                b"own" => drop(order.reject("itself")),
+                b"unsent" => {
+                    client.commit().accept(order);
+                }
+                // Its batch is not full.
+                b"reject" => done.notify_one(),
+                _ => {}
+            }
+        }
+        do_as_told(Arc::clone(&batch[0]))
+    };
+    let batches = BatchOptions {
+        size: 3,
+        ..BatchOptions::default()
+    };
+
+    let options = WorkOptions::default();
+    let working = client.work_batches(QUEUE, handler, batches, options, done.notified());
+    let (worked, settled) = tokio::join!(working, serving);
+
+    worked.unwrap();
+    assert_eq!(settled["a"].0, Outcome::Accept);
+    assert_eq!(settled["own"], (Outcome::Reject, "itself".to_owned()));
+    assert!(settled["unsent"].1.contains("commit has not succeeded"));
+    for tag in ["panic", "b", "c"] {
+        assert_eq!(settled[tag].0, Outcome::Retry, "{tag}");
+    }
+    assert_eq!(settled["reject"].0, Outcome::Reject);
+}
+
+#[tokio::test]
+async fn a_worker_can_have_a_selector_and_a_fixed_buffer() {
+    let mut server = Server::start().await;
+    server.report(v1::RoutingState {
+        feature_level: Some(5),
+        ..v1::RoutingState::default()
+    });
+    let worker = server.client().worker(QUEUE, WorkOptions::default());
+    let (worker, done) = (
+        worker.with_selector("n > 1").with_prefetch(7),
+        Notify::new(),
+    );
+    let serving = async {
+        let mut stream = server.consume().await;
+        let open = opened(&mut stream, b"s").await;
+        done.notify_one();
+        settled_until_close(stream).await;
+        open
+    };
+
+    let (worked, open) = tokio::join!(worker.run(do_as_told, done.notified()), serving);
+
+    worked.unwrap();
+    assert_eq!(open.selector, "n > 1");
+    assert_eq!(open.credit.unwrap().messages, 1 + 7);
 }
 
 #[tokio::test]

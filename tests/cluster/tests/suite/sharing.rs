@@ -12,8 +12,8 @@ use crate::given::{self, SOON};
 
 const QUEUE: &str = "queue/default/orders";
 const MESSAGES: usize = 50;
-/// The message that a consumer handles, and those that it requests in advance.
-const KEPT_MAX: usize = 1 + 2;
+/// Only the message that the consumer handles.
+const KEPT_MAX: usize = 1;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_busy_consumer_leaves_the_backlog_to_others() -> Result<()> {

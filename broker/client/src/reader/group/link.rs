@@ -184,7 +184,8 @@ impl GroupLink {
                 first,
                 move |frames| async move { rpc.subscribe(frames).await },
             );
-            (route, opened.await)
+            let opened = client.routing().opening(&route, opened).await;
+            (route, opened)
         };
         self.state = LinkState::Opening(opening.boxed());
     }

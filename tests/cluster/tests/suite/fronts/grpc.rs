@@ -84,7 +84,10 @@ impl Driver for Grpc {
         let consumer = self.consumer.get_or_insert_with(|| {
             let _inside = self.handle.enter();
             let options = ConsumerOptions::default();
-            self.client.consumer(queue.address(), options)
+            // The buffer stays between two steps, so that no delivery goes unseen.
+            self.client
+                .consumer(queue.address(), options)
+                .with_prefetch(4)
         });
         let (mut taken, mut wait) = (Vec::new(), WAIT);
         while taken.len() < max
