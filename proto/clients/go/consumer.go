@@ -91,7 +91,7 @@ type consumeOptions struct {
 	hasPrefetch bool
 	name        string
 	selector    string
-	handlers    int // the concurrency of Work; 0 for Consume
+	handlers    int // messages that a worker handles at the same time; 0 for Consume
 }
 
 // Limit ends the loop after this number of messages.

@@ -115,11 +115,19 @@ func (session *session) ask() uint32 {
 	return uint32(messages)
 }
 
-// vacate notes that a worker can begin one more message.
-func (session *session) vacate() {
+// occupy notes that a batch begins with this many messages missing, which its handler cannot take any more.
+func (session *session) occupy(messages int) {
 	session.mu.Lock()
 	defer session.mu.Unlock()
-	session.pace.setFree(session.pace.free + 1)
+	session.pace.taken += messages
+	session.pace.setFree(max(session.pace.free-messages, 0))
+}
+
+// vacate notes that a worker can begin this many more messages.
+func (session *session) vacate(messages int) {
+	session.mu.Lock()
+	defer session.mu.Unlock()
+	session.pace.setFree(session.pace.free + messages)
 	if len(session.buffer) <= session.pace.free+session.pace.ahead/2 {
 		session.changed.set()
 	}

@@ -85,11 +85,16 @@ func newSession(client *Client, address string, options consumeOptions) *session
 
 // take waits for the next message and takes it from the buffer.
 func (session *session) take(ctx context.Context) (*Delivery, error) {
-	session.mu.Lock()
-	defer session.mu.Unlock()
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
+	return session.takeBufferedOrWait(ctx)
+}
+
+// takeBufferedOrWait is like take, but returns a message that is buffered even if the context has ended.
+func (session *session) takeBufferedOrWait(ctx context.Context) (*Delivery, error) {
+	session.mu.Lock()
+	defer session.mu.Unlock()
 	session.takers++
 	defer func() { session.takers-- }()
 	for session.releaseExpired(); len(session.buffer) == 0; session.releaseExpired() {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,6 +14,10 @@ import (
 // results. A panic or runtime.Goexit is a failure, and so is nil for a message whose commit has not succeeded. The
 // context ends if the message's lease is lost, or at the end of the grace period; the result is then ignored.
 type Handler func(ctx context.Context, delivery *Delivery) error
+
+// BatchHandler handles several messages. It may settle single ones; its result settles all others, as that of a Handler
+// does. Its context ends only with the grace period: Delivery.Lost tells of a single lease.
+type BatchHandler func(ctx context.Context, deliveries []*Delivery) error
 
 type rejection struct{ reason string }
 
@@ -33,13 +38,15 @@ func (err retry) Error() string { return err.reason }
 // error, the message is delivered again after the queue's backoff.
 func RetryAfter(delay time.Duration, reason string) error { return retry{reason, delay} }
 
-// WorkOption is a setting for Work.
+// WorkOption is a setting for Work and WorkBatches.
 type WorkOption func(*workOptions)
 
 type workOptions struct {
 	concurrency int
 	byKey       bool
 	grace       time.Duration
+	size        int
+	wait        time.Duration
 	consuming   consumeOptions
 }
 
@@ -68,48 +75,89 @@ func WorkSelector(condition string) WorkOption {
 	return func(options *workOptions) { options.consuming.selector = condition }
 }
 
+// BatchSize sets the upper bound for the messages of a batch in WorkBatches. The default is 100.
+func BatchSize(messages int) WorkOption {
+	return func(options *workOptions) { options.size = messages }
+}
+
+// BatchWait sets how long the first message of a batch waits for more. The default is 50 ms.
+func BatchWait(wait time.Duration) WorkOption {
+	return func(options *workOptions) { options.wait = wait }
+}
+
+func (chosen *workOptions) apply(options []WorkOption) error {
+	chosen.concurrency, chosen.grace = 1, 25*time.Second
+	for _, option := range options {
+		option(chosen)
+	}
+	switch {
+	case chosen.concurrency < 1:
+		return fmt.Errorf("Concurrency(%d): at least 1", chosen.concurrency)
+	case chosen.consuming.prefetch < 0:
+		return fmt.Errorf("WorkPrefetch(%d): at least 0", chosen.consuming.prefetch)
+	case chosen.size < 1:
+		return fmt.Errorf("BatchSize(%d): at least 1", chosen.size)
+	case chosen.size > 1 && chosen.byKey:
+		return errors.New("OrderByKey is not for batches")
+	}
+	chosen.consuming.handlers = chosen.concurrency * chosen.size
+	return nil
+}
+
 // Work calls the handler for each message of a queue until the context ends. Then running handlers have the
 // grace period to finish, all other messages return to the queue, and Work returns nil. It returns an error if
 // handlers still run one second after their context has ended; their messages return to the queue.
 func (client *Client) Work(ctx context.Context, address string, handler Handler, options ...WorkOption) error {
-	chosen := workOptions{concurrency: 1, grace: 25 * time.Second}
-	for _, option := range options {
-		option(&chosen)
+	chosen := workOptions{size: 1}
+	if err := chosen.apply(options); err != nil {
+		return err
 	}
-	if chosen.concurrency < 1 {
-		return fmt.Errorf("Concurrency(%d): at least 1", chosen.concurrency)
+	if chosen.size > 1 {
+		return errors.New("BatchSize is for WorkBatches")
 	}
-	if chosen.consuming.prefetch < 0 {
-		return fmt.Errorf("WorkPrefetch(%d): at least 0", chosen.consuming.prefetch)
+	single := func(ctx context.Context, batch []*Delivery) error { return handler(ctx, batch[0]) }
+	return client.work(ctx, address, &worker{handler: single, workOptions: chosen, stopsOnLoss: true})
+}
+
+// WorkBatches is like Work, but calls the handler with up to BatchSize messages. Concurrency counts batches.
+func (client *Client) WorkBatches(
+	ctx context.Context, address string, handler BatchHandler, options ...WorkOption,
+) error {
+	chosen := workOptions{size: 100, wait: 50 * time.Millisecond}
+	if err := chosen.apply(options); err != nil {
+		return err
 	}
-	chosen.consuming.handlers = chosen.concurrency
-	session, err := client.session(ctx, address, chosen.consuming)
+	// The handler may sort or filter its slice.
+	copied := func(ctx context.Context, batch []*Delivery) error { return handler(ctx, slices.Clone(batch)) }
+	return client.work(ctx, address, &worker{handler: copied, workOptions: chosen})
+}
+
+func (client *Client) work(ctx context.Context, address string, worker *worker) error {
+	session, err := client.session(ctx, address, worker.consuming)
 	if err != nil {
 		if err == ctx.Err() {
 			return nil
 		}
 		return err
 	}
-	worker := &worker{
-		client: client, session: session, handler: handler, byKey: chosen.byKey,
-		places: make(chan struct{}, chosen.concurrency), behind: map[messageKey][]*Delivery{},
-		waiting: make(chan struct{}, behindMax*chosen.concurrency),
-	}
+	worker.client, worker.session, worker.behind = client, session, map[messageKey][]*Delivery{}
+	worker.places = make(chan struct{}, worker.concurrency)
+	worker.waiting = make(chan struct{}, behindMax*worker.concurrency)
 	// The context of the handlers ends later, after the grace period.
 	working, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
 	for err == nil {
-		var delivery *Delivery
+		var batch []*Delivery
 		if err = worker.room(ctx); err == nil {
-			if delivery, err = session.take(ctx); err == nil {
-				worker.handOver(working, delivery)
+			if batch, err = worker.fill(ctx); err == nil {
+				worker.handOver(working, batch)
 			}
 		}
 	}
 	session.stopTaking()
-	timer := time.AfterFunc(chosen.grace, stop)
+	timer := time.AfterFunc(worker.grace, stop)
 	defer timer.Stop()
-	running := worker.finish(chosen.grace + lastMoment)
+	running := worker.finish(worker.grace + lastMoment)
 	session.close(context.WithoutCancel(ctx))
 	if running > 0 {
 		return fmt.Errorf("%d handlers of %s ignore that their context has ended", running, session.address)
@@ -128,10 +176,12 @@ const lastMoment = time.Second
 const behindMax = 10
 
 type worker struct {
+	workOptions
+	stopsOnLoss bool // whether the context of a handler ends with the lease of its message
+
 	client  *Client
 	session *session
-	handler Handler
-	byKey   bool
+	handler BatchHandler
 	places  chan struct{}
 	waiting chan struct{} // has an element for each message in behind, and for the one that is taken next
 	tasks   sync.WaitGroup
@@ -154,17 +204,43 @@ func (worker *worker) room(ctx context.Context) error {
 	return nil
 }
 
-func (worker *worker) handOver(ctx context.Context, delivery *Delivery) {
+// fill waits for a message, and then for more until the batch is full or due.
+func (worker *worker) fill(ctx context.Context) ([]*Delivery, error) {
+	first, err := worker.session.take(ctx)
+	if err != nil || worker.size == 1 {
+		return []*Delivery{first}, err
+	}
+	batch := []*Delivery{first}
+	due, cancel := context.WithTimeout(ctx, worker.wait)
+	defer cancel()
+	for len(batch) < worker.size {
+		next, err := worker.session.takeBufferedOrWait(due)
+		if err == nil {
+			batch = append(batch, next)
+		} else if ctx.Err() == nil && due.Err() != nil {
+			break
+		} else {
+			for _, delivery := range batch {
+				delivery.Release(0)
+			}
+			return nil, err
+		}
+	}
+	worker.session.occupy(worker.size - len(batch))
+	return batch, nil
+}
+
+func (worker *worker) handOver(ctx context.Context, batch []*Delivery) {
 	var key messageKey
 	if worker.byKey {
-		key = delivery.key()
+		key = batch[0].key()
 	}
 	if key.isSet {
 		worker.mu.Lock()
 		waiting, isBusy := worker.behind[key]
 		worker.behind[key] = waiting
 		if isBusy {
-			worker.behind[key] = append(waiting, delivery)
+			worker.behind[key] = append(waiting, batch[0])
 		}
 		worker.mu.Unlock()
 		if isBusy {
@@ -178,16 +254,15 @@ func (worker *worker) handOver(ctx context.Context, delivery *Delivery) {
 	go func() {
 		defer worker.tasks.Done()
 		defer worker.running.Add(-1)
-		for delivery != nil {
-			worker.work(ctx, delivery)
-			delivery = worker.next(key)
+		for ; batch[0] != nil; batch[0] = worker.next(key) {
+			worker.work(ctx, batch)
 		}
 		worker.vacate()
 	}()
 }
 
 func (worker *worker) vacate() {
-	worker.session.vacate()
+	worker.session.vacate(worker.size)
 	<-worker.places
 }
 
@@ -208,11 +283,17 @@ func (worker *worker) next(key messageKey) *Delivery {
 	return waiting[0]
 }
 
-// work calls the handler, and settles the message unless the handler has done that.
-func (worker *worker) work(ctx context.Context, delivery *Delivery) {
+// work calls the handler, and settles the messages that the handler has not settled.
+func (worker *worker) work(ctx context.Context, batch []*Delivery) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	err := worker.call(ctx, cancel, delivery)
+	err := worker.call(ctx, cancel, batch)
+	for _, delivery := range batch {
+		worker.settle(ctx, delivery, resultFor(delivery, err))
+	}
+}
+
+func (worker *worker) settle(ctx context.Context, delivery *Delivery, err error) {
 	log, queue := worker.client.log, delivery.session.address
 	var rejected rejection
 	var later retry
@@ -237,20 +318,34 @@ func (worker *worker) work(ctx context.Context, delivery *Delivery) {
 }
 
 // call returns the result of the handler. It cancels the handler's context if the lease is lost.
-func (worker *worker) call(ctx context.Context, cancel func(), delivery *Delivery) (err error) {
+func (worker *worker) call(ctx context.Context, cancel func(), batch []*Delivery) (err error) {
+	first := batch[0]
 	if tracer := worker.client.tracer; tracer != nil {
 		var end func(error)
-		ctx, end = tracer.Process(ctx, delivery.session.address, delivery.TraceParent)
-		defer func() { end(err) }()
+		var parent string
+		if len(batch) == 1 {
+			parent = first.TraceParent
+		}
+		ctx, end = tracer.Process(ctx, first.session.address, parent)
+		defer func() { end(resultFor(first, err)) }()
+	}
+	var lost <-chan struct{}
+	if worker.stopsOnLoss {
+		lost = first.Lost()
 	}
 	result := make(chan error, 1)
-	runHandler(func() error { return worker.handler(ctx, delivery) }, func(err error) { result <- err })
+	runHandler(func() error { return worker.handler(ctx, batch) }, func(err error) { result <- err })
 	select {
 	case err = <-result:
-	case <-delivery.Lost():
+	case <-lost:
 		cancel()
 		err = <-result
 	}
+	return err
+}
+
+// resultFor returns what the result of a handler means for one of its messages.
+func resultFor(delivery *Delivery, err error) error {
 	if delivery.commits.isInCommit.Load() && delivery.isSettled() {
 		return err
 	}

@@ -20,7 +20,17 @@ import { Session } from "./session";
 import { Tls, type TlsOptions } from "./tls";
 import { type TokenOptions, Tokens } from "./token";
 import type { Tracing } from "./tracing";
-import { type Handler, type WorkOptions, Worker } from "./worker";
+import {
+  type BatchHandler,
+  type BatchOptions,
+  type Handler,
+  type Plan,
+  type WorkOptions,
+  Worker,
+} from "./worker";
+
+/** Node runs a longer timer at once. */
+const TIMER_MS_MAX = 2 ** 31 - 1;
 
 export interface ClientOptions extends TlsOptions, TokenOptions {
   /** Namespace for addresses without one. The default is `MILLRACE_NAMESPACE`, or `default`. */
@@ -198,24 +208,50 @@ export class Client {
    * have some time to finish, and all other messages return to the queue.
    */
   async work(address: string, handler: Handler, options: WorkOptions = {}): Promise<void> {
-    positive({ concurrency: options.concurrency });
-    span("timeout", options.timeout);
-    span("grace", options.grace);
     checkHandler(handler);
-    const { prefetch = 0, concurrency = 1 } = options;
+    // The delivery is also the context, because it has the property `signal`.
+    const single: BatchHandler = (batch) => handler(batch[0], batch[0]);
+    await this.#work(address, single, { ...options, size: 1, wait: 0 });
+  }
+
+  /** Like `work`, but calls `handler` with up to `size` messages. */
+  async workBatches(
+    address: string,
+    handler: BatchHandler,
+    options: BatchOptions = {},
+  ): Promise<void> {
+    checkHandler(handler);
+    const { size = 100, orderBy }: BatchOptions & WorkOptions = options;
+    positive({ size });
+    if (orderBy !== undefined) {
+      throw wrong("orderBy", orderBy, "not for batches");
+    }
+    const wait = Math.min(span("wait", options.wait) ?? 50, TIMER_MS_MAX);
+    // The handler may sort or empty its array.
+    const copied: BatchHandler = (batch, context) => handler([...batch], context);
+    await this.#work(address, copied, { ...options, size, wait });
+  }
+
+  async #work(address: string, handler: BatchHandler, plan: Plan): Promise<void> {
+    positive({ concurrency: plan.concurrency });
+    span("timeout", plan.timeout);
+    span("grace", plan.grace);
+    const { prefetch = 0, concurrency = 1, size } = plan;
     if (!Number.isInteger(prefetch) || prefetch < 0) {
       throw wrong("prefetch", prefetch, "a whole number, at least 0");
     }
-    const session = this.#session(this.#address(address, "queue"), options, concurrency);
+    const session = this.#session(this.#address(address, "queue"), plan, concurrency * size);
     const tracing = this.#tracing;
-    const traced: Handler =
+    const traced: BatchHandler =
       tracing === undefined
         ? handler
-        : (delivery, context) =>
-            tracing.process(session.address, delivery.traceparent, async () => {
-              checkResult(await handler(delivery, context));
+        : (batch, context) => {
+            const parent = batch.length === 1 ? batch[0].traceparent : "";
+            return tracing.process(session.address, parent, async () => {
+              checkResult(await handler(batch, context));
             });
-    await called(new Worker(session, traced, this.#connection.log, options).run());
+          };
+    await called(new Worker(session, traced, this.#connection.log, plan).run());
   }
 
   /**

@@ -23,4 +23,4 @@ export type { Death, Fields, Origin, Payload, Receipt } from "./message";
 export { Publisher } from "./publisher";
 export type { Position } from "./reader";
 export type { SendSpan, Tracing } from "./tracing";
-export type { Handler, WorkOptions } from "./worker";
+export type { BatchHandler, BatchOptions, Handler, WorkOptions } from "./worker";

@@ -28,7 +28,7 @@ export class Prefetch {
   /** When `ahead` was last computed. */
   #changed = this.#since;
 
-  /** `handlers` is the concurrency of a worker; a loop has none. */
+  /** `handlers` is the number of messages that a worker handles at once; a loop has none. */
   constructor(fixed: number | undefined, handlers: number | undefined) {
     this.ahead = fixed ?? 0;
     this.isFixed = fixed !== undefined;
@@ -36,15 +36,15 @@ export class Prefetch {
     this.#free = this.#slots = handlers ?? 1;
   }
 
-  /** Notes that the program has taken a message. */
-  took(): void {
-    this.#taken += 1;
-    this.#setFree(Math.max(this.#free - 1, 0));
+  /** Notes that the program has taken this many messages. */
+  took(messages = 1): void {
+    this.#taken += messages;
+    this.#setFree(Math.max(this.#free - messages, 0));
   }
 
-  /** Notes that a worker can begin one more message. */
-  vacated(): void {
-    this.#setFree(this.#free + 1);
+  /** Notes that a worker can begin this many more messages. */
+  vacated(messages: number): void {
+    this.#setFree(this.#free + messages);
   }
 
   /** Notes that the program waits for a message. */

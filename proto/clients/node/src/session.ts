@@ -39,7 +39,7 @@ export interface SessionOptions {
   readonly limit: number | undefined;
   readonly prefetch: number | undefined;
   readonly selector: string;
-  /** The concurrency of a worker; missing for a loop. */
+  /** Number of messages that a worker handles at once; missing for a loop. */
   readonly handlers: number | undefined;
 }
 
@@ -114,9 +114,14 @@ export class Session {
     }
   }
 
-  /** Notes that a worker can begin one more message. */
-  vacate(): void {
-    this.#prefetch.vacated();
+  /** Notes that a batch begins with this many messages missing. */
+  occupy(messages: number): void {
+    this.#prefetch.took(messages);
+  }
+
+  /** Notes that a worker can begin this many more messages. */
+  vacate(messages: number): void {
+    this.#prefetch.vacated(messages);
     this.#changed();
   }
 

@@ -42,6 +42,55 @@ export interface WorkOptions {
   name?: string;
 }
 
+/**
+ * Handles several messages. It may settle single ones; its ending settles all others, as that of a
+ * `Handler` does. The signal is aborted when the worker or the handler has no time left. That of a
+ * single delivery is also aborted when its lease has ended.
+ */
+export type BatchHandler = (
+  deliveries: Delivery[],
+  context: { readonly signal: AbortSignal },
+) => unknown;
+
+/** `concurrency` counts batches. */
+export interface BatchOptions extends Omit<WorkOptions, "orderBy"> {
+  /** Upper bound for the messages of a batch. The default is 100. */
+  size?: number;
+  /** Time in milliseconds for which the first message of a batch waits for more; 50 by default. */
+  wait?: number;
+}
+
+/** The options of a worker. For `work`, the size is 1. */
+export type Plan = WorkOptions & { readonly size: number; readonly wait: number };
+
+/** One call of the handler. */
+class Job {
+  readonly deliveries: Delivery[];
+  #stopping: AbortController | undefined;
+  #stopped: Error | undefined;
+
+  constructor(deliveries: Delivery[]) {
+    this.deliveries = deliveries;
+  }
+
+  get signal(): AbortSignal {
+    // Created when it is first used: few handlers need it, and it is expensive.
+    this.#stopping ??= new AbortController();
+    if (this.#stopped !== undefined) {
+      this.#stopping.abort(this.#stopped);
+    }
+    return this.#stopping.signal;
+  }
+
+  stop(reason: Error): void {
+    for (const delivery of this.deliveries) {
+      Delivery.lease(delivery).stop(reason);
+    }
+    this.#stopped ??= reason;
+    this.#stopping?.abort(this.#stopped);
+  }
+}
+
 const GRACE_MS = 25_000;
 /** Time that handlers have after their signal was aborted. */
 const LAST_MS = 1_000;
@@ -53,17 +102,21 @@ const BEHIND_MAX = 10;
 
 export class Worker {
   readonly #session: Session;
-  readonly #handler: Handler;
+  readonly #handler: BatchHandler;
   readonly #log: Logger;
-  readonly #options: WorkOptions;
+  readonly #options: Plan;
   readonly #places: number;
-  readonly #working = new Set<Delivery>();
+  readonly #working = new Set<Job>();
+  /** The next batch. A place is free for it. */
+  #batch: Delivery[] = [];
+  /** Runs while that batch waits for more messages. */
+  #filling: NodeJS.Timeout | undefined;
   /** For each key that is being handled, the messages that wait for it. */
   readonly #behind = new Map<string | undefined, Delivery[]>();
   #waiting = 0;
   #wake: (() => void) | undefined;
 
-  constructor(session: Session, handler: Handler, log: Logger, options: WorkOptions) {
+  constructor(session: Session, handler: BatchHandler, log: Logger, options: Plan) {
     this.#session = session;
     this.#handler = handler;
     this.#log = log;
@@ -103,7 +156,11 @@ export class Worker {
     }
     const delivery = this.#session.mailbox.take();
     if (delivery === undefined) {
-      await this.#session.mailbox.change();
+      if (this.#batch.length > 0 && this.#filling === undefined) {
+        this.#begin(undefined);
+      } else {
+        await this.#session.mailbox.change();
+      }
       return;
     }
     const bytes = this.#options.orderBy === "key" ? delivery.keyBytes : undefined;
@@ -112,14 +169,28 @@ export class Worker {
     if (behind !== undefined) {
       behind.push(delivery);
       this.#waiting += 1;
-      this.#session.vacate();
+      this.#session.vacate(1);
       return;
     }
     if (key !== undefined) {
       this.#behind.set(key, []);
     }
-    this.#working.add(delivery);
-    void this.#work(delivery, key);
+    if (this.#batch.push(delivery) === this.#options.size) {
+      this.#begin(key);
+    } else if (this.#batch.length === 1) {
+      this.#filling = setTimeout(() => {
+        this.#filling = undefined;
+        this.#session.mailbox.wake();
+      }, this.#options.wait);
+    }
+  }
+
+  #begin(key: string | undefined): void {
+    const job = new Job(this.#batch);
+    clearTimeout(this.#filling);
+    this.#batch = [];
+    this.#session.occupy(this.#options.size - job.deliveries.length);
+    void this.#work(job, key);
   }
 
   #change(): Promise<void> {
@@ -128,26 +199,46 @@ export class Worker {
     });
   }
 
-  /** Handles a message, and then those with the same key that have arrived meanwhile. */
-  async #work(first: Delivery, key: string | undefined): Promise<void> {
-    for (let next: Delivery | undefined = first; next !== undefined;) {
-      const delivery: Delivery = next;
+  /** Runs a job, and then those with the same key that have arrived meanwhile. */
+  async #work(first: Job, key: string | undefined): Promise<void> {
+    for (let next: Job | undefined = first; next !== undefined;) {
+      const job: Job = next;
+      this.#working.add(job);
       try {
-        checkResult(await this.#call(delivery));
-        returned(delivery);
+        checkResult(await this.#call(job));
+        for (const delivery of job.deliveries) {
+          this.#returned(delivery);
+        }
       } catch (error) {
-        this.#failed(delivery, error);
+        for (const delivery of job.deliveries) {
+          this.#failed(delivery, error);
+        }
       }
-      this.#working.delete(delivery);
-      next = this.#behind.get(key)?.shift();
+      this.#working.delete(job);
+      const behind = this.#behind.get(key)?.shift();
+      next = behind && new Job([behind]);
       if (next === undefined) {
         this.#behind.delete(key);
-        this.#session.vacate();
+        this.#session.vacate(this.#options.size);
       } else {
         this.#waiting -= 1;
-        this.#working.add(next);
       }
       this.#wake?.();
+    }
+  }
+
+  /** Settles a message whose handler has returned. */
+  #returned(delivery: Delivery): void {
+    const lease = Delivery.lease(delivery);
+    if (delivery.isSettled) {
+      return;
+    }
+    if (lease.isStopped) {
+      delivery.release();
+    } else if (lease.isInCommit) {
+      this.#failed(delivery, uncommitted());
+    } else {
+      delivery.accept();
     }
   }
 
@@ -163,10 +254,9 @@ export class Worker {
   }
 
   /** Calls the handler. Its result may have to be awaited. */
-  #call(delivery: Delivery): unknown {
+  #call(job: Job): unknown {
     const { timeout } = this.#options;
-    // The delivery is also the context, because it has the property `signal`.
-    const work = this.#handler(delivery, delivery);
+    const work = this.#handler(job.deliveries, job);
     if (timeout === undefined) {
       return work;
     }
@@ -174,8 +264,10 @@ export class Worker {
     const late = new Promise((_, reject) => {
       timer = setTimeout(() => {
         const error = new Error(`the handler took longer than ${timeout} ms`);
-        this.#failed(delivery, error);
-        Delivery.lease(delivery).stop(error);
+        for (const delivery of job.deliveries) {
+          this.#failed(delivery, error);
+        }
+        job.stop(error);
         reject(error);
       }, timeout);
     });
@@ -186,14 +278,15 @@ export class Worker {
 
   /** Waits for running handlers. After the time limit, aborts their signals. */
   async #finish(grace: number): Promise<void> {
-    for (const behind of this.#behind.values()) {
+    clearTimeout(this.#filling);
+    for (const behind of [this.#batch, ...this.#behind.values()]) {
       for (const delivery of behind.splice(0)) {
         delivery.release();
       }
     }
     await this.#idle(grace);
-    for (const delivery of this.#working) {
-      Delivery.lease(delivery).stop(new Error("the worker ends"));
+    for (const job of this.#working) {
+      job.stop(new Error("the worker ends"));
     }
     await this.#idle(LAST_MS);
   }
@@ -209,20 +302,5 @@ export class Worker {
       await this.#change();
     }
     clearTimeout(timer);
-  }
-}
-
-/** Settles a message whose handler has returned. Throws if that was not the end of its work. */
-function returned(delivery: Delivery): void {
-  const lease = Delivery.lease(delivery);
-  if (delivery.isSettled) {
-    return;
-  }
-  if (lease.isStopped) {
-    delivery.release();
-  } else if (lease.isInCommit) {
-    throw uncommitted();
-  } else {
-    delivery.accept();
   }
 }

@@ -42,6 +42,28 @@ test("a handler that leaves its work undone has failed", WITH_BROKER, async (con
   await working;
 });
 
+test("a batch that leaves its work undone has failed", WITH_BROKER, async (context) => {
+  const { client } = await Broker.connect(context);
+  context.mock.method(console, "error", () => undefined);
+  const hang = (): Promise<never> => new Promise(() => undefined);
+  for (const [ending, note] of [...UNDONE, [hang, /longer than 500 ms/] as const]) {
+    await Promise.all(["a", "b"].map((payload) => client.publish("queue/billing", payload)));
+    const stop = new AbortController();
+    const handler = ([a, b]: Delivery[]): unknown =>
+      ending(() => client.commit().accept(a).accept(b));
+    const timeout = ending === hang ? 500 : 60_000;
+    const options = { size: 2, wait: 60_000, timeout, signal: stop.signal };
+    const working = client.workBatches("queue/billing", handler, options);
+    for await (const dead of client.consume("queue/billing/dead", { limit: 2 })) {
+      assert.equal(dead.death?.attempts, 3);
+      assert.match(dead.death.note, note);
+      await dead.accept();
+    }
+    stop.abort();
+    await working;
+  }
+});
+
 test("a group does not move past work that is undone", WITH_BROKER, async (context) => {
   const { client } = await Broker.connect(context);
   context.mock.method(console, "error", () => undefined);

@@ -75,3 +75,38 @@ test("a selector chooses the messages of a consumer", WITH_BROKER, async (contex
   const begun = busyWorker(context, client, { selector: "region = 'eu'" });
   assert.equal(await until(() => begun.at(0)), 1n);
 });
+
+test("batches are full or due, and may settle single messages", WITH_BROKER, async (context) => {
+  const { client } = await Broker.connect(context);
+  await publish(client, "short", 25);
+  const [sizes, stop] = [[] as number[], new AbortController()];
+  const handler = (batch: Delivery[]): void => {
+    sizes.push(batch.length);
+    batch.splice(0)[0].reject("the first");
+  };
+  const working = client.workBatches(QUEUE, handler, { size: 10, wait: 2000, signal: stop.signal });
+  await until(() => sizes.at(2));
+  stop.abort();
+  await working;
+  assert.deepEqual(sizes, [10, 10, 5]);
+  for await (const dead of client.consume(`${QUEUE}/dead`, { limit: 3 })) {
+    assert.equal(dead.death?.note, "the first");
+  }
+  for await (const order of client.consume(QUEUE, { wait: 200 })) {
+    assert.fail(`${order.offset} is left`);
+  }
+});
+
+test("unfinished batches return without a failure", WITH_BROKER, async (context) => {
+  const { client } = await Broker.connect(context);
+  await publish(client, "long", 3);
+  const stop = new AbortController();
+  const options = { size: 2, wait: 60_000, concurrency: 2, grace: 0, signal: stop.signal };
+  const working = client.workBatches(QUEUE, (_, { signal }) => once(signal, "abort"), options);
+  await until(() => client.health().inHand === 3 || undefined);
+  stop.abort();
+  await working;
+  for await (const order of client.consume(QUEUE, { limit: 3 })) {
+    assert.equal(order.attempts, 0);
+  }
+});

@@ -201,14 +201,42 @@ public final class Client implements AutoCloseable {
    * closed. {@link Handler#handle} describes how messages are settled.
    */
   public Worker work(String address, Handler handler, Work how) {
+    return start(address, batch -> handler.handle(batch.get(0)), how, null);
+  }
+
+  /** Calls a handler with up to 100 messages at a time. The first waits up to 50 ms for more. */
+  public Worker workBatches(String address, BatchHandler handler) {
+    return workBatches(address, handler, 100, Duration.ofMillis(50), Work.concurrency(1));
+  }
+
+  /**
+   * Like {@link #work(String, Handler, Work)}, but calls the handler with several messages. The
+   * concurrency counts batches. The span of a batch continues the trace of its first message.
+   *
+   * @param size upper bound for the messages of a batch
+   * @param wait how long the first message of a batch waits for more
+   */
+  public Worker workBatches(
+      String address, BatchHandler handler, int size, Duration wait, Work how) {
+    if (size < 1) {
+      throw new IllegalArgumentException("size " + size + ": at least 1");
+    }
+    if (how.isByKey) {
+      throw new IllegalArgumentException("orderByKey is not for batches");
+    }
+    Worker.Batches batches = new Worker.Batches(size, Mailbox.nanos(wait));
+    return start(address, batch -> handler.handle(new ArrayList<>(batch)), how, batches);
+  }
+
+  private Worker start(String address, BatchHandler handler, Work how, Worker.Batches batches) {
     Session session =
         session(
             address,
             new Consuming(Consuming.NO_LIMIT, how.concurrency, how.prefetch, how.selector));
     Tracing tracing = options.tracing;
-    Handler traced =
-        tracing == null ? handler : delivery -> tracing.process(session.address, delivery, handler);
-    return new Worker(session, traced, how);
+    BatchHandler traced =
+        batch -> tracing.process(session.address, batch.get(0), first -> handler.handle(batch));
+    return new Worker(session, tracing == null ? handler : traced, how, batches);
   }
 
   /** Reads a topic, and waits for new messages at its end. Reading does not remove messages. */

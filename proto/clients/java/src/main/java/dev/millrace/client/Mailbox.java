@@ -42,6 +42,9 @@ final class Mailbox<T> {
   /** Whether the program has yet to get a message that it has asked for, though it may not wait. */
   private boolean isMissed = true;
 
+  /** Messages that a batch lacks besides the one that is being taken. */
+  private int alsoWanted;
+
   private boolean hasEnded;
   private MillraceException failure;
 
@@ -87,6 +90,35 @@ final class Mailbox<T> {
     }
   }
 
+  /**
+   * Waits for a message, and then at most for this time until there are {@code size}. Empty if the
+   * mailbox has ended. Only one thread at a time may call it.
+   */
+  List<T> takeBatch(int size, long nanos) throws InterruptedException {
+    List<T> batch = new ArrayList<>();
+    lock.lockInterruptibly();
+    try {
+      alsoWanted = size - 1;
+      T next = take(FOREVER);
+      long since = System.nanoTime();
+      while (next != null) {
+        batch.add(next);
+        alsoWanted--;
+        next = batch.size() < size ? take(nanos - (System.nanoTime() - since)) : null;
+      }
+    } catch (InterruptedException interrupt) {
+      // Messages that were taken must not be dropped, so their batch begins early.
+      if (batch.isEmpty()) {
+        throw interrupt;
+      }
+    } finally {
+      alsoWanted = 0;
+      isMissed = false;
+      lock.unlock();
+    }
+    return batch;
+  }
+
   private Waiting<T> poll() {
     Waiting<T> next = items.poll();
     while (next != null && !mayTake.test(next.item)) {
@@ -120,7 +152,7 @@ final class Mailbox<T> {
   }
 
   private int free() {
-    return Math.max(takers, isMissed ? 1 : 0);
+    return Math.max(takers, isMissed ? 1 : 0) + alsoWanted;
   }
 
   /** Sets the number of threads that will take messages. */

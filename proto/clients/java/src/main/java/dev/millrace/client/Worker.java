@@ -16,13 +16,20 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 
-/** Calls a {@link Handler} for each message of a queue, until the worker is closed. */
+/** Passes the messages of a queue to a handler, until the worker is closed. */
 public final class Worker implements AutoCloseable {
   private static final Duration LAST_MOMENT = Duration.ofSeconds(1);
 
   private final Session session;
-  private final Handler handler;
+  private final BatchHandler handler;
   private final Work options;
+
+  /** Null if the handler takes single messages. */
+  private final Batches batches;
+
+  /** Held while a batch is filled, so that idle threads do not split it. */
+  private final ReentrantLock filling = new ReentrantLock();
+
   private final Turns turns;
   private final List<Thread> threads = new ArrayList<>();
   private final CountDownLatch working;
@@ -30,7 +37,10 @@ public final class Worker implements AutoCloseable {
   private final CompletableFuture<Void> ended = new CompletableFuture<>();
   private final AtomicBoolean isClosing = new AtomicBoolean();
 
-  Worker(Session session, Handler handler, Work options) {
+  record Batches(int size, long waitNanos) {}
+
+  Worker(Session session, BatchHandler handler, Work options, Batches batches) {
+    this.batches = batches;
     this.session = session;
     this.handler = handler;
     this.options = options;
@@ -91,10 +101,10 @@ public final class Worker implements AutoCloseable {
   /** Takes messages and handles them, one after the other. */
   private void run() {
     try {
-      for (Delivery next = take(); next != null; ) {
+      for (List<Delivery> next = take(); !next.isEmpty(); ) {
         work(next);
-        Delivery behind = turns.next(Keys.name(next.wire));
-        next = behind == null ? take() : behind;
+        Delivery behind = turns.next(Keys.name(next.get(0).wire));
+        next = behind == null ? take() : List.of(behind);
       }
     } catch (MillraceException failure) {
       if (ended.completeExceptionally(failure)) {
@@ -109,30 +119,58 @@ public final class Worker implements AutoCloseable {
     }
   }
 
-  private Delivery take() {
+  /** Empty if there will be no more messages. */
+  private List<Delivery> take() {
     while (true) {
       try {
-        return options.isByKey ? turns.take() : session.mailbox.take(Mailbox.FOREVER);
+        if (batches != null) {
+          return fill();
+        }
+        Delivery next = options.isByKey ? turns.take() : session.mailbox.take(Mailbox.FOREVER);
+        return next == null ? List.of() : List.of(next);
       } catch (InterruptedException late) {
         // The interrupt was meant for a handler that has ended. Only closing ends the worker.
       }
     }
   }
 
-  private void work(Delivery delivery) {
-    Lease lease = delivery.lease;
+  private List<Delivery> fill() throws InterruptedException {
+    filling.lockInterruptibly();
+    try {
+      List<Delivery> batch = session.mailbox.takeBatch(batches.size(), batches.waitNanos());
+      if (isClosing.get()) {
+        batch.forEach(delivery -> delivery.lease.release());
+        return List.of();
+      }
+      return batch;
+    } finally {
+      filling.unlock();
+    }
+  }
+
+  private void work(List<Delivery> batch) {
     Task task = new Task(Thread.currentThread());
     tasks.add(task);
-    lease.onLoss(task::stop);
+    if (batches == null) {
+      batch.get(0).lease.onLoss(task::stop);
+    }
     Throwable failure = null;
     try {
-      handler.handle(delivery);
+      handler.handle(batch);
     } catch (Throwable thrown) { // One message must not end the work on others.
       failure = thrown;
     }
     tasks.remove(task);
     boolean wasStopped = task.end();
     boolean wasInterrupted = Thread.interrupted();
+    for (Delivery delivery : batch) {
+      settle(delivery, failure, wasStopped, wasInterrupted);
+    }
+  }
+
+  private void settle(
+      Delivery delivery, Throwable failure, boolean wasStopped, boolean wasInterrupted) {
+    Lease lease = delivery.lease;
     if (lease.isLost()) {
       return;
     }
@@ -140,9 +178,10 @@ public final class Worker implements AutoCloseable {
       // The result of a handler that the worker has interrupted says nothing about the message.
       lease.release();
     } else if (!lease.isSettled()) {
-      failure = failure == null ? Endings.ofReturn(wasInterrupted, lease.isInCommit) : failure;
+      Throwable why =
+          failure == null ? Endings.ofReturn(wasInterrupted, lease.isInCommit) : failure;
       // Another thread may settle the message meanwhile.
-      lease.settleIfOpen(verdict(delivery, failure));
+      lease.settleIfOpen(verdict(delivery, why));
     } else if (failure != null) {
       String text = "a handler of " + session.address + " failed after its message was settled";
       Connection.LOG.log(Logger.Level.ERROR, text, failure);

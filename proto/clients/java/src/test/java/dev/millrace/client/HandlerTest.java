@@ -76,6 +76,26 @@ class HandlerTest {
   }
 
   @Test
+  void batchThatLeavesItsWorkUndoneHasFailedForEachMessage() {
+    Duration wait = Duration.ofMinutes(1);
+    for (String how : UNDONE) {
+      client.publish("queue/billing", Message.of("a"));
+      client.publish("queue/billing", Message.of("b"));
+      BatchHandler handler =
+          batch -> end(how, () -> client.commit().accept(batch.get(0)).accept(batch.get(1)));
+      try (Worker worker =
+              client.workBatches("queue/billing", handler, 2, wait, Work.concurrency(2));
+          Deliveries dead = client.consume("queue/billing/dead", 2)) {
+        for (Delivery order : dead) {
+          assertEquals(3, order.death().orElseThrow().attempts());
+          assertNote(how, order.death().orElseThrow().note());
+          order.accept();
+        }
+      }
+    }
+  }
+
+  @Test
   void groupDoesNotMovePastWorkThatIsUndone() {
     client.publish("topic/orders", Message.of("5 EUR"));
     GroupOptions twice = GroupOptions.defaults().withAttemptsMax(2);

@@ -7,6 +7,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Optional;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
 import org.junit.jupiter.api.AfterEach;
@@ -96,6 +97,41 @@ class SharingTest {
     until(() -> !begun.isEmpty());
     try (Deliveries orders = client.consume(QUEUE, 1)) {
       assertEquals(3, orders.iterator().next().offset());
+    }
+  }
+
+  @Test
+  void batchesAreFullOrDueAndMaySettleSingleMessages() throws Exception {
+    publish("short", 25);
+    List<Integer> sizes = new CopyOnWriteArrayList<>();
+    BatchHandler handler =
+        batch -> {
+          batch.get(0).reject("the first");
+          sizes.add(batch.size());
+          batch.clear();
+        };
+    try (Worker worker =
+        client.workBatches(QUEUE, handler, 10, Duration.ofSeconds(2), Work.concurrency(3))) {
+      until(() -> sizes.size() == 3);
+    }
+    assertEquals(List.of(10, 10, 5), sizes);
+    try (Deliveries dead = client.consume(QUEUE + "/dead", 3);
+        Deliveries left = client.consume(QUEUE)) {
+      dead.forEach(order -> assertEquals("the first", order.death().orElseThrow().note()));
+      assertEquals(Optional.empty(), left.next(Duration.ofMillis(200)));
+    }
+  }
+
+  @Test
+  void unfinishedBatchesReturnWithoutAFailure() throws Exception {
+    publish("long", 3);
+    Work how = Work.concurrency(2).withGrace(Duration.ZERO);
+    BatchHandler handler = batch -> new CountDownLatch(1).await();
+    try (Worker worker = client.workBatches(QUEUE, handler, 2, Duration.ofMinutes(1), how)) {
+      until(() -> client.health().inHand() == 3);
+    }
+    try (Deliveries orders = client.consume(QUEUE, 3)) {
+      orders.forEach(order -> assertEquals(0, order.attempts()));
     }
   }
 
