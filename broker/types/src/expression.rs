@@ -5,6 +5,7 @@
 
 mod evaluator;
 mod like;
+mod mistakes;
 mod parser;
 #[cfg(test)]
 mod tests;
@@ -119,6 +120,13 @@ impl Expression {
     #[must_use]
     pub fn selects(&self, message: &dyn MessageFields) -> bool {
         self.evaluate(message) == Some(true)
+    }
+
+    /// Explains a mistake by which the selector, or a part of it, never matches as intended.
+    #[must_use]
+    pub fn never_matches(&self) -> Option<String> {
+        let why = mistakes::find(&self.0.text, &self.0.tree)?;
+        Some(format!("the selector `{}` {why}", self.0.text))
     }
 
     /// The first term that an index can use.

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_types::never_matches;
+use millrace_types::{Expression, never_matches};
 use serde_json::Value;
 
 use super::report::Problem;
@@ -28,7 +28,7 @@ pub(super) const BUILT_IN: [&str; 5] = [
 pub(super) type Name = (String, String, String);
 
 /// Warns about references to topics and queues that the text does not contain, bindings that no
-/// subject can match, and cycles and long chains of dead-letter queues.
+/// message can match, and cycles and long chains of dead-letter queues.
 pub(super) fn warnings(accepted: &[(Document, Value)]) -> Vec<Problem> {
     let names: BTreeSet<Name> = accepted.iter().map(|(_, object)| name(object)).collect();
     let targets = targets(accepted);
@@ -125,17 +125,21 @@ fn barred(object: &Value, shared: &BTreeMap<Name, &Value>) -> Vec<Violation> {
         .collect()
 }
 
-/// Finds bindings whose pattern no subject can match.
+/// Finds bindings whose pattern no subject can match, or whose selector has a mistake.
 fn unmatchable(object: &Value) -> Vec<Violation> {
     let bindings = object["spec"]["bindings"].as_array();
     let bindings = bindings.into_iter().flatten().enumerate();
     let spec = Path::root().field("spec");
     bindings
-        .filter_map(|(i, binding)| {
-            let why = never_matches(binding["subject"].as_str()?)?;
-            let at = spec.field("bindings").item(i).field("subject");
-            Some(Violation::invalid(at, why))
+        .flat_map(|(i, binding)| {
+            let selector = binding["selector"].as_str();
+            let selector = selector.and_then(|it| Expression::parse(it).ok()?.never_matches());
+            let subject = binding["subject"].as_str().and_then(never_matches);
+            let at = spec.field("bindings").item(i);
+            [("subject", subject), ("selector", selector)]
+                .map(|(field, why)| Some(Violation::invalid(at.field(field), why?)))
         })
+        .flatten()
         .collect()
 }
 

@@ -6,7 +6,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use millrace_types::{Address, LogId, never_matches};
+use millrace_types::{Address, Expression, LogId, never_matches};
 
 use super::declared::{BindingStart, DeclaredQueue, DeclaredSpec};
 use super::exchanges;
@@ -47,6 +47,8 @@ pub enum ProblemKind {
     SubjectIgnored,
     /// The topic of a binding is in another namespace, and does not allow this one to subscribe.
     SubscriptionNotAllowed,
+    /// The selector of a binding has a mistake that keeps it, or a part of it, from matching.
+    SelectorNeverMatches,
 }
 
 impl ProblemKind {
@@ -62,6 +64,7 @@ impl ProblemKind {
             Self::StartIgnored => "StartIgnored",
             Self::SubjectIgnored => "SubjectIgnored",
             Self::SubscriptionNotAllowed => "SubscriptionNotAllowed",
+            Self::SelectorNeverMatches => "SelectorNeverMatches",
         }
     }
 }
@@ -127,16 +130,19 @@ fn misplaced(placed: &Placed) -> Option<Problem> {
     })
 }
 
-/// Bindings whose pattern matches no subject.
+/// Bindings whose pattern matches no subject, or whose selector has a mistake.
 fn unmatchable(placed: &Placed) -> impl Iterator<Item = Problem> {
-    let bindings = placed.all_bindings();
-    let patterns = bindings.map(|binding| &binding.filter.pattern);
-    patterns
-        .filter_map(|pattern| never_matches(pattern))
-        .map(|message| Problem {
-            kind: ProblemKind::SubjectNeverMatches,
-            message,
-        })
+    placed.all_bindings().flat_map(|binding| {
+        let selector = binding.filter.selector.as_ref();
+        let subject = never_matches(&binding.filter.pattern);
+        let selector = selector.and_then(Expression::never_matches);
+        let found = [
+            (ProblemKind::SubjectNeverMatches, subject),
+            (ProblemKind::SelectorNeverMatches, selector),
+        ];
+        let problem = |(kind, why): (_, Option<_>)| why.map(|message| Problem { kind, message });
+        found.into_iter().filter_map(problem)
+    })
 }
 
 /// What is wrong with a reference of the object at `address`.

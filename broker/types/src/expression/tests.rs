@@ -120,3 +120,31 @@ fn many_wildcards_are_cheap_and_too_much_work_selects_nothing() {
     assert_eq!(result(&"%a".repeat(1000)), Some(false));
     assert_eq!(result(&format!("%{}", "a".repeat(1000))), None);
 }
+
+#[test]
+fn mistakes_that_the_grammar_accepts_are_explained() {
+    let why = |text| Expression::parse(text).unwrap().never_matches();
+    for (text, part) in [
+        ("event-type = 'paid'", "double quotes"),
+        ("n = 1 OR NOT 'paid' <> event-type", "double quotes"),
+        ("is-paid = TRUE", "double quotes"),
+        (r#"region = "eu-west""#, "single quotes: 'eu-west'"),
+        (r#""x-region" = "eu" AND n > 1"#, "single quotes: 'eu'"),
+        ("LOWER(region) = 'EU'", "capitals"),
+        ("r = 'eu' AND n = 1 AND r = 'us'", "two values of r"),
+        ("n BETWEEN 9 AND 1", "higher bound"),
+    ] {
+        assert!(why(text).is_some_and(|it| it.contains(part)), "{text}");
+    }
+    for text in [
+        r#""event-type" = 'paid'"#,
+        r#"a = b AND "x-a" = b AND "x-a" = "x-b" AND 'eu' = "region" AND a = "b" + 1"#,
+        r#"a = 'say = "b"'"#,
+        "total-discount = 5 AND total-discount = net",
+        "r = 'eu' OR r = 'us'",
+        "n = 1 AND n = 1.0 AND n BETWEEN 1 AND 1",
+        "ANY(r, r = 'eu') AND ANY(r, r = 'us') AND LOWER(r) = 'eu'",
+    ] {
+        assert_eq!(why(text), None, "{text}");
+    }
+}
