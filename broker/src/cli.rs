@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
-use millrace_cli::{ClusterCommand, EXIT_CODES, Failure, import, topology};
+use clap::{Command, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use millrace_cli::{ClusterCommand, EXIT_CODES, Failure, completion, import, topology};
 
 use crate::serve;
 
@@ -21,20 +21,35 @@ enum Verb {
     Serve(Box<serve::Args>),
     #[command(flatten)]
     ClusterCommand(Box<ClusterCommand>),
-    /// Check topology files: the YAML that declares queues and topics
+    /// Check the YAML that declares queues and topics, and access files
     #[command(subcommand)]
     Topology(topology::TopologyVerb),
     /// Print the definitions of another broker as YAML. Applies nothing
     #[command(subcommand)]
     Import(import::ImportVerb),
+    /// Print the script that completes commands and options in a shell
+    #[command(after_help = COMPLETION_HELP)]
+    Completion(completion::Args),
+}
+
+const COMPLETION_HELP: &str = "\
+To load it in every shell:
+  bash, in ~/.bashrc:                source <(millrace completion bash)
+  zsh, in ~/.zshrc, after compinit:  source <(millrace completion zsh)
+  fish, in its config.fish:          millrace completion fish | source";
+
+fn command() -> Command {
+    millrace_cli::command_line(Cli::command())
 }
 
 /// Runs the command that the arguments name, and returns the exit code of the process.
 pub(crate) fn main() -> ExitCode {
-    let outcome = match Cli::parse().verb {
+    let parsed = Cli::from_arg_matches_mut(&mut command().get_matches());
+    let outcome = match parsed.unwrap_or_else(|error| error.exit()).verb {
         Verb::Serve(args) => return serve::run(*args),
         Verb::Topology(verb) => topology::run(verb),
         Verb::Import(verb) => import::run(verb),
+        Verb::Completion(args) => completion::run(&args, command()),
         Verb::ClusterCommand(command) => run((*command).run()),
     };
     match outcome {
@@ -57,12 +72,27 @@ fn run(verb: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory as _;
     use millrace_cli::Port;
 
     #[test]
     fn the_command_tree_is_consistent() {
-        Cli::command().debug_assert();
+        command().debug_assert();
+    }
+
+    #[test]
+    fn every_command_with_a_result_offers_json() {
+        let program = command();
+        let mut open = Vec::from_iter(program.get_subcommands());
+        while let Some(command) = open.pop() {
+            open.extend(command.get_subcommands());
+            let name = command.get_name();
+            let mut options = command.get_arguments();
+            let output = options.find(|it| it.get_short() == Some('o'));
+            let values = output.map(clap::Arg::get_possible_values);
+            let has_json = values.is_some_and(|all| all.iter().any(|it| it.matches("json", false)));
+            let is_exempt = command.has_subcommands() || ["serve", "completion"].contains(&name);
+            assert!(has_json || is_exempt, "`{name}` has no -o json");
+        }
     }
 
     #[test]

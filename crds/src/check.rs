@@ -85,7 +85,7 @@ impl Checker {
         };
         let mut report = Report::default();
         let mut accepted = Vec::new();
-        for document in documents {
+        for document in documents.into_iter().flat_map(Document::into_resources) {
             match self.document(&document, namespace) {
                 Ok(object) => accepted.push((document, object)),
                 Err(violations) => report.refuse(&document, violations),

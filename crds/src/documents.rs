@@ -60,6 +60,29 @@ impl Document {
             .find_map(|path| self.lines.get(&path.to_string()).copied())
             .unwrap_or(self.line)
     }
+
+    /// The items of a `List`, as `kubectl get` writes it, or of a `QueueList` and its like. Any
+    /// other document is its own only resource.
+    pub(crate) fn into_resources(mut self) -> Vec<Self> {
+        let kind = self.value["kind"].as_str();
+        let is_list = kind.is_some_and(|kind| kind.ends_with("List"));
+        let items = self.value.get_mut("items").filter(|_| is_list);
+        let Some(items) = items.and_then(Value::as_array_mut).map(std::mem::take) else {
+            return vec![self];
+        };
+        let resource = |(i, value)| {
+            let at = Path::root().field("items").item(i);
+            let prefix = format!("{at}.");
+            let lines = self.lines.range(prefix.clone()..);
+            let lines = lines.map_while(|(path, line)| Some((path.strip_prefix(&prefix)?, *line)));
+            Self {
+                line: self.line_of(&at),
+                value,
+                lines: lines.map(|(path, line)| (path.to_owned(), line)).collect(),
+            }
+        };
+        items.into_iter().enumerate().map(resource).collect()
+    }
 }
 
 /// Parses the documents; empty ones are left out.
@@ -73,10 +96,24 @@ pub(crate) fn parse(yaml: &str) -> Result<Vec<Document>, DocumentError> {
             let line = error.location().map_or(1, |location| location.line());
             DocumentError {
                 line,
-                message: error.without_snippet().to_string(),
+                message: explained(error.without_snippet()),
             }
         })?;
     nodes.into_iter().map(document).collect()
+}
+
+/// The library's text for a duplicate key advises programmers.
+fn explained(error: &serde_saphyr::Error) -> String {
+    let serde_saphyr::Error::DuplicateMappingKey { key, .. } = error else {
+        return error.to_string();
+    };
+    match key.as_deref() {
+        Some(key @ ("apiVersion" | "kind" | "metadata")) => format!(
+            "duplicate key {key:?}: if another resource begins here, put a line with --- before it"
+        ),
+        Some(key) => format!("duplicate key {key:?}"),
+        None => "duplicate key".to_owned(),
+    }
 }
 
 fn options() -> Options {

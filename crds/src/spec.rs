@@ -17,7 +17,7 @@ use millrace_proto::v1::{queue_rules, queue_spec};
 use millrace_types::Address;
 use millrace_types::rabbitmq::STREAM_LABEL;
 
-pub use resource::resource_yaml;
+pub use resource::{resource_json, resource_yaml};
 
 /// Converts the declaration of the queue at an address.
 pub fn queue_at(address: &str, wire: &v1::QueueSpec) -> QueueSpec {

@@ -2,9 +2,11 @@
 
 use millrace_proto::v1::{BindRequest, Binding, HeaderMatch, QueueBinding, binding};
 use millrace_types::Address;
+use serde_json::json;
 
 use crate::connection::Connection;
 use crate::exit::Failure;
+use crate::output::TableOrJson;
 use crate::{target, tell};
 
 /// Options of `millrace bind` and `millrace unbind`.
@@ -38,6 +40,8 @@ pub(crate) struct Args {
     /// Copy only messages that fulfil this condition, such as "region = 'eu' AND total > 100"
     #[arg(long, value_name = "CONDITION", value_parser = crate::argument::selector)]
     selector: Option<String>,
+    #[command(flatten)]
+    format: TableOrJson,
 }
 
 /// Options of `millrace bind` alone.
@@ -45,8 +49,8 @@ pub(crate) struct Args {
 pub(crate) struct BindArgs {
     #[command(flatten)]
     pub(crate) binding: Args,
-    /// First message to copy: earliest, now, or a time such as 2030-01-31T09:00:00Z. If the
-    /// queue is bound to the topic already, anything but now means where the queue is
+    /// First message to copy: earliest, now, or a time: 2026-01-31T09:30:00Z, or 15m for 15 minutes
+    /// ago. If the queue is bound to the topic already, anything but now means where the queue is
     #[arg(long, value_name = "START", default_value = "earliest", value_parser = start)]
     start: Start,
 }
@@ -83,17 +87,11 @@ fn condition(text: &str) -> Result<HeaderMatch, String> {
 fn start(text: &str) -> Result<Start, String> {
     let (start, at) = match text {
         "earliest" => (binding::Start::Earliest, None),
-        "now" => (binding::Start::Now, None),
+        "now" | "latest" => (binding::Start::Now, None),
         time => {
-            let time: Result<jiff::Timestamp, _> = time.parse();
-            let time = time.map_err(|_| {
-                format!("{text:?} is not earliest, now, or a time like 2030-01-31T09:00:00Z")
-            })?;
-            let at = prost_types::Timestamp {
-                seconds: time.as_second(),
-                nanos: time.subsec_nanosecond(),
-            };
-            (binding::Start::At, Some(at))
+            let time = crate::argument::time(time);
+            let time = time.map_err(|why| format!("not earliest or now, and {why}"))?;
+            (binding::Start::At, Some(time.into()))
         }
     };
     Ok(Start { start, at })
@@ -113,13 +111,8 @@ async fn change(args: Args, change: Change) -> Result<(), Failure> {
     let namespace = args.namespace.as_deref();
     let queue = target::address(&args.queue, namespace)?;
     let topic = target::address(&args.topic, namespace)?;
-    if !matches!(
-        (&queue, &topic),
-        (
-            Address::Queue { .. } | Address::Topic { .. },
-            Address::Topic { .. }
-        )
-    ) {
+    let takes_copies = matches!(queue, Address::Queue { .. } | Address::Topic { .. });
+    if !takes_copies || !matches!(topic, Address::Topic { .. }) {
         let text = format_args!("{queue} and {topic} are not a queue and a topic");
         return Err(Failure::usage(text));
     }
@@ -171,8 +164,12 @@ async fn change(args: Args, change: Change) -> Result<(), Failure> {
              had them before; --start now leaves them out"
         ));
     }
-    tell::warnings(&bound.warnings);
-    Ok(())
+    args.format.result(&json!({
+        "queue": queue.to_string(),
+        "topic": topic.to_string(),
+        "bound": change != Change::Remove,
+        "warnings": tell::warnings(&bound.warnings),
+    }))
 }
 
 #[cfg(test)]

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use millrace_crds::Size;
 use millrace_proto::v1::{ChangeTopicRequest, Label};
+use serde_json::json;
 
 use crate::argument::duration;
 use crate::connection::Connection;
 use crate::declare::{CompactionOptions, KeyHash, span};
 use crate::exit::Failure;
+use crate::output::TableOrJson;
 use crate::target::Target;
 use crate::{call, tell};
 
@@ -22,6 +24,8 @@ pub(crate) struct Args {
     /// How long to keep trying while the server cannot be reached
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     timeout: Duration,
+    #[command(flatten)]
+    format: TableOrJson,
     #[command(flatten)]
     changes: TopicChanges,
     #[command(flatten)]
@@ -105,5 +109,5 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let change = || admin.change_topic(request.clone());
     call::repeat(&client, &address, args.timeout, change).await?;
     tell::line(format_args!("{address} is changed"));
-    Ok(())
+    args.format.result(&json!({"address": address.to_string()}))
 }

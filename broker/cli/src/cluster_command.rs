@@ -409,6 +409,13 @@ impl ClusterCommand {
     }
 }
 
+/// Completes the command line of a program: groups its commands in `--help`, and gives each all
+/// spellings of the option for its output.
+#[must_use]
+pub fn command_line(program: Command) -> Command {
+    crate::help::grouped(crate::output::with_spellings(program))
+}
+
 enum PortOptions<'a> {
     Clients(&'a mut Connection),
     Control(&'a mut ControlPort),

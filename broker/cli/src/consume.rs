@@ -155,6 +155,10 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         ..ConsumerOptions::default()
     };
     let selector = args.selector.as_deref().unwrap_or_default();
+    let parsed = millrace_types::Expression::parse(selector);
+    if let Some(why) = parsed.ok().and_then(|it| it.never_matches()) {
+        tell::line(format_args!("warning: {why}"));
+    }
     let mut session = Session {
         args: &args,
         is_dead,

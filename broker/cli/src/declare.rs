@@ -11,10 +11,12 @@ mod tests;
 use std::time::Duration;
 
 use millrace_proto::v1::DeclareRequest;
+use serde_json::json;
 
 use crate::argument::duration;
 use crate::connection::Connection;
 use crate::exit::Failure;
+use crate::output::TableOrJson;
 use crate::{call, target, tell};
 
 pub(crate) use compaction::CompactionOptions;
@@ -38,6 +40,8 @@ pub(crate) struct Args {
     /// How long to keep trying while the server cannot be reached
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     timeout: Duration,
+    #[command(flatten)]
+    format: TableOrJson,
     #[command(flatten)]
     settings: Box<SettingFlags>,
 }
@@ -65,8 +69,10 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     for object in &request.objects {
         tell::line(format_args!("{} is declared", object.address));
     }
-    tell::warnings(&declared.warnings);
-    Ok(())
+    args.format.result(&json!({
+        "declared": Vec::from_iter(request.objects.iter().map(|it| &it.address)),
+        "warnings": tell::warnings(&declared.warnings),
+    }))
 }
 
 pub(crate) fn span(duration: Duration) -> prost_types::Duration {

@@ -2,9 +2,11 @@
 //! resources since a restore.
 
 use millrace_proto::v1::DeleteRequest;
+use serde_json::json;
 
 use crate::connection::Connection;
 use crate::exit::Failure;
+use crate::output::TableOrJson;
 use crate::{target, tell};
 
 /// Options of `millrace delete`.
@@ -23,6 +25,8 @@ pub(crate) struct Args {
     /// Delete messages, too; otherwise nothing is deleted if there are any
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    format: TableOrJson,
 }
 
 /// The server's reason for keeping a queue or topic that holds messages.
@@ -51,6 +55,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         .into_iter()
         .filter(|address| !deleted.contains(address))
         .collect();
+    args.format
+        .result(&json!({"deleted": deleted, "not_found": unknown}))?;
     if unknown.is_empty() {
         return Ok(());
     }

@@ -6,10 +6,12 @@ use millrace_crds::{DEFAULT_NAMESPACE, spec};
 use millrace_proto::v1::topology_object::Spec;
 use millrace_proto::v1::{DeclaredBy, Summary};
 use millrace_types::Address;
+use serde_json::Value;
 
 use crate::connection::Connection;
 use crate::exit::Failure;
-use crate::{output, tell};
+use crate::output::YamlOrJson;
+use crate::tell;
 
 /// Options of `millrace export`.
 #[derive(Debug, clap::Args)]
@@ -23,6 +25,8 @@ pub(crate) struct Args {
     /// Export all namespaces; --namespace has no effect then
     #[arg(short = 'A', long)]
     all_namespaces: bool,
+    #[command(flatten)]
+    format: YamlOrJson,
 }
 
 /// Runs `millrace export`.
@@ -51,8 +55,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             declared.spec = effective.map(Spec::Queue).or(declared.spec.take());
         }
     }
-    let documents = items.iter().filter_map(document);
-    let documents = documents.collect::<Result<Vec<String>, Failure>>()?;
+    let documents: Vec<Value> = items.iter().filter_map(document).collect();
     for item in &items {
         if item.declared_by() != DeclaredBy::Client && !item.client_bindings.is_empty() {
             let (address, count) = (&item.address, item.client_bindings.len());
@@ -63,20 +66,22 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     }
     if documents.is_empty() {
         tell::line("clients have declared no queues and topics here");
-        return Ok(());
     }
-    output::text(&documents.join("---\n"))
+    args.format.resources(&documents)
 }
 
-/// The YAML of one queue or topic; `None` if a client has not declared it.
-fn document(item: &Summary) -> Option<Result<String, Failure>> {
+/// The resource of one queue or topic; `None` if a client has not declared it.
+fn document(item: &Summary) -> Option<Value> {
     let declared = item.declared.as_ref()?.spec.as_ref()?;
     let address: Address = item.address.parse().ok()?;
     if item.declared_by() != DeclaredBy::Client {
         return None;
     }
-    let yaml = spec::resource_yaml(&address, declared, &item.client_bindings);
-    Some(yaml.map_err(|error| Failure::failed(format_args!("{address}: {error}"))))
+    Some(spec::resource_json(
+        &address,
+        declared,
+        &item.client_bindings,
+    ))
 }
 
 #[cfg(test)]
@@ -107,7 +112,7 @@ mod tests {
             }],
             ..Summary::default()
         };
-        document(&item).map(|text| text.map_err(|error| error.to_string()).unwrap())
+        document(&item).map(|it| millrace_crds::to_yaml(&it).unwrap())
     }
 
     /// The spec of the only object in a text of YAML.
@@ -164,7 +169,7 @@ mod tests {
                 }),
                 ..Summary::default()
             };
-            let Some(Ok(yaml)) = document(&item) else {
+            let Some(Ok(yaml)) = document(&item).as_ref().map(millrace_crds::to_yaml) else {
                 panic!("{name:?} is not exported");
             };
             let own = yaml.lines().find_map(|line| line.strip_prefix("  name: "));

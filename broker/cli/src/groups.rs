@@ -67,7 +67,8 @@ pub(crate) struct Args {
     /// With `reset`: only this partition; can be repeated
     #[arg(long, value_name = "N", requires = "topic", requires = "to")]
     partition: Vec<u32>,
-    /// With `reset`: earliest, latest, an offset, or a time such as 2026-01-31T09:30:00Z
+    /// With `reset`: earliest, latest, an offset, or a time: 2026-01-31T09:30:00Z, or 15m for 15
+    /// minutes ago
     #[arg(long, value_name = "POSITION", value_parser = read::position)]
     to: Option<Position>,
     /// With `reset`: only show what would change
@@ -159,7 +160,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             let request = DeleteGroupRequest { namespace, name };
             client.delete_group(request).await.map_err(failed)?;
             tell::line(format_args!("{group} is deleted"));
-            Ok(())
+            args.print(serde_json::json!({"deleted": [group]}), "")
         }
     }
 }

@@ -24,7 +24,7 @@ use self::names::Namespaces;
 use self::policies::Policies;
 use self::resources::Resources;
 use crate::exit::Failure;
-use crate::output;
+use crate::output::YamlOrJson;
 
 /// The brokers whose definitions can be read.
 #[derive(Debug, clap::Subcommand)]
@@ -68,6 +68,8 @@ pub struct Args {
     /// What to print
     #[arg(long, value_enum, default_value = "topology")]
     print: ImportedPart,
+    #[command(flatten)]
+    format: YamlOrJson,
 }
 
 /// Prints the YAML and the list.
@@ -84,8 +86,10 @@ pub fn run(verb: ImportVerb) -> Result<(), Failure> {
         ImportedPart::Rbac => users::rbac(&definitions, &namespaces, &mut findings),
         ImportedPart::Access => vec![users::access_file(&definitions, &namespaces, &mut findings)],
     };
-    let texts: Result<Vec<String>, _> = documents.iter().map(millrace_crds::to_yaml).collect();
-    output::text(&texts.map_err(Failure::failed)?.join("---\n"))?;
+    match (args.print, documents.as_slice()) {
+        (ImportedPart::Access, [file]) => args.format.document(file)?,
+        _ => args.format.resources(&documents)?,
+    }
     findings.print()
 }
 

@@ -71,7 +71,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     pub(crate) connection: Connection,
     /// With `list` and `get`: how values are written [default: table for `list`, raw for `get`]
-    #[arg(long, value_enum, short_alias = 'o', alias = "output")]
+    #[arg(long, value_enum)]
     format: Option<Format>,
     /// With `set`: this text instead of stdin
     #[arg(long, value_name = "TEXT")]
@@ -115,7 +115,12 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
                 _ => Ok(()),
             }
         }
-        ValueAction::Set | ValueAction::Delete => change(&args, &client, &exchange, named).await,
+        ValueAction::Set | ValueAction::Delete => {
+            change(&args, &client, &exchange, named).await?;
+            let changed = serde_json::json!({"exchange": exchange.to_string(), "subject": named});
+            args.format
+                .map_or(Ok(()), |_| output::text(&changed.to_string()))
+        }
     }
 }
 
@@ -133,8 +138,8 @@ impl Args {
             "--message, --header, --content-type and --ttl are for `set`"
         } else if self.qos.is_some() && reads {
             "--qos is for `set` and `delete`"
-        } else if self.format.is_some() && !reads {
-            "--format is for `list` and `get`"
+        } else if self.format.is_some_and(|it| it != Format::Json) && !reads {
+            "--format is for `list` and `get`; the others take only json"
         } else {
             return Ok(());
         };

@@ -10,6 +10,7 @@ use millrace_client::{Control, Error};
 use millrace_proto::v1::link_status::Stage;
 use millrace_proto::v1::promote_link_request::Mode;
 use millrace_proto::v1::{self, LinkStatus};
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::argument::duration;
@@ -56,6 +57,8 @@ struct NamedLink {
     name: String,
     #[command(flatten)]
     port: ControlPort,
+    #[command(flatten)]
+    format: TableOrJson,
 }
 
 #[derive(Debug, clap::Args)]
@@ -82,8 +85,6 @@ struct CreateLinkArgs {
     dry_run: bool,
     #[command(flatten)]
     link: NamedLink,
-    #[command(flatten)]
-    format: TableOrJson,
 }
 
 #[derive(Debug, clap::Args)]
@@ -120,6 +121,8 @@ struct ReclaimArgs {
     patterns: LinkPatterns,
     #[command(flatten)]
     port: ControlPort,
+    #[command(flatten)]
+    format: TableOrJson,
 }
 
 impl Args {
@@ -159,7 +162,10 @@ pub(crate) async fn run(mut args: Args) -> Result<(), Failure> {
     match args.verb {
         LinkVerb::Create(args) => create(args, control).await,
         LinkVerb::Show(ShowLinkArgs { name, port, format }) => match name {
-            Some(name) => shown::one(&NamedLink { name, port }.status(control).await?, &format),
+            Some(name) => shown::one(
+                &NamedLink { name, port, format }.status(control).await?,
+                &format,
+            ),
             None => shown::list(&all(&port, control).await?, &format),
         },
         LinkVerb::Promote(args) => promote(args, control).await,
@@ -172,28 +178,32 @@ pub(crate) async fn run(mut args: Args) -> Result<(), Failure> {
                 dry_run,
                 resume,
             });
-            output::text(&shown::stage(
-                &resumed.await.map_err(|it| link.failed(&it))?,
-            ))
+            let status = resumed.await.map_err(|it| link.failed(&it))?;
+            link.format
+                .print(&shown::as_json(&status), &shown::stage(&status))
         }
         LinkVerb::Delete(link) => {
             let status = link.status(control).await?;
             let name = status.name().to_owned();
             let deleted = control.delete_link(v1::DeleteLinkRequest { name }).await;
             deleted.map_err(|it| link.failed(&it))?;
-            output::text(match status.stage() {
+            let text = match status.stage() {
                 Stage::Promoted => "the link is deleted; its queues and topics stay",
                 _ => "the link is deleted; its copies stay, read-only",
-            })
+            };
+            link.format
+                .print(&json!({"deleted": [status.name()]}), text)
         }
-        LinkVerb::Reclaim(ReclaimArgs { patterns, port }) => {
+        LinkVerb::Reclaim(ReclaimArgs {
+            patterns,
+            port,
+            format,
+        }) => {
             let LinkPatterns { topics, queues } = patterns;
             let reply = control.reclaim(v1::ReclaimRequest { topics, queues }).await;
             let reply = reply.map_err(|error| port.failed("cannot reclaim", &error))?;
-            output::text(&format!(
-                "queues and topics that serve again: {}",
-                reply.objects
-            ))
+            let text = format!("queues and topics that serve again: {}", reply.objects);
+            format.print(&json!({"objects": reply.objects}), &text)
         }
     }
 }
@@ -236,7 +246,7 @@ async fn create(args: CreateLinkArgs, control: &Control) -> Result<(), Failure> 
         sleep(CHECK_INTERVAL).await;
         status = args.link.status(control).await.unwrap_or(status);
     }
-    shown::one(&status, &args.format)
+    shown::one(&status, &args.link.format)
 }
 
 async fn promote(args: PromoteArgs, control: &Control) -> Result<(), Failure> {
@@ -253,11 +263,12 @@ async fn promote(args: PromoteArgs, control: &Control) -> Result<(), Failure> {
     };
     let status = control.promote_link(request).await;
     let mut status = status.map_err(|it| args.link.failed(&it))?;
+    let format = args.link.format;
     if args.dry_run {
         tell::line("dry run: nothing was changed");
-        return output::text(&shown::forecast(&status, mode));
+        return format.print(&shown::as_json(&status), &shown::forecast(&status, mode));
     }
-    if args.force && before.stage() != Stage::Promoted {
+    if args.force && before.stage() != Stage::Promoted && !format.is_json() {
         output::text(&shown::forecast(&before, mode))?;
     }
     let (started, mut told) = (Instant::now(), String::new());
@@ -279,7 +290,7 @@ async fn promote(args: PromoteArgs, control: &Control) -> Result<(), Failure> {
     }
     let is_as_asked = (status.stage() == Stage::Promoted) != args.cancel;
     match is_as_asked || status.stage() == Stage::Promoting {
-        true => output::text(&shown::stage(&status)),
+        true => format.print(&shown::as_json(&status), &shown::stage(&status)),
         false => Err(Failure::failed(shown::stage(&status))),
     }
 }

@@ -30,6 +30,7 @@ enum What {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ListFormat {
     /// Aligned columns
+    #[value(alias = "text")]
     Table,
     /// Indented JSON
     Json,

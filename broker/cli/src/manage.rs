@@ -5,13 +5,16 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use millrace_client::{Client, Paused};
-use millrace_proto::v1::PurgeRequest;
+use millrace_proto::v1::summary::Stats;
+use millrace_proto::v1::{PurgeRequest, PurgeResponse};
 use millrace_types::Address;
+use serde_json::json;
 
 use crate::connection::Connection;
 use crate::exit::Failure;
+use crate::output::TableOrJson;
 use crate::target::Target;
-use crate::{call, output, tell};
+use crate::{call, tell};
 
 /// Options of commands that act on a queue.
 #[derive(Debug, clap::Args)]
@@ -20,6 +23,8 @@ pub(crate) struct QueueArgs {
     pub(crate) target: Target,
     #[command(flatten)]
     pub(crate) connection: Connection,
+    #[command(flatten)]
+    pub(crate) format: TableOrJson,
 }
 
 /// Options of `millrace purge`.
@@ -36,6 +41,9 @@ pub(crate) struct PurgeArgs {
     /// Also skip the messages of bound topics that have not been copied yet
     #[arg(long)]
     copies: bool,
+    /// Only print how many messages would be removed now; needs the permission to browse
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// Options of `millrace pause`.
@@ -98,8 +106,13 @@ pub(crate) async fn purge(args: PurgeArgs) -> Result<(), Failure> {
         dedup_ids: args.dedup_ids,
         copies: args.copies,
     };
-    let purged = client.purge_with(request).await;
-    let purged = purged.map_err(|error| Failure::call(&address, client.url(), &error))?;
+    let purged = match args.dry_run {
+        true => forecast(&client, &request).await?,
+        false => {
+            let purged = client.purge_with(request).await;
+            purged.map_err(|error| Failure::call(&address, client.url(), &error))?
+        }
+    };
     if purged.left_in_topics > 0 {
         tell::line(format_args!(
             "up to {} older messages still wait in the topics of {address} and will be copied; \
@@ -107,7 +120,52 @@ pub(crate) async fn purge(args: PurgeArgs) -> Result<(), Failure> {
             purged.left_in_topics
         ));
     }
-    output::text(&purged.removed.to_string())
+    let json = json!({
+        "address": address.to_string(),
+        "removed": purged.removed,
+        "left_in_topics": purged.left_in_topics,
+        "dry_run": args.dry_run,
+    });
+    args.queue.format.print(&json, &purged.removed.to_string())
+}
+
+/// What a purge would do, by the figures of the queue. An older broker would ignore an option for
+/// that in the request, and purge.
+async fn forecast(client: &Client, request: &PurgeRequest) -> Result<PurgeResponse, Failure> {
+    let address = &request.address;
+    let described = client.admin().describe(address).await;
+    let described = described.map_err(|error| Failure::call(address, client.url(), &error))?;
+    let Some(Stats::Queue(stats)) = described.summary.and_then(|it| it.stats) else {
+        let text = format_args!("{address} has no figures now: its shard has no leader");
+        return Err(Failure::failed(text));
+    };
+    let (held, stay) = match request.in_flight {
+        true => (stats.in_flight, 0),
+        false => (0, stats.in_flight),
+    };
+    let removed = stats.ready + stats.delayed + held;
+    let removed = removed + described.condition.unwrap_or_default().blocked;
+    let rest = match stay {
+        0 => String::new(),
+        stay => format!("; {stay} that consumers hold would stay, unless --in-flight is given"),
+    };
+    tell::line(format_args!(
+        "dry run: nothing was changed; {address} would lose {removed} messages{rest}"
+    ));
+    let uncopied = described.bindings.iter().filter(|_| !request.copies);
+    Ok(PurgeResponse {
+        removed,
+        left_in_topics: uncopied.map(|it| it.lag).sum(),
+    })
+}
+
+fn paused_json(address: &Address, paused: Paused) -> serde_json::Value {
+    let stops = |part| paused == part || paused == Paused::EverythingPaused;
+    json!({
+        "address": address.to_string(),
+        "delivery_paused": stops(Paused::DeliveryPaused),
+        "publishing_paused": stops(Paused::PublishingPaused),
+    })
 }
 
 /// Runs `millrace pause`, and says what is stopped now: a pause replaces the one before.
@@ -123,14 +181,15 @@ pub(crate) async fn pause(args: PauseArgs) -> Result<(), Failure> {
     // The declaration may pause more. A caller without the right to browse does not learn that.
     let described = client.admin().describe(&address.to_string()).await;
     let condition = described.ok().and_then(|described| described.condition);
-    let result = match condition.map_or(stopped, |condition| condition.paused()) {
+    let paused = condition.map_or(stopped, |condition| condition.paused());
+    let result = match paused {
         Paused::NothingPaused => "nothing is paused",
         Paused::DeliveryPaused => "delivery is paused; publishing goes on",
         Paused::PublishingPaused => "publishing is paused; delivery goes on",
         Paused::EverythingPaused => "publishing and delivery are paused",
     };
     tell::line(format_args!("{address}: {result}"));
-    Ok(())
+    args.queue.format.result(&paused_json(&address, paused))
 }
 
 /// Runs `millrace resume`, and says if the declaration still pauses the queue.
@@ -142,6 +201,8 @@ pub(crate) async fn resume(args: QueueArgs) -> Result<(), Failure> {
     resumed.map_err(failed)?;
     let described = client.admin().describe(&text).await.map_err(failed)?;
     let condition = described.condition.unwrap_or_default();
+    args.format
+        .result(&paused_json(&address, condition.paused()))?;
     if condition.paused() != Paused::NothingPaused {
         tell::line(format_args!(
             "{address} is still paused by its declaration, `spec.paused`"
@@ -158,7 +219,8 @@ pub(crate) async fn retry(args: RetryArgs) -> Result<(), Failure> {
     let text = address.to_string();
     let retried = client.retry_parked(&text, &args.offsets).await;
     let (count, missed) = retried.map_err(|error| Failure::call(&address, client.url(), &error))?;
-    output::text(&count.to_string())?;
+    let json = json!({"address": text, "retried": count, "missed": missed});
+    args.queue.format.print(&json, &count.to_string())?;
     for offset in &missed {
         tell::line(format_args!(
             "message {offset} of {address} is not parked, or does not exist"
@@ -175,6 +237,8 @@ pub(crate) async fn cancel(args: CancelArgs) -> Result<(), Failure> {
     let (client, address) = args.queue.open().await?;
     let cancelled = client.cancel(&address.to_string(), &args.offsets).await;
     let missed = cancelled.map_err(|error| Failure::call(&address, client.url(), &error))?;
+    let json = json!({"address": address.to_string(), "missed": missed});
+    args.queue.format.result(&json)?;
     for offset in &missed {
         tell::line(format_args!(
             "message {offset} of {address} was delivered already, or does not exist"

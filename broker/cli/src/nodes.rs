@@ -15,9 +15,9 @@ use tokio::time::{Instant, sleep};
 use crate::argument::duration;
 use crate::connection::ControlPort;
 use crate::exit::Failure;
-use crate::list::ListFormat;
+use crate::output::{self, TableOrJson};
 use crate::table::table;
-use crate::{output, tell};
+use crate::tell;
 
 /// Pause between two checks of a node that is being drained. Handing over a leadership takes less
 /// time.
@@ -28,18 +28,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) struct ListArgs {
     #[command(flatten)]
     pub(crate) port: ControlPort,
-    /// Output format
-    #[arg(short, long, value_enum, default_value = "table")]
-    output: ListFormat,
-    /// The same as --output json
-    #[arg(long)]
-    json: bool,
-}
-
-impl ListArgs {
-    fn is_json(&self) -> bool {
-        self.json || self.output == ListFormat::Json
-    }
+    #[command(flatten)]
+    format: TableOrJson,
 }
 
 /// Options of commands that act on a node.
@@ -50,6 +40,8 @@ pub(crate) struct NodeArgs {
     node: String,
     #[command(flatten)]
     pub(crate) port: ControlPort,
+    #[command(flatten)]
+    format: TableOrJson,
 }
 
 /// Options of commands that show something about a node.
@@ -57,9 +49,6 @@ pub(crate) struct NodeArgs {
 pub(crate) struct ListedNodeArgs {
     #[command(flatten)]
     pub(crate) node: NodeArgs,
-    /// Output format
-    #[arg(short, long, value_enum, default_value = "table")]
-    output: ListFormat,
 }
 
 /// Options of `millrace drain`.
@@ -81,6 +70,8 @@ pub(crate) struct SetShardsArgs {
     shards: u32,
     #[command(flatten)]
     pub(crate) port: ControlPort,
+    #[command(flatten)]
+    format: TableOrJson,
 }
 
 /// Options of `millrace transfer`.
@@ -93,6 +84,8 @@ pub(crate) struct TransferArgs {
     node: String,
     #[command(flatten)]
     pub(crate) port: ControlPort,
+    #[command(flatten)]
+    format: TableOrJson,
 }
 
 /// Options of `millrace move`.
@@ -108,6 +101,8 @@ pub(crate) struct MoveArgs {
     to: String,
     #[command(flatten)]
     pub(crate) port: ControlPort,
+    #[command(flatten)]
+    format: TableOrJson,
 }
 
 /// Options of `millrace recover`.
@@ -123,6 +118,8 @@ pub(crate) struct RecoverArgs {
     pub(crate) empty_shard: Vec<u32>,
     #[command(flatten)]
     pub(crate) port: ControlPort,
+    #[command(flatten)]
+    format: TableOrJson,
 }
 
 /// Lists all nodes and all shards, in the format of `--output json`.
@@ -140,7 +137,7 @@ pub async fn as_json(control: &Control) -> Result<(Value, Value), Error> {
 pub(crate) async fn nodes(args: ListArgs) -> Result<(), Failure> {
     let answer = args.port.open()?.nodes().await;
     let answer = answer.map_err(|error| args.port.failed("cannot list nodes", &error))?;
-    if args.is_json() {
+    if args.format.is_json() {
         let nodes: Vec<Value> = answer.nodes.iter().map(node_value).collect();
         return output::text(&format!("{:#}", Value::Array(nodes)));
     }
@@ -213,7 +210,7 @@ fn node_value(node: &Node) -> Value {
 pub(crate) async fn shards(args: ListArgs) -> Result<(), Failure> {
     let answer = args.port.open()?.shards().await;
     let answer = answer.map_err(|error| args.port.failed("cannot list shards", &error))?;
-    if args.is_json() {
+    if args.format.is_json() {
         let shards: Vec<Value> = answer.shards.iter().map(shard_value).collect();
         return output::text(&format!("{:#}", Value::Array(shards)));
     }
@@ -313,12 +310,13 @@ pub(crate) async fn drain(args: DrainArgs) -> Result<(), Failure> {
         };
         if blockers.is_empty() {
             tell::line(format_args!("node {node} is drained: it can be stopped"));
-            return Ok(());
+            return args.node.format.result(&blockers_json(&node, &blockers));
         }
         if Instant::now() + CHECK_INTERVAL >= until {
             for Blocker { shard, message, .. } in &blockers {
                 tell::line(format_args!("shard {shard}: {message}"));
             }
+            args.node.format.result(&blockers_json(&node, &blockers))?;
             if args.wait.is_zero() {
                 return Ok(());
             }
@@ -335,53 +333,48 @@ pub(crate) async fn can_stop(args: ListedNodeArgs) -> Result<(), Failure> {
     let answer = control.can_stop(&node).await;
     let answer = answer.map_err(|error| port.failed("cannot tell", &error))?;
     let blockers = answer.blockers;
-    match args.output {
-        ListFormat::Json => {
-            let of = |blocker: &Blocker| {
-                let Blocker { shard, message, .. } = blocker;
-                json!({"shard": shard, "message": message})
-            };
-            let list: Vec<Value> = blockers.iter().map(of).collect();
-            let value = json!({"node": node, "can_stop": list.is_empty(), "blockers": list});
-            output::text(&format!("{value:#}"))?;
-        }
-        ListFormat::Table if blockers.is_empty() => {
-            output::text(&format!("node {node} can be stopped"))?;
-        }
-        ListFormat::Table => {
-            let row = |blocker: &Blocker| vec![blocker.shard.to_string(), blocker.message.clone()];
-            let rows: Vec<_> = blockers.iter().map(row).collect();
-            output::text(&table(&["SHARD", "BLOCKER"], &rows))?;
-        }
-    }
+    let row = |blocker: &Blocker| vec![blocker.shard.to_string(), blocker.message.clone()];
+    let text = match Vec::from_iter(blockers.iter().map(row)).as_slice() {
+        [] => format!("node {node} can be stopped"),
+        rows => table(&["SHARD", "BLOCKER"], rows),
+    };
+    args.node
+        .format
+        .print(&blockers_json(&node, &blockers), &text)?;
     match blockers.is_empty() {
         true => Ok(()),
         false => Err(Failure::refused()),
     }
 }
 
+fn blockers_json(node: &str, blockers: &[Blocker]) -> Value {
+    let of = |blocker: &Blocker| json!({"shard": blocker.shard, "message": blocker.message});
+    let list: Vec<Value> = blockers.iter().map(of).collect();
+    json!({"node": node, "can_stop": list.is_empty(), "blockers": list})
+}
+
 /// Runs `millrace undrain`.
 pub(crate) async fn undrain(args: NodeArgs) -> Result<(), Failure> {
     let (control, node) = args.open().await?;
-    args.ended("undrain", control.undrain_node(&node).await)
+    args.ended("undrain", &node, control.undrain_node(&node).await)
 }
 
 /// Runs `millrace cordon`.
 pub(crate) async fn cordon(args: NodeArgs) -> Result<(), Failure> {
     let (control, node) = args.open().await?;
-    args.ended("cordon", control.cordon_node(&node).await)
+    args.ended("cordon", &node, control.cordon_node(&node).await)
 }
 
 /// Runs `millrace uncordon`.
 pub(crate) async fn uncordon(args: NodeArgs) -> Result<(), Failure> {
     let (control, node) = args.open().await?;
-    args.ended("uncordon", control.uncordon_node(&node).await)
+    args.ended("uncordon", &node, control.uncordon_node(&node).await)
 }
 
 /// Runs `millrace forget`.
 pub(crate) async fn forget(args: NodeArgs) -> Result<(), Failure> {
     let (control, node) = args.open().await?;
-    args.ended("forget", control.forget_node(&node).await)
+    args.ended("forget", &node, control.forget_node(&node).await)
 }
 
 impl NodeArgs {
@@ -391,15 +384,20 @@ impl NodeArgs {
         Ok((control, node))
     }
 
-    fn ended<T>(&self, verb: &str, outcome: Result<T, Error>) -> Result<(), Failure> {
+    fn ended<T>(&self, verb: &str, node: &str, outcome: Result<T, Error>) -> Result<(), Failure> {
         let failed = |error| self.port.failed(&format!("cannot {verb}"), &error);
-        outcome.map(|_| ()).map_err(failed)
+        outcome.map_err(failed)?;
+        self.format.result(&json!({"node": node}))
     }
 }
 
 /// Runs `millrace set-shards`.
 pub(crate) async fn set_shards(args: SetShardsArgs) -> Result<(), Failure> {
-    let SetShardsArgs { shards, port } = args;
+    let SetShardsArgs {
+        shards,
+        port,
+        format,
+    } = args;
     let control = port.open()?;
     let set = control.set_shards(shards).await;
     // A wrong port gives the same code, but only a control port lists the nodes.
@@ -418,7 +416,7 @@ pub(crate) async fn set_shards(args: SetShardsArgs) -> Result<(), Failure> {
         port.failed(doing, &error)
     })?;
     tell::line(format_args!("the cluster has {shards} shards"));
-    Ok(())
+    format.result(&json!({"shards": shards}))
 }
 
 /// Runs `millrace transfer`.
@@ -426,10 +424,11 @@ pub(crate) async fn transfer(args: TransferArgs) -> Result<(), Failure> {
     let control = args.port.open()?;
     let node_id = args.port.node(&control, &args.node).await?;
     let shard = args.shard;
+    let result = json!({"shard": shard, "node": node_id});
     let asked = TransferLeaderRequest { shard, node_id };
     let transferred = control.transfer_leader(asked).await;
     transferred.map_err(|error| args.port.failed("cannot transfer", &error))?;
-    Ok(())
+    args.format.result(&result)
 }
 
 /// Runs `millrace recover`.
@@ -446,7 +445,10 @@ pub(crate) async fn recover(args: RecoverArgs) -> Result<(), Failure> {
             "the node ends, and goes on from its disk when it is started again"
         ));
     }
+    let mut shards = Vec::new();
     for shard in recovered.shards {
+        let (last, lost) = (shard.last_index, &shard.lost_node_ids);
+        shards.push(json!({"shard": shard.shard, "last_index": last, "lost_nodes": lost}));
         tell::line(format_args!(
             "shard {} goes on after entry {}; what only nodes {} had is lost",
             shard.shard,
@@ -454,7 +456,8 @@ pub(crate) async fn recover(args: RecoverArgs) -> Result<(), Failure> {
             shard.lost_node_ids.join(", ")
         ));
     }
-    Ok(())
+    args.format
+        .result(&json!({"restarts": recovered.restarts, "shards": shards}))
 }
 
 async fn begin_empty(args: &RecoverArgs, control: &Control) -> Result<(), Failure> {
@@ -465,14 +468,16 @@ async fn begin_empty(args: &RecoverArgs, control: &Control) -> Result<(), Failur
     };
     let emptied = control.begin_empty(&node_id, &args.empty_shard).await;
     let emptied = emptied.map_err(|error| args.port.failed("cannot empty the shard", &error))?;
+    let mut shards = Vec::new();
     for shard in emptied.shards {
+        shards.push(json!({"shard": shard.shard, "lost_nodes": shard.lost_node_ids}));
         tell::line(format_args!(
             "shard {} begins empty; what node {} had of it is lost",
             shard.shard,
             shard.lost_node_ids.join(", ")
         ));
     }
-    Ok(())
+    args.format.result(&json!({"shards": shards}))
 }
 
 /// Runs `millrace move`.
@@ -480,6 +485,7 @@ pub(crate) async fn move_replica(args: MoveArgs) -> Result<(), Failure> {
     let control = args.port.open()?;
     let from_node_id = args.port.node(&control, &args.from).await?;
     let to_node_id = args.port.node(&control, &args.to).await?;
+    let result = json!({"shard": args.shard, "from": from_node_id, "to": to_node_id});
     let asked = MoveReplicaRequest {
         shard: args.shard,
         from_node_id,
@@ -490,5 +496,5 @@ pub(crate) async fn move_replica(args: MoveArgs) -> Result<(), Failure> {
     tell::line(format_args!(
         "the replica is being moved; `millrace shards` shows how far it is"
     ));
-    Ok(())
+    args.format.result(&result)
 }

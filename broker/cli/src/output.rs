@@ -3,7 +3,7 @@
 
 use std::io::{self, Write as _};
 
-use clap::ValueEnum;
+use clap::{Arg, ArgAction, Command, ValueEnum};
 use serde_json::Value;
 
 use crate::exit::Failure;
@@ -21,8 +21,8 @@ pub(crate) enum MessageFormat {
 }
 
 /// Options that choose between a table and JSON.
-#[derive(Debug, clap::Args)]
-pub(crate) struct TableOrJson {
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct TableOrJson {
     /// Output format
     #[arg(
         short,
@@ -39,9 +39,86 @@ pub(crate) struct TableOrJson {
 }
 
 impl TableOrJson {
-    pub(crate) const fn is_json(&self) -> bool {
+    /// Whether JSON was chosen.
+    #[must_use]
+    pub const fn is_json(&self) -> bool {
         self.json || matches!(self.output, ListFormat::Json)
     }
+
+    /// Prints a result as JSON or as text.
+    ///
+    /// # Errors
+    /// When stdout cannot be written.
+    pub fn print(&self, json: &Value, table: &str) -> Result<(), Failure> {
+        match self.is_json() {
+            true => text(&format!("{json:#}")),
+            false if table.is_empty() => Ok(()),
+            false => text(table),
+        }
+    }
+
+    /// Prints the result of a command whose only text for people is a note on stderr.
+    pub(crate) fn result(&self, json: &Value) -> Result<(), Failure> {
+        self.print(json, "")
+    }
+}
+
+/// Options that choose between YAML and JSON.
+#[derive(Debug, clap::Args)]
+pub(crate) struct YamlOrJson {
+    /// Output format
+    #[arg(short, long, value_enum, default_value = "yaml")]
+    output: ResourceFormat,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum ResourceFormat {
+    /// A document for each resource
+    Yaml,
+    /// A List, as `kubectl get -o json` writes it
+    Json,
+}
+
+impl YamlOrJson {
+    /// Prints Kubernetes resources.
+    pub(crate) fn resources(&self, items: &[Value]) -> Result<(), Failure> {
+        if self.output == ResourceFormat::Json {
+            let list = serde_json::json!({"apiVersion": "v1", "kind": "List", "items": items});
+            return self.document(&list);
+        }
+        let texts: Result<Vec<String>, _> = items.iter().map(millrace_crds::to_yaml).collect();
+        match texts.map_err(Failure::failed)?.as_slice() {
+            [] => Ok(()),
+            texts => text(&texts.join("---\n")),
+        }
+    }
+
+    pub(crate) fn document(&self, document: &Value) -> Result<(), Failure> {
+        text(&match self.output {
+            ResourceFormat::Yaml => millrace_crds::to_yaml(document).map_err(Failure::failed)?,
+            ResourceFormat::Json => format!("{document:#}"),
+        })
+    }
+}
+
+/// Lets every command that has `--output` or `--format` take `-o`, `--output`, `--format` and
+/// `--json`. In a command with both, `--format` is that of the input.
+pub(crate) fn with_spellings(command: Command) -> Command {
+    let command = command.mut_subcommands(with_spellings);
+    let has = |id: &str| command.get_arguments().any(|arg| arg.get_id() == id);
+    let (id, alias) = match (has("output"), has("format")) {
+        (true, false) => ("output", "format"),
+        (false, true) => ("format", "output"),
+        _ => return command,
+    };
+    let json = Arg::new("json").long("json").help("The same as -o json");
+    let json = json.action(ArgAction::SetTrue).conflicts_with(id);
+    let json = (!has("json")).then_some(json);
+    let spelled = |arg: Arg| match arg.get_id() == id {
+        true => (arg.short('o').alias(alias)).default_value_if("json", "true", "json"),
+        false => arg,
+    };
+    command.mut_args(spelled).args(json)
 }
 
 /// Whether the reader of stdout still exists.

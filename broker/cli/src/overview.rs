@@ -68,6 +68,12 @@ pub fn findings_text(overview: &OverviewResponse) -> String {
     Diagnosis::of(overview).text()
 }
 
+/// An overview without its brokers, as `overview -o json` prints it.
+#[must_use]
+pub fn as_json(overview: &OverviewResponse) -> serde_json::Value {
+    json::overview(overview, &Diagnosis::of(overview), None)
+}
+
 /// `None` if the user may not see the brokers.
 async fn brokers(admin: &Admin) -> Result<Option<BrokersResponse>, String> {
     match admin.brokers().await {

@@ -2,11 +2,15 @@
 
 use std::time::Duration;
 
+use millrace_client::Client;
+use millrace_proto::v1::summary::Stats;
+use millrace_types::Address;
+
 use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::output::{self, MessageFormat, Reader};
 use crate::target::Target;
-use crate::{call, json};
+use crate::{call, json, tell};
 
 /// Number of messages that are requested in one call.
 const PAGE_MESSAGES: u64 = 1000;
@@ -50,5 +54,25 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         }
         from = next.filter(|&next| next > first);
     }
+    if let Some(next) = from.filter(|_| args.count > 0) {
+        let all = match total(&client, &address).await {
+            Some(all) if all > args.count => format!(" of {all}"),
+            _ => String::new(),
+        };
+        tell::line(format_args!(
+            "{address}: these are {}{all} messages; --from {next} goes on, and --count shows more",
+            args.count
+        ));
+    }
     Ok(())
+}
+
+/// Number of messages in a queue, in any state.
+async fn total(client: &Client, address: &Address) -> Option<u64> {
+    let described = client.admin().describe(&address.to_string()).await.ok()?;
+    let Stats::Queue(stats) = described.summary?.stats? else {
+        return None;
+    };
+    let blocked = described.condition.unwrap_or_default().blocked;
+    Some(stats.ready + stats.in_flight + stats.delayed + stats.dying + blocked)
 }

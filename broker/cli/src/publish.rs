@@ -17,6 +17,7 @@ use crate::exit::Failure;
 use crate::interrupt::Interrupts;
 use crate::json::path::{self, Path};
 use crate::json::raw::Raw;
+use crate::list::ListFormat;
 use crate::target::Target;
 use crate::{call, input, json};
 use tally::PublishTally;
@@ -100,6 +101,16 @@ pub(crate) struct Args {
     /// How long to keep trying while the server cannot be reached
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     timeout: Duration,
+    /// With json, the counts and each line of --print-offsets are JSON objects on stdout
+    #[arg(
+        short,
+        long,
+        value_enum,
+        default_value = "table",
+        value_name = "text|json"
+    )]
+    #[arg(hide_possible_values = true, hide_default_value = true)]
+    output: ListFormat,
 }
 
 /// Format of the messages on stdin.
@@ -154,7 +165,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         Some(partition) => client.partition_publisher(address.to_string(), partition, options),
         None => client.publisher(address.to_string(), options),
     };
-    let mut tally = PublishTally::new(&address);
+    let mut tally = PublishTally::new(&address, args.output);
     if args.print_offsets {
         tally.print_offsets();
     }

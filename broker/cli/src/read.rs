@@ -7,7 +7,6 @@ use std::ops::Range;
 use std::pin::pin;
 use std::time::Duration;
 
-use jiff::Timestamp;
 use millrace_client::{
     Client, Event, PartitionStart, Position, ReadOptions, StoredMessage, SubscribeOptions,
 };
@@ -15,7 +14,7 @@ use millrace_proto::v1::summary::Stats;
 use millrace_types::Address;
 use tokio::time::{Instant, sleep_until};
 
-use crate::argument::duration;
+use crate::argument::{self, duration};
 use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::interrupt::Interrupts;
@@ -33,8 +32,8 @@ pub(crate) struct Args {
     pub(crate) target: Target,
     #[command(flatten)]
     pub(crate) connection: Connection,
-    /// Where to start: earliest, latest, an offset, or a time such as 2026-01-31T09:30:00Z.
-    /// Messages that retention has removed are reported on stderr
+    /// Where to start: earliest, latest, an offset, or a time: 2026-01-31T09:30:00Z, or 15m for
+    /// 15 minutes ago. Messages that retention has removed are reported on stderr
     #[arg(long, value_name = "POSITION", default_value = "earliest", value_parser = position)]
     from: Position,
     /// Stop after this many messages
@@ -69,16 +68,14 @@ pub(crate) struct Args {
 pub(crate) fn position(text: &str) -> Result<Position, String> {
     match text {
         "earliest" => return Ok(Position::Earliest),
-        "latest" => return Ok(Position::Latest),
+        "latest" | "now" => return Ok(Position::Latest),
         _ => {}
     }
     if let Ok(offset) = text.parse() {
         return Ok(Position::Offset(offset));
     }
-    let time: Result<Timestamp, _> = text.parse();
-    time.map(|time| Position::Time(time.into())).map_err(|_| {
-        format!("{text:?} is not earliest, latest, an offset, or a time like 2026-01-31T09:30:00Z")
-    })
+    let time = argument::time(text).map(Position::Time);
+    time.map_err(|why| format!("not earliest, latest or an offset, and {why}"))
 }
 
 /// Runs `millrace read`.

@@ -15,15 +15,17 @@ use millrace_client::{Client, Death, Peeked, death::Reason};
 use millrace_proto::v1::peeked_message::State;
 use millrace_proto::v1::summary::Stats;
 use millrace_types::Address;
+use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::interrupt::Interrupts;
+use crate::output::TableOrJson;
 use crate::table::table;
 use crate::target::{self, Target};
-use crate::{call, output, tell};
+use crate::{call, tell};
 
 /// Number of messages that are looked at together.
 const PAGE_MESSAGES: u32 = 1000;
@@ -84,6 +86,8 @@ pub(crate) struct Args {
     /// Send nothing, and stop the task of the queue that has this id
     #[arg(long, value_name = "ID", conflicts_with_all = SENDING)]
     cancel: Option<String>,
+    #[command(flatten)]
+    format: TableOrJson,
 }
 
 /// The options that start a redrive.
@@ -264,15 +268,18 @@ pub(crate) async fn run(mut args: Args) -> Result<(), Failure> {
     let client = args.connection.client()?;
     let address = call::find(&client, &args.target, Duration::ZERO).await?;
     if args.status {
-        return task::status(&client, &address).await;
+        return task::status(&client, &address, args.format).await;
     }
     if let Some(id) = &args.cancel {
-        return task::cancel(&client, &address, id).await;
+        return args
+            .format
+            .result(&task::cancel(&client, &address, id).await?);
     }
     let failed = |error| Failure::call(&address, client.url(), &error);
     if args.detach {
         let started = client.start_redrive(args.request(&address)).await;
-        return output::text(&started.map_err(failed)?.id);
+        let started = started.map_err(failed)?;
+        return args.format.print(&task::as_json(&started), &started.id);
     }
     let (mut interrupts, (interrupt, interrupted)) = (Interrupts::listen()?, watch::channel(false));
     let mut progress = Progress::new(interrupted);
@@ -300,7 +307,7 @@ pub(crate) async fn run(mut args: Args) -> Result<(), Failure> {
         () = second_signal => Ok(()),
         ended = sending => ended,
     };
-    let reported = progress.report();
+    let reported = progress.report(&args);
     ended?;
     if progress.is_interrupted() {
         let summary = progress.summary();
@@ -377,11 +384,13 @@ impl Progress {
         format!("looked at {done} of {total} messages, chose {chosen}")
     }
 
-    fn report(&self) -> Result<(), Failure> {
+    fn report(&self, args: &Args) -> Result<(), Failure> {
         self.spinner.finish_and_clear();
         let row = |(to, sent): (&String, &u64)| vec![to.clone(), sent.to_string()];
         let rows: Vec<_> = self.sent.iter().map(row).collect();
-        output::text(&table(&["QUEUE", "LETTERS"], &rows))?;
+        let json = json!({"sent": self.sent, "failed": self.failed, "dry_run": args.dry_run});
+        args.format
+            .print(&json, &table(&["QUEUE", "LETTERS"], &rows))?;
         for (to, why) in &self.failed {
             tell::line(format_args!("{to}: {why}"));
         }

@@ -6,6 +6,7 @@ use millrace_proto::membership::v1::{RestoreRequest, RestoredShard};
 
 use crate::connection::ControlPort;
 use crate::exit::Failure;
+use crate::output::TableOrJson;
 use crate::{json, tell};
 
 /// Number of digits of a node's id.
@@ -22,6 +23,8 @@ pub(crate) struct RestoreArgs {
     dry_run: bool,
     #[command(flatten)]
     pub(crate) port: ControlPort,
+    #[command(flatten)]
+    format: TableOrJson,
 }
 
 /// Runs `millrace restore`.
@@ -41,7 +44,20 @@ pub(crate) async fn restore(args: RestoreArgs) -> Result<(), Failure> {
     for shard in &restored.shards {
         tell::line(line(shard));
     }
-    Ok(())
+    let shards = Vec::from_iter(restored.shards.iter().map(as_json));
+    args.format
+        .result(&serde_json::json!({"dry_run": args.dry_run, "shards": shards}))
+}
+
+fn as_json(restored: &RestoredShard) -> serde_json::Value {
+    let at = UNIX_EPOCH + Duration::from_millis(restored.at_ms);
+    serde_json::json!({
+        "shard": restored.shard,
+        "node": restored.node_id,
+        "was_led": restored.was_led,
+        "last_index": restored.last_index,
+        "at": (restored.at_ms > 0).then(|| json::time(at)),
+    })
 }
 
 fn line(restored: &RestoredShard) -> String {

@@ -1,11 +1,13 @@
 //! `millrace resume`: ends the pause of a queue, or with `--all` the hold of a restored cluster.
 //! The first needs the port for clients, and the second the control port.
 
+use serde_json::json;
 use std::path::PathBuf;
 
 use crate::connection::{Connection, ControlPort};
 use crate::exit::Failure;
 use crate::manage::{self, QueueArgs};
+use crate::output::TableOrJson;
 use crate::target::Target;
 use crate::tell;
 
@@ -36,6 +38,8 @@ pub(crate) struct Args {
     /// With --all: file with the control token
     #[arg(long, value_name = "FILE", env = "MILLRACE_CONTROL_TOKEN_FILE")]
     control_token_file: Option<PathBuf>,
+    #[command(flatten)]
+    format: TableOrJson,
     #[arg(skip)]
     port: Option<ControlPort>,
 }
@@ -54,7 +58,13 @@ impl Args {
 pub(crate) async fn run(mut args: Args) -> Result<(), Failure> {
     if let Some(address) = args.address {
         let (target, connection) = (Target::new(address, args.namespace), args.connection);
-        return manage::resume(QueueArgs { target, connection }).await;
+        let format = args.format;
+        return manage::resume(QueueArgs {
+            target,
+            connection,
+            format,
+        })
+        .await;
     }
     // Ignoring the option would end the hold of another cluster than the one that was meant.
     if args.connection.has_server_option() {
@@ -69,5 +79,5 @@ pub(crate) async fn run(mut args: Args) -> Result<(), Failure> {
         true => "the hold has ended: deliveries, expiry and retention go on",
         false => "the cluster is not held",
     });
-    Ok(())
+    args.format.result(&json!({"was_held": resumed.was_held}))
 }

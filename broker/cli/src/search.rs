@@ -2,16 +2,16 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use jiff::Timestamp;
+use clap::ValueEnum;
 use millrace_client::{Peeked, StoredMessage, death::Reason, timestamp};
 use millrace_proto::v1::{Cause, FoundMessage, SearchRequest};
 use millrace_types::Address;
 use serde_json::Value;
 
-use crate::argument::duration;
+use crate::argument::{duration, time};
 use crate::connection::Connection;
 use crate::exit::Failure;
-use crate::output::{self, Reader, TableOrJson};
+use crate::output::{self, Reader};
 use crate::redrive::Why;
 use crate::table::{bytes, table};
 use crate::target::{self, Target};
@@ -46,10 +46,10 @@ pub(crate) struct Args {
     #[arg(long, value_name = "NAME[=VALUE]")]
     header: Option<String>,
     /// Only messages stored at this time or later: 2026-01-31T09:30:00Z, or 15m for 15 minutes ago
-    #[arg(long, value_name = "TIME", value_parser = moment)]
+    #[arg(long, value_name = "TIME", value_parser = time)]
     since: Option<SystemTime>,
     /// Only messages stored before this time
-    #[arg(long, value_name = "TIME", value_parser = moment)]
+    #[arg(long, value_name = "TIME", value_parser = time)]
     until: Option<SystemTime>,
     /// Only this partition of a topic
     #[arg(long, value_name = "N")]
@@ -79,15 +79,20 @@ pub(crate) struct Args {
     /// Go on where an earlier search with the same options has stopped
     #[arg(long, value_name = "TOKEN")]
     after: Option<String>,
-    #[command(flatten)]
-    format: TableOrJson,
+    /// Output format
+    #[arg(short, long, value_enum, default_value = "table")]
+    output: FoundFormat,
 }
 
-fn moment(text: &str) -> Result<SystemTime, String> {
-    let ago = duration(text).ok();
-    let ago = ago.and_then(|ago| SystemTime::now().checked_sub(ago));
-    let time = ago.or_else(|| text.parse::<Timestamp>().ok().map(SystemTime::from));
-    time.ok_or_else(|| "not a time like 2026-01-31T09:30:00Z, or a duration like 15m".to_owned())
+/// How the messages that are found are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum FoundFormat {
+    /// A row for each, with the beginning of its payload
+    Table,
+    /// One JSON object per line, as `peek` or `read` writes it
+    Json,
+    /// The payload alone, followed by a line end
+    Raw,
 }
 
 impl Args {
@@ -116,7 +121,7 @@ impl Args {
                 note,
             }),
             messages_max: 0,
-            payload_bytes_max: (!self.format.is_json()).then_some(SHOWN_BYTES),
+            payload_bytes_max: (self.output == FoundFormat::Table).then_some(SHOWN_BYTES),
             page_token: self.after.clone().unwrap_or_default(),
         })
     }
@@ -135,10 +140,19 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         let page = call::repeat(&client, &address, PATIENCE, ask).await?;
         for found in page.messages {
             left = left.saturating_sub(1);
-            if !args.format.is_json() {
-                rows.push(row(&address, found));
-            } else if output::line(as_json(&address, found).to_string().as_bytes())? == Reader::Gone
-            {
+            let line = match args.output {
+                FoundFormat::Table => {
+                    rows.push(row(&address, found));
+                    continue;
+                }
+                FoundFormat::Json => as_json(&address, found).to_string().into(),
+                FoundFormat::Raw => {
+                    Peeked::from(found.peeked.unwrap_or_default())
+                        .message
+                        .payload
+                }
+            };
+            if output::line(&line)? == Reader::Gone {
                 return Ok(());
             }
         }

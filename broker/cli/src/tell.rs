@@ -12,12 +12,12 @@ pub fn line(text: impl Display) {
     writeln!(io::stderr().lock(), "millrace: {text}").ok();
 }
 
-/// Writes the warnings of a broker about declarations.
-pub(crate) fn warnings(warnings: &[millrace_proto::v1::Warning]) {
-    for warning in warnings {
-        line(format_args!(
-            "warning: {}: {}",
-            warning.address, warning.message
-        ));
-    }
+/// Writes the warnings of a broker about declarations, and returns them as JSON.
+pub(crate) fn warnings(warnings: &[millrace_proto::v1::Warning]) -> serde_json::Value {
+    let told = warnings.iter().map(|warning| {
+        let (address, message) = (&warning.address, &warning.message);
+        line(format_args!("warning: {address}: {message}"));
+        serde_json::json!({"address": address, "reason": warning.reason, "message": message})
+    });
+    told.collect()
 }

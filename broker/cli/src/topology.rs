@@ -1,10 +1,13 @@
-//! `millrace topology check`: validates topology files like a cluster, without needing one.
+//! `millrace topology check`: validates topology and access files without a cluster.
+
+mod access;
 
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
 use millrace_crds::Report;
+use millrace_crds::access::AccessFile;
 use serde_json::{Value, json};
 
 use crate::exit::Failure;
@@ -28,6 +31,7 @@ Exit codes:
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum ReportFormat {
     /// One error or warning per line
+    #[value(alias = "table")]
     Text,
     /// JSON: errors, warnings, and the resources with their defaults filled in
     Json,
@@ -36,7 +40,8 @@ enum ReportFormat {
 /// Options of `millrace topology check`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// YAML files with BrokerClusters, BrokerBackups, Queues and Topics; - reads stdin
+    /// YAML or JSON files with Queue, Topic, QueuePolicy, BrokerCluster, BrokerBackup and
+    /// ClusterLink resources, also in a List, or access files for `serve --auth`; - reads stdin
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// Namespace of resources that name none
@@ -55,9 +60,19 @@ pub fn run(verb: TopologyVerb) -> Result<(), Failure> {
     for file in &args.files {
         let name = file.display().to_string();
         let text = read(file).map_err(|error| Failure::local(&name, &error))?;
-        let report = millrace_crds::check(&text, &args.namespace);
+        let is_access = AccessFile::is_meant(&text);
+        let report = match is_access {
+            true => access::check(&text, file),
+            false => millrace_crds::check(&text, &args.namespace),
+        };
         is_accepted &= report.is_accepted();
         match args.output {
+            ReportFormat::Text if is_access => {
+                tell_problems(&name, &report);
+                if report.is_accepted() {
+                    output::text(&format!("{name}: a valid access file"))?;
+                }
+            }
             ReportFormat::Text => print(&name, &report)?,
             ReportFormat::Json => verdicts.push(value(&name, &report)),
         }
@@ -83,9 +98,18 @@ pub(crate) fn read(file: &Path) -> io::Result<String> {
     millrace_crds::decode(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
-/// Prints errors and warnings to stderr, in the format of compilers, and a summary of valid files
-/// to stdout.
+/// Prints errors and warnings to stderr, and a summary of valid files to stdout.
 pub(crate) fn print(name: &str, report: &Report) -> Result<(), Failure> {
+    tell_problems(name, report);
+    if report.is_accepted() {
+        let count = report.objects.len();
+        output::text(&format!("{name}: {count} resources, all valid"))?;
+    }
+    Ok(())
+}
+
+/// Prints errors and warnings in the format of compilers.
+fn tell_problems(name: &str, report: &Report) {
     for (kind, problems) in [("error", &report.errors), ("warning", &report.warnings)] {
         for problem in problems {
             let (line, object) = (problem.line, &problem.object);
@@ -105,13 +129,6 @@ pub(crate) fn print(name: &str, report: &Report) -> Result<(), Failure> {
             ));
         }
     }
-    if report.is_accepted() {
-        output::text(&format!(
-            "{name}: {} resources, all valid",
-            report.objects.len()
-        ))?;
-    }
-    Ok(())
 }
 
 fn value(name: &str, report: &Report) -> Value {

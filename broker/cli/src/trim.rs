@@ -2,10 +2,11 @@
 
 use millrace_proto::v1::TrimRequest;
 use millrace_proto::v1::trim_request::{All, Extent};
+use serde_json::json;
 
 use crate::connection::Connection;
 use crate::exit::Failure;
-use crate::output;
+use crate::output::{self, TableOrJson};
 use crate::target::Target;
 
 /// Options of `millrace trim`.
@@ -29,6 +30,8 @@ pub(crate) struct Args {
     /// Trim only this partition. Without it, all are trimmed, one after the other
     #[arg(long, value_name = "N")]
     partition: Option<u32>,
+    #[command(flatten)]
+    format: TableOrJson,
 }
 
 /// Runs `millrace trim`, and prints each partition with the offset at which it begins now.
@@ -47,6 +50,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         }
     };
     let all = args.all.then_some(Extent::All(All {}));
+    let mut trimmed = Vec::new();
     for partition in partitions {
         let request = TrimRequest {
             address: address.to_string(),
@@ -54,7 +58,11 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             extent: args.before.map(Extent::Before).or(all),
         };
         let first = admin.trim(request).await.map_err(failed)?;
-        output::text(&format!("{partition}\t{first}"))?;
+        trimmed.push(json!({"partition": partition, "first": first}));
+        if !args.format.is_json() {
+            output::text(&format!("{partition}\t{first}"))?;
+        }
     }
-    Ok(())
+    args.format
+        .result(&json!({"address": address.to_string(), "partitions": trimmed}))
 }

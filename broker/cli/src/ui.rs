@@ -12,7 +12,8 @@ use serde_json::Value;
 use crate::connection::Connection;
 use crate::exit::Failure;
 use crate::interrupt::Interrupts;
-use crate::{output, tell};
+use crate::output::TableOrJson;
+use crate::tell;
 use site::PageUrl;
 
 /// Interval of the renewals. A broker that has restarted learns the newest token within this time.
@@ -32,6 +33,8 @@ pub(crate) struct Args {
     once: bool,
     #[command(flatten)]
     pub(crate) connection: Connection,
+    #[command(flatten)]
+    format: TableOrJson,
     /// URL of a port that this process forwards, and so has to keep running for.
     #[arg(skip)]
     pub(crate) forwarded: Option<String>,
@@ -52,7 +55,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         Some(code) => format!("{url}login?code={code}"),
         None => url.to_string(),
     };
-    output::text(&link)?;
+    let json = serde_json::json!({"url": link, "user": login["user"]});
+    args.format.print(&json, &link)?;
     if let Some(user) = login["user"].as_str() {
         tell::line(format_args!(
             "the link logs one browser in as {user}, within five minutes"

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kube::api::{ListParams, Patch, PatchParams};
 use kube::{Api, ResourceExt as _};
-use millrace_cli::{Failure, table, tell};
+use millrace_cli::{Failure, TableOrJson, table, tell};
 use millrace_crds::{BACKUP_REQUEST, BrokerBackup, BrokerBackupStatus};
 use serde_json::json;
 
@@ -26,6 +26,8 @@ pub(crate) struct NowArgs {
     /// Return as soon as the backup is asked for
     #[arg(long)]
     no_wait: bool,
+    #[command(flatten)]
+    format: TableOrJson,
 }
 
 /// Runs `kubectl millrace backup now`.
@@ -39,7 +41,7 @@ pub(crate) async fn now(args: NowArgs, cluster: &Cluster) -> Result<(), Failure>
     let before = asked.map_err(|error| refused(&what, &error))?.status;
     let before = before.unwrap_or_default();
     if args.no_wait {
-        return Ok(());
+        return args.format.print(&json!({"name": name}), "");
     }
     let (mut stalled, mut told) = (Duration::ZERO, String::new());
     loop {
@@ -51,7 +53,9 @@ pub(crate) async fn now(args: NowArgs, cluster: &Cluster) -> Result<(), Failure>
         let status = backup.status.unwrap_or_default();
         let is_done = status.last_request.is_some() && status.last_request == latest;
         if let Some(success) = status.last_success.as_ref().filter(|_| is_done) {
-            println!("{}", success.backup);
+            let result =
+                json!({"name": name, "backup": success.backup, "missing": success.missing});
+            args.format.print(&result, &success.backup)?;
             let lacks = |it| Failure::failed(format_args!("the backup was made, but lacks {it}"));
             return success.missing.as_ref().map(lacks).map_or(Ok(()), Err);
         }

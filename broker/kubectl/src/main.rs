@@ -24,7 +24,7 @@ use clap::parser::ValueSource;
 use clap::{
     ArgMatches, Args as _, Command, CommandFactory as _, FromArgMatches as _, Parser, Subcommand,
 };
-use millrace_cli::{ClusterCommand, EXIT_CODES, Failure};
+use millrace_cli::{ClusterCommand, EXIT_CODES, Failure, TableOrJson, completion};
 
 use crate::backup::NowArgs;
 use crate::cluster::ClusterOptions;
@@ -48,17 +48,35 @@ struct Plugin {
 enum Verb {
     /// Show the state of a cluster: conditions, brokers, queues and topics
     #[command(after_help = EXIT_CODES)]
-    Status,
+    Status(TableOrJson),
     #[command(flatten)]
     ClusterCommand(Box<ClusterCommand>),
     /// Collect resources, events, logs and metrics in one file for a bug report. It has no Secrets,
     /// no values of environment variables and no messages
     #[command(after_help = EXIT_CODES)]
     Report(report::Args),
+    /// Print the script that completes `kubectl-millrace` in a shell
+    #[command(after_help = COMPLETION_HELP)]
+    Completion(completion::Args),
 }
+
+/// kubectl runs the program with this name to complete the arguments of `kubectl millrace`.
+const COMPLETER: &str = "kubectl_complete-millrace";
+const COMPLETION_HELP: &str = "\
+kubectl's own completion covers `kubectl millrace` once this link is on the PATH:
+  ln -s \"$(command -v kubectl-millrace)\" ~/.local/bin/kubectl_complete-millrace";
 
 fn main() -> ExitCode {
     millrace_client::use_builtin_name_lookup();
+    let mut words = std::env::args_os().map(|it| it.to_string_lossy().into_owned());
+    if words.next().is_some_and(|name| name.ends_with(COMPLETER)) {
+        let candidates = completion::candidates(command(), &Vec::from_iter(words));
+        // The last line tells the shell whether to offer files: 4 forbids it.
+        let files = if candidates.is_empty() { ":0" } else { ":4" };
+        let lines = [candidates, vec![files.to_owned()]].concat();
+        let printed = millrace_cli::print(&lines.join("\n"));
+        return printed.map_or_else(|failure| failure.report(), |()| ExitCode::SUCCESS);
+    }
     let matches = command().get_matches();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -84,19 +102,15 @@ async fn run(matches: &ArgMatches) -> Result<(), Failure> {
         let args = NowArgs::from_arg_matches(now).unwrap_or_else(|error| error.exit());
         return backup::now(args, &options.find().await?).await;
     }
-    let mut plugin = Plugin::from_arg_matches(matches).unwrap_or_else(|error| error.exit());
-    let needs_cluster = match &mut plugin.verb {
-        Verb::ClusterCommand(command) => command.needs_cluster(),
-        Verb::Status | Verb::Report(_) => true,
-    };
-    if !needs_cluster && let Verb::ClusterCommand(command) = plugin.verb {
-        return command.run().await;
-    }
-    let cluster = plugin.cluster.find().await?;
+    let plugin = Plugin::from_arg_matches(matches).unwrap_or_else(|error| error.exit());
     match plugin.verb {
-        Verb::Status => status::run(&cluster).await,
-        Verb::ClusterCommand(command) => cluster.run(*command).await,
-        Verb::Report(args) => report::run(args, &cluster).await,
+        Verb::Status(format) => status::run(&plugin.cluster.find().await?, format).await,
+        Verb::ClusterCommand(mut command) => match command.needs_cluster() {
+            true => plugin.cluster.find().await?.run(*command).await,
+            false => command.run().await,
+        },
+        Verb::Report(args) => report::run(args, &plugin.cluster.find().await?).await,
+        Verb::Completion(args) => completion::run(&args, command()),
     }
 }
 
@@ -104,7 +118,7 @@ async fn run(matches: &ArgMatches) -> Result<(), Failure> {
 fn command() -> Command {
     let now = NowArgs::augment_args(Command::new("now"));
     let command = Plugin::command().mut_subcommand("backup", |backup| backup.subcommand(now));
-    hide_endpoint_options(command)
+    millrace_cli::command_line(hide_endpoint_options(command))
 }
 
 fn hide_endpoint_options(command: Command) -> Command {
@@ -165,6 +179,31 @@ mod tests {
                 Some("shop"),
                 "{arguments}"
             );
+        }
+    }
+
+    #[test]
+    fn the_own_commands_offer_json() {
+        for arguments in ["status -o json", "status --json", "report --format json"] {
+            Plugin::from_arg_matches(&matches(arguments)).unwrap();
+        }
+        matches("backup now -o json");
+    }
+
+    #[test]
+    fn kubectl_gets_commands_options_and_values_to_complete() {
+        for (line, expected) in [
+            ("sta", "status"),
+            ("-n list pee", "peek"),
+            ("backup no", "now"),
+            ("groups res", "reset"),
+            ("purge queue/q --dr", "--dry-run"),
+            ("peek queue/q --serv", ""),
+            ("status -o ", "table json"),
+        ] {
+            let words = Vec::from_iter(line.split(' ').map(str::to_owned));
+            let candidates = completion::candidates(command(), &words);
+            assert_eq!(candidates.join(" "), expected, "{line}");
         }
     }
 

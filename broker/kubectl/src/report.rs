@@ -47,6 +47,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "N", default_value_t = 20_000,
         value_parser = clap::value_parser!(i64).range(1..))]
     log_lines: i64,
+    #[command(flatten)]
+    format: millrace_cli::TableOrJson,
 }
 
 /// Runs `kubectl millrace report`.
@@ -73,8 +75,9 @@ pub(crate) async fn run(args: Args, cluster: &Cluster) -> Result<(), Failure> {
     missing
         .lines()
         .for_each(|line| tell(format_args!("not in it: {line}")));
-    println!("{}", file.display());
-    Ok(())
+    let (file, missing) = (file.display().to_string(), Vec::from_iter(missing.lines()));
+    let result = serde_json::json!({"file": file, "missing": missing});
+    args.format.print(&result, &file)
 }
 
 struct Report<'a> {

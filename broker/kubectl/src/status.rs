@@ -2,15 +2,19 @@
 //! topics.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use millrace_cli::{Failure, table, tell};
+use millrace_cli::{Failure, TableOrJson, table, tell};
 use millrace_crds::{BrokerClusterStatus, NodeStatus};
+use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::{backup, operator};
 
 /// Runs `kubectl millrace status`. If no broker can be reached, it prints the reason in place of
 /// the queues and topics.
-pub(crate) async fn run(cluster: &Cluster) -> Result<(), Failure> {
+pub(crate) async fn run(cluster: &Cluster, format: TableOrJson) -> Result<(), Failure> {
+    if format.is_json() {
+        return format.print(&as_json(cluster).await, "");
+    }
     let title = format!("{}/{}", cluster.namespace, cluster.name());
     let status = cluster.object.status.clone().unwrap_or_default();
     if let Some(why) = operator::absence(cluster).await {
@@ -27,6 +31,39 @@ pub(crate) async fn run(cluster: &Cluster) -> Result<(), Failure> {
         tell(format_args!("queues and topics are not shown: {failure}"));
     }
     Ok(())
+}
+
+/// Parts that cannot be read are null, and stderr says why.
+async fn as_json(cluster: &Cluster) -> Value {
+    let backups = backup::of(cluster).await.unwrap_or_default().into_iter();
+    let backups = backups.map(|it| json!({"name": it.metadata.name, "status": it.status}));
+    let mut all = json!({
+        "namespace": cluster.namespace,
+        "name": cluster.name(),
+        "replicas": cluster.object.spec.replicas,
+        "warning": operator::absence(cluster).await,
+        "status": cluster.object.status,
+        "backups": Value::from_iter(backups),
+        "overview": null,
+        "objects": null,
+    });
+    let listing = match cluster.listing().await {
+        Ok(listing) => listing,
+        Err(failure) => {
+            tell(format_args!("queues and topics are not shown: {failure}"));
+            return all;
+        }
+    };
+    let overview = listing.admin.overview(Default::default()).await;
+    let overview = overview.map(|it| millrace_cli::overview_as_json(&it));
+    let objects = millrace_cli::list_as_json(&listing.admin).await;
+    for (name, part) in [("overview", overview), ("objects", objects)] {
+        match part {
+            Ok(part) => all[name] = part,
+            Err(error) => tell(Failure::call(name, &listing.forward.url(), &error)),
+        }
+    }
+    all
 }
 
 async fn list(cluster: &Cluster) -> Result<(), Failure> {

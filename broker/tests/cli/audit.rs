@@ -63,7 +63,7 @@ spec: {pattern: '^app', ceilings: {limits: {maxMessages: 9}}}
 const OTHERS: &str = "list quotas export connections ui link";
 /// Commands that call the control port, or no broker.
 const NO_CLIENTS: &str = "serve nodes shards set-shards drain can-stop undrain cordon uncordon \
-                          forget transfer move backup recover restore topology import help";
+                          forget transfer move backup recover restore topology import completion";
 
 /// A node with the users `with0`, `without0` and so on, which have all rights or none.
 fn guarded(pairs: usize) -> Node {
@@ -131,9 +131,9 @@ fn each_command_is_audited_when_it_is_granted_and_when_it_is_refused() {
 #[test]
 fn the_walk_leaves_out_no_command() {
     let help = String::from_utf8(millrace(&["--help"]).output().unwrap().stdout).unwrap();
-    let listed = help.lines().skip_while(|it| *it != "Commands:").skip(1);
-    let listed = listed.take_while(|it| !it.is_empty());
-    let commands: Vec<&str> = listed.filter_map(|it| it[2..].split(' ').next()).collect();
+    let listed = help.lines().take_while(|it| *it != "Options:");
+    let listed = listed.filter_map(|it| it.strip_prefix("  ")?.split(' ').next());
+    let commands: Vec<&str> = listed.collect();
     assert!(commands.contains(&"purge"), "{help}");
     let walked = WAYS.map(|(line, _)| line.split(' ').next().unwrap());
     let exempt: Vec<&str> = OTHERS.split(' ').chain(NO_CLIENTS.split(' ')).collect();

@@ -6,6 +6,7 @@
 
 mod access;
 mod audit;
+mod check;
 mod consume;
 mod declare;
 mod describe;
@@ -23,3 +24,4 @@ mod search;
 mod serve;
 mod topics;
 mod ui;
+mod usage;

@@ -59,6 +59,26 @@ impl AccessFile {
         }
     }
 
+    /// Whether a text is meant as an access file: it is no resource, and has one of these fields.
+    #[must_use]
+    pub fn is_meant(text: &str) -> bool {
+        let documents = documents::parse(text).unwrap_or_default();
+        let Some(fields) = documents.first().and_then(|it| it.value.as_object()) else {
+            return false;
+        };
+        let is_resource = fields.contains_key("kind") || fields.contains_key("apiVersion");
+        let known = || schema().properties.unwrap_or_default();
+        !is_resource && known().keys().any(|name| fields.contains_key(name))
+    }
+
+    /// The line of a field such as `users[0].name` in the text of an access file.
+    #[must_use]
+    pub fn line_of(text: &str, field: &str) -> u64 {
+        let (documents, at) = (documents::parse(text), Path::root().relative(field));
+        let documents = documents.unwrap_or_default();
+        documents.first().map_or(1, |it| it.line_of(&at))
+    }
+
     /// The values that the schema accepts, but that mean nothing.
     fn wrong_values(&self) -> Vec<Violation> {
         let root = Path::root();

@@ -24,6 +24,12 @@ pub fn resource_yaml(
     declared: &Spec,
     client_bindings: &[v1::Binding],
 ) -> Result<String, WriteError> {
+    to_yaml(&resource_json(address, declared, client_bindings))
+}
+
+/// The same resource as [`resource_yaml`] writes, as JSON.
+#[must_use]
+pub fn resource_json(address: &Address, declared: &Spec, client_bindings: &[v1::Binding]) -> Value {
     let name = (!address.has_plain_name()).then(|| address.name().to_owned());
     let resource_name = match &name {
         Some(name) => label(name),
@@ -41,12 +47,12 @@ pub fn resource_yaml(
             ("Topic", set_fields(&TopicSpec { name, ..spec }))
         }
     };
-    to_yaml(&json!({
+    json!({
         "apiVersion": "millrace.dev/v1alpha1",
         "kind": kind,
         "metadata": {"name": resource_name, "namespace": address.namespace()},
         "spec": spec,
-    }))
+    })
 }
 
 /// A name for the resource of a queue or topic whose own name Kubernetes does not take: what is

@@ -99,6 +99,7 @@ const ALLOWED: [(&str, &[&str]); 34] = [
     (
         "millrace-cli",
         &[
+            "millrace-access",
             "millrace-backup",
             "millrace-bucket",
             "millrace-client",

@@ -4,12 +4,12 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufWriter, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use millrace_client::{Control, Error, Position};
 use millrace_proto::v1::linked_object::State;
 use millrace_proto::v1::{self, LinkOffsets, LinkStatus, LinkedObject};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{NamedLink, shown};
 use crate::exit::Failure;
@@ -36,6 +36,11 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: Args, control: &Control) -> Result<(), Failure> {
     let status = args.link.status(control).await?;
+    let format = args.link.format;
+    let step = |text: &str| match format.is_json() {
+        true => Ok(()),
+        false => output::text(text),
+    };
     let mut addresses = args.only;
     if addresses.is_empty() {
         let diverged = status.stopped().filter(|it| it.state() == State::Diverged);
@@ -51,42 +56,64 @@ pub(super) async fn run(args: Args, control: &Control) -> Result<(), Failure> {
                 .filter(|it| it.state() != State::SourceMissing),
         );
         if !others.is_empty() {
-            output::text(&others)?;
+            step(&others)?;
             let text = "these are stopped, but not Diverged: choose them with --only";
             return Err(Failure::failed(format!("{text}; nothing was deleted")));
         }
-        return output::text("no queue or topic of the link has diverged");
     }
-    output::text(&shown::objects(chosen(&status, &addresses)?))?;
+    let objects = chosen(&status, &addresses)?;
+    let listed = Vec::from_iter(objects.iter().copied().map(shown::object_json));
+    let result = |saved: u64| json!({"objects": listed, "saved": saved, "dry_run": args.dry_run});
+    if objects.is_empty() {
+        return format.print(&result(0), "no queue or topic of the link has diverged");
+    }
+    step(&shown::objects(objects))?;
     let Some(path) = args.save.filter(|_| !args.dry_run) else {
         tell::line("dry run: nothing was changed");
-        return Ok(());
+        return format.result(&result(0));
     };
-    let doing = format!("nothing was deleted: cannot write {}", path.display());
-    let unwritten = |error: io::Error| Failure::local(&doing, &error);
+    let unwritten = |error| unwritten(&path, &error);
     let failed = |error: Error| args.link.failed(&error);
     let file = OpenOptions::new()
         .write(true)
         .create_new(true)
         .mode(0o600)
         .open(&path);
-    let mut file = BufWriter::new(file.map_err(unwritten)?);
+    let file = file.map_err(unwritten)?;
     let order = |copy_anew| v1::DiscardLinkRequest {
         name: status.name().to_owned(),
         addresses: addresses.clone(),
         copy_anew,
     };
     let stopped = control.discard_link(order(false)).await.map_err(failed)?;
-    let mut saved = 0_u64;
-    for object in chosen(&stopped, &addresses)? {
-        for (address, mut left) in ranges(object) {
-            while left.start < left.end {
-                let lines = page(control, &address, &mut left).await;
-                for mut line in lines.map_err(failed)? {
-                    line["address"] = address.as_str().into();
-                    writeln!(file, "{line}").map_err(unwritten)?;
-                    saved += 1;
-                }
+    let objects = chosen(&stopped, &addresses)?;
+    let saved = save(control, &args.link, objects, file, &path).await?;
+    step(&format!("messages saved to {}: {saved}", path.display()))?;
+    control.discard_link(order(true)).await.map_err(failed)?;
+    let text = format!(
+        "queues and topics that are copied anew: {}",
+        addresses.len()
+    );
+    format.print(&result(saved), &text)
+}
+
+/// Writes the messages of these objects to a new file, syncs it, and returns their number.
+async fn save(
+    control: &Control,
+    link: &NamedLink,
+    objects: Vec<&LinkedObject>,
+    file: File,
+    path: &Path,
+) -> Result<u64, Failure> {
+    let unwritten = |error| unwritten(path, &error);
+    let (mut file, mut saved) = (BufWriter::new(file), 0_u64);
+    for (address, mut left) in objects.into_iter().flat_map(ranges) {
+        while left.start < left.end {
+            let lines = page(control, &address, &mut left).await;
+            for mut line in lines.map_err(|error| link.failed(&error))? {
+                line["address"] = address.as_str().into();
+                writeln!(file, "{line}").map_err(unwritten)?;
+                saved += 1;
             }
         }
     }
@@ -94,12 +121,12 @@ pub(super) async fn run(args: Args, control: &Control) -> Result<(), Failure> {
     file.get_ref().sync_all().map_err(unwritten)?;
     let directory = File::open(path.with_file_name("."));
     directory.and_then(|it| it.sync_all()).map_err(unwritten)?;
-    output::text(&format!("messages saved to {}: {saved}", path.display()))?;
-    control.discard_link(order(true)).await.map_err(failed)?;
-    output::text(&format!(
-        "queues and topics that are copied anew: {}",
-        addresses.len()
-    ))
+    Ok(saved)
+}
+
+fn unwritten(path: &Path, error: &io::Error) -> Failure {
+    let doing = format!("nothing was deleted: cannot write {}", path.display());
+    Failure::local(&doing, error)
 }
 
 fn chosen<'a>(

@@ -140,18 +140,19 @@ fn span(span: Option<prost_types::Duration>) -> String {
     duration(span).map_or_else(|| "-".to_owned(), table::span)
 }
 
-fn as_json(link: &LinkStatus) -> Value {
+pub(super) fn object_json(it: &LinkedObject) -> Value {
     let range =
         |it: &LinkOffsets| json!({"partition": it.partition, "start": it.start, "end": it.end});
-    let object = |it: &LinkedObject| {
-        json!({
-            "address": it.address,
-            "state": it.state().name(),
-            "problem": it.problem,
-            "lag_messages": it.lag_messages,
-            "only_here": Value::from_iter(it.only_here.iter().map(range)),
-        })
-    };
+    json!({
+        "address": it.address,
+        "state": it.state().name(),
+        "problem": it.problem,
+        "lag_messages": it.lag_messages,
+        "only_here": Value::from_iter(it.only_here.iter().map(range)),
+    })
+}
+
+pub(super) fn as_json(link: &LinkStatus) -> Value {
     json!({
         "name": link.name(),
         "source": link.source(),
@@ -171,6 +172,6 @@ fn as_json(link: &LinkStatus) -> Value {
         "rounds_at_limit": link.rounds_at_limit,
         "busy_groups": link.busy_groups,
         "object_count": link.object_count,
-        "objects": Value::from_iter(link.objects.iter().map(object)),
+        "objects": Value::from_iter(link.objects.iter().map(object_json)),
     })
 }

@@ -5,8 +5,10 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressStyle};
 use millrace_client::{Ack, Applied, Durability, Error};
 use millrace_types::Address;
+use serde_json::json;
 
 use crate::exit::Failure;
+use crate::list::ListFormat;
 use crate::{output, tell, terminal};
 
 /// Number of errors that are printed. Further ones are only counted.
@@ -31,6 +33,7 @@ fn concerns_all(error: &Error) -> bool {
 pub(super) struct PublishTally {
     address: String,
     is_topic: bool,
+    format: ListFormat,
     prints_offsets: bool,
     /// Why an offset could not be printed.
     unprinted: Option<Failure>,
@@ -50,7 +53,7 @@ pub(super) struct PublishTally {
 }
 
 impl PublishTally {
-    pub(super) fn new(address: &Address) -> Self {
+    pub(super) fn new(address: &Address, format: ListFormat) -> Self {
         let progress = ProgressBar::new_spinner();
         // If the template is invalid, the default style is used.
         if let Ok(style) = ProgressStyle::with_template("{spinner} {msg} ({per_sec:0}, {elapsed})")
@@ -61,6 +64,7 @@ impl PublishTally {
         Self {
             address: address.to_string(),
             is_topic: !address.is_queue(),
+            format,
             prints_offsets: false,
             unprinted: None,
             has_warned_of_dedup_id: false,
@@ -101,7 +105,13 @@ impl PublishTally {
         let partition = self.is_topic.then_some(u64::from(ack.partition));
         let numbers = [line, partition, Some(offset)].into_iter().flatten();
         let numbers: Vec<String> = numbers.map(|it| it.to_string()).collect();
-        if let Err(failure) = self.progress.suspend(|| output::text(&numbers.join("\t"))) {
+        let text = match self.format {
+            ListFormat::Table => numbers.join("\t"),
+            ListFormat::Json => {
+                json!({"line": line, "partition": partition, "offset": offset}).to_string()
+            }
+        };
+        if let Err(failure) = self.progress.suspend(|| output::text(&text)) {
             (self.unprinted, self.is_hopeless) = (Some(failure), true);
         }
     }
@@ -167,6 +177,15 @@ impl PublishTally {
     pub(super) fn finish(self, server: &str) -> Result<(), Failure> {
         self.progress.finish_and_clear();
         tell::line(self.summary());
+        if self.format == ListFormat::Json {
+            let counts = json!({
+                "acknowledged": self.acknowledged,
+                "duplicates": self.duplicates,
+                "refused": self.refused,
+                "unknown": self.unknown,
+            });
+            output::text(&counts.to_string())?;
+        }
         match self.unreachable {
             Some(error) => Err(Failure::call(self.address, server, &error)),
             None if self.refused + self.unknown > 0 => Err(Failure::refused()),

@@ -6,12 +6,14 @@ use millrace_client::{Client, Error, death::Reason};
 use millrace_proto::v1::redrive::State;
 use millrace_proto::v1::{Redrive, StartRedriveRequest};
 use millrace_types::Address;
+use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use super::{Args, Progress};
 use crate::exit::Failure;
+use crate::output::TableOrJson;
 use crate::table::{age, table};
-use crate::{call, output, tell};
+use crate::{call, tell};
 
 /// Time between two questions about a task.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -90,7 +92,11 @@ async fn look(client: &Client, from: &Address, id: &str) -> Result<Redrive, Fail
 }
 
 /// Prints the tasks of a queue.
-pub(super) async fn status(client: &Client, from: &Address) -> Result<(), Failure> {
+pub(super) async fn status(
+    client: &Client,
+    from: &Address,
+    format: TableOrJson,
+) -> Result<(), Failure> {
     let listed = client.redrives(&from.to_string(), None).await;
     let listed = listed.map_err(|error| Failure::call(from, client.url(), &error))?;
     for node in &listed.silent_nodes {
@@ -100,11 +106,27 @@ pub(super) async fn status(client: &Client, from: &Address) -> Result<(), Failur
     }
     if listed.redrives.is_empty() {
         tell::line(format_args!("no broker knows a redrive of {from}"));
-        return Ok(());
+        return format.result(&json!([]));
     }
     let rows: Vec<_> = listed.redrives.iter().map(row).collect();
     let head = ["ID", "STATE", "AGE", "EXAMINED", "SENT", "TO", "ERROR"];
-    output::text(&table(&head, &rows))
+    let all = listed.redrives.iter().map(as_json).collect();
+    format.print(&all, &table(&head, &rows))
+}
+
+pub(super) fn as_json(task: &Redrive) -> Value {
+    let to = task.request.as_ref().map(|request| &request.to);
+    let skipped = task.targets.iter().filter_map(|it| it.error.as_ref());
+    json!({
+        "id": task.id,
+        "state": format!("{:?}", task.state()),
+        "started_at": task.started_at.map(|it| it.to_string()),
+        "examined": task.examined,
+        "total": task.total,
+        "sent": sent(task),
+        "to": to.filter(|to| !to.is_empty()),
+        "error": task.error.iter().chain(skipped).next().map(|it| &it.message),
+    })
 }
 
 fn row(task: &Redrive) -> Vec<String> {
@@ -129,7 +151,7 @@ fn sent(task: &Redrive) -> u64 {
 }
 
 /// Stops a task of a queue.
-pub(super) async fn cancel(client: &Client, from: &Address, id: &str) -> Result<(), Failure> {
+pub(super) async fn cancel(client: &Client, from: &Address, id: &str) -> Result<Value, Failure> {
     let failed = |error| Failure::call(from, client.url(), &error);
     let listed = client.redrives(&from.to_string(), Some(id)).await;
     let listed = listed.map_err(failed)?;
@@ -145,7 +167,7 @@ pub(super) async fn cancel(client: &Client, from: &Address, id: &str) -> Result<
         "{from}: the redrive stops; it has sent {} messages",
         sent(&task)
     ));
-    Ok(())
+    Ok(as_json(&task))
 }
 
 impl Progress {
