@@ -2,6 +2,8 @@
 //! it. Only a publish can be refused: messages that the broker moves have been acknowledged, and
 //! wait at their source.
 
+use alloc::format;
+
 use millrace_types::{LogId, Offset, Refusal, Stamp, Wall};
 
 use super::Queue;
@@ -138,6 +140,15 @@ impl Queue {
         if self.displaces() {
             return self.check_leaving();
         }
+        if let Some(Full { unit, limit, .. }) = self.excess(&Load::default(), copies) {
+            let (address, count, bytes) = (&self.address, copies.count, copies.bytes);
+            let text = format!(
+                "{address} holds at most {limit} {unit}, so a commit of {count} messages and \
+                 {bytes} bytes never fits; commit less at a time, or raise the limit"
+            );
+            let refusal = refusal::invalid(text).with("address", format!("{address}"));
+            return Err(refusal.with("limit", format!("{limit} {unit}")));
+        }
         let mut load = self.counted_load();
         if !self.spec.rules.excludes_in_flight {
             for (_, lease) in accepted.iter().filter_map(|it| self.lease_of(*it)) {
@@ -146,6 +157,13 @@ impl Queue {
             }
         }
         self.check_fits(&load, copies)
+    }
+
+    /// The bytes that leave the queue when these messages, which are in flight, are accepted.
+    #[must_use]
+    pub fn leased_bytes(&self, offsets: &[Offset]) -> u64 {
+        let leases = offsets.iter().filter_map(|it| self.lease_of(*it));
+        leases.map(|(_, lease)| lease.weight).sum()
     }
 
     /// Refuses a batch that would break the order of a key.

@@ -43,7 +43,7 @@ impl Shard {
     /// configured yet is empty.
     ///
     /// # Errors
-    /// `QUEUE_FULL`, `PAUSED`, `ORPHANED`.
+    /// `QUEUE_FULL`, `PAUSED`, `ORPHANED`; `INVALID_ARGUMENT` if they exceed a whole limit.
     pub fn check_demand(&self, demand: &TargetDemand) -> Result<(), Refusal> {
         let batch = BatchHeader {
             count: demand.count,

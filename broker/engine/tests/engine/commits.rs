@@ -278,7 +278,7 @@ fn a_full_lane_refuses_only_the_commits_that_need_it() {
 }
 
 #[test]
-fn accepted_messages_make_room_in_their_own_queue() {
+fn accepted_messages_make_room_in_their_own_queue_up_to_its_whole_limit() {
     let fits = |count| {
         let (log, bytes, accepted) = (QUEUE, 1, vec![at(0)]);
         working()
@@ -289,9 +289,10 @@ fn accepted_messages_make_room_in_their_own_queue() {
                 bytes,
                 accepted,
             })
-            .is_ok()
+            .map_err(|it| it.code)
     };
-    assert_eq!([1, 2].map(fits), [true, false]);
+    let (later, never) = (Err(ErrorCode::QueueFull), Err(ErrorCode::InvalidArgument));
+    assert_eq!([1, 2, 3, 4].map(fits), [Ok(()), later, later, never]);
 }
 
 /// A batch from a lane. Each letter is a dedup id, and `-` a message without one.

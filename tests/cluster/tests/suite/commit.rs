@@ -99,6 +99,7 @@ async fn each_refusal_names_its_part_and_changes_nothing() -> Result<()> {
     let tag = |tag: &[u8]| but(&|it| it.settlements[0].tags.push(tag.to_vec().into()));
     let count = |count| but(&|it| it.publishes.resize(count, good.publishes[1].clone()));
     let large = but(&|it| it.publishes[3].message = Some(given::message([0; 4096])));
+    let unaccepted = but(&|it| it.settlements.clear());
     let missing = but(&|it| it.publishes[2].address.push('x'));
     for (bad, reason, part) in [
         (tag(&stale.tag), "STALE_DELIVERY", "tags[2]"),
@@ -109,7 +110,8 @@ async fn each_refusal_names_its_part_and_changes_nothing() -> Result<()> {
             "STALE_DELIVERY",
             "cursors",
         ),
-        (count(7), "QUEUE_FULL", "publishes[1]"),
+        (unaccepted, "QUEUE_FULL", "publishes[1]"),
+        (count(7), "INVALID_ARGUMENT", "publishes[1]"),
         (missing, "NO_SUCH_QUEUE", "publishes[2]"),
         (large, "MESSAGE_TOO_LARGE", "publishes[3]"),
         (count(10_001), "LIMIT_REACHED", ""),
