@@ -562,7 +562,7 @@ impl Command {
                 level: RENUMBER_LEVEL,
                 field: "expiring restored messages",
             }),
-            _ => needs,
+            _ => needs.max(self.transaction_needs()),
         }
     }
 }

@@ -31,8 +31,8 @@ pub use fault::GroupFault;
 pub use generation::{Generation, GenerationStage, GroupMember, MemberProtocol};
 use membership::Membership;
 pub use name::GroupName;
-pub(crate) use table::GroupMap;
 pub use table::GroupTable;
+pub(crate) use table::{GroupMap, Supersession};
 
 /// Upper bound of a group's members. The member that assigns gets the subscriptions of all.
 pub const MEMBERS_MAX: usize = 1_000;

@@ -56,7 +56,7 @@ use crate::restored::HoldStage;
 use crate::routing::TopicIndex;
 use crate::semantics::Semantics;
 use crate::spec::QueueSpec;
-use crate::transaction::{Participations, TransactionTable};
+use crate::transaction::{LaterRuns, Participations, TransactionTable};
 
 use clock::OverdueQueues;
 pub use cuts::CUTS_MAX;
@@ -93,6 +93,7 @@ pub struct Shard {
     groups: GroupTable,
     transactions: TransactionTable,
     participations: Participations,
+    later_runs: LaterRuns,
     clients: ClientTable,
     outbox: Outbox,
     delays: Delays,
@@ -163,6 +164,7 @@ impl Shard {
             groups: GroupTable::new(),
             transactions: TransactionTable::default(),
             participations: Participations::default(),
+            later_runs: LaterRuns::default(),
             clients: ClientTable::default(),
             outbox: Outbox::default(),
             delays: Delays::default(),

@@ -76,6 +76,9 @@ pub const TRANSACTIONS_LEVEL: u32 = 5;
 pub const DELETED_OUTBOX_LEVEL: u32 = 6;
 /// Feature level from which on shards keep a balance of each namespace's messages.
 pub const BALANCE_LEVEL: u32 = 6;
+/// Feature level from which on shards pack the offsets of open transactions, evict idle
+/// transactional ids at any age, and let the offset that was written last win over a pending one.
+pub const LONG_TRANSACTIONS_LEVEL: u32 = 6;
 /// Data shards of a new cluster unless configured. They divide evenly among 3, 6 and 9 brokers.
 pub const SHARDS_DEFAULT: u32 = 18;
 /// Upper bound of a cluster's data shards. Each shard costs a checkpoint and space in each journal

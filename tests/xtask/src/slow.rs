@@ -32,6 +32,9 @@ pub(crate) const EXHAUSTIVE: &str = "\
     | package(millrace-engine) & ( \
         test(/^reference::(copies|dead_letters|redriven_messages)_follow_the_rules/) \
         | test(::ids_beyond_their_limit_are_refused_) \
+        | test(::a_million_ids_an_hour_) \
+        | test(::a_shard_full_of_ids_) \
+        | test(::ten_million_open_records_) \
         | test(::objects_of_a_cluster_are_limited_) \
         | test(::ten_thousand_bindings_are_made_one_by_one_)) \
     | package(millrace-node) & ( \

@@ -24,7 +24,8 @@ pub struct GroupCursor {
     pub offset: Offset,
     /// What the client stores with the offset.
     pub text: String,
-    /// Time of day of the commit, which `apply` sets.
+    /// Time of day of the commit, which `apply` sets. In a pending cursor, it only tells the order
+    /// in which transactions have written.
     pub committed: Wall,
 }
 

@@ -19,6 +19,8 @@ use super::{
 use crate::command::Command;
 use crate::outcome::Outcome;
 
+pub(crate) use pending::Supersession;
+
 /// Bytes that a group counts besides its members and cursors. They also bound the number of groups
 /// that each frozen state copies.
 const GROUP_BYTES: usize = 1_024;

@@ -91,10 +91,16 @@ impl Partition {
         offsets.retain(|range| !range.is_empty());
         let (log, end) = (self.log, self.stable_end());
         if decision == Decision::Abort {
-            offsets.iter().for_each(|range| self.remove_aborted(range));
-            changes.bodies.push(BodyChange::Thin { log, offsets });
+            self.abort_runs(offsets, changes);
         }
         changes.effects.push(Effect::Appended { log, end });
+    }
+
+    /// Removes the messages of an aborted transaction at these offsets.
+    pub(crate) fn abort_runs(&mut self, offsets: Vec<Range<Offset>>, changes: &mut Changes) {
+        offsets.iter().for_each(|range| self.remove_aborted(range));
+        let log = self.log;
+        changes.bodies.push(BodyChange::Thin { log, offsets });
     }
 
     /// The offset at which compaction stops, and one past the message that it never removes.

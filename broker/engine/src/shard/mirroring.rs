@@ -93,7 +93,11 @@ impl Shard {
         {
             return Outcome::Refused(refusal);
         }
-        self.groups.apply(command, self.stamp)
+        let outcome = self.groups.apply(command, self.stamp);
+        if outcome == Outcome::Done {
+            self.supersede_pending(command);
+        }
+        outcome
     }
 
     /// Refuses cursors in a topic that another cluster takes over.

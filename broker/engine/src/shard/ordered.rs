@@ -48,7 +48,7 @@ impl Shard {
             Err(refusal) => return Outcome::Refused(refusal),
             Ok(None) => {}
         }
-        if let Some(Err(refusal)) = ticket.map(|_| self.check_undecided(log)) {
+        if let Some(Err(refusal)) = ticket.map(|it| self.check_undecided(it, log)) {
             return Outcome::Refused(refusal);
         }
         let outcome = self.publish(log, header, None, changes);

@@ -9,8 +9,8 @@ use alloc::vec::Vec;
 
 use millrace_types::{
     BACKUP_LEVEL, BALANCE_LEVEL, DELETED_OUTBOX_LEVEL, EMPTY_SHARD_LEVEL, GROUPS_LEVEL, LIVE_LEVEL,
-    LogId, LogIndex, Offset, RULES_LEVEL, SESSION_LIMITS_LEVEL, STREAMS_LEVEL, SessionId,
-    SessionLimits, ShardId, Stamp, TRANSACTIONS_LEVEL,
+    LONG_TRANSACTIONS_LEVEL, LogId, LogIndex, Offset, RULES_LEVEL, SESSION_LIMITS_LEVEL,
+    STREAMS_LEVEL, SessionId, SessionLimits, ShardId, Stamp, TRANSACTIONS_LEVEL,
 };
 use serde::{Deserialize, Serialize};
 
@@ -33,7 +33,8 @@ use crate::queue::{Arrivals, DeletedQueue, Queue};
 use crate::restored::HoldStage;
 use crate::semantics::Semantics;
 use crate::transaction::{
-    Participations, StoredParticipations, StoredTransactions, TransactionTable,
+    LaterRuns, Participations, RunBlocks, StoredParticipations, StoredTransactions,
+    TransactionTable,
 };
 
 /// Format version of a shard's snapshot.
@@ -64,6 +65,10 @@ pub struct FrozenShard {
     pub(super) transactions: StoredTransactions,
     #[serde(skip)]
     pub(super) participations: StoredParticipations,
+    #[serde(skip)]
+    pub(super) has_long_transactions: bool,
+    #[serde(skip)]
+    pub(super) later_runs: RunBlocks,
     #[serde(skip)]
     pub(super) producers: OrderedProducers,
     #[serde(skip)]
@@ -111,6 +116,8 @@ numbered! { struct FrozenShard {
     420: commits since TRANSACTIONS_LEVEL,
     500: transactions since TRANSACTIONS_LEVEL,
     501: participations since TRANSACTIONS_LEVEL,
+    502: has_long_transactions since LONG_TRANSACTIONS_LEVEL,
+    503: later_runs since LONG_TRANSACTIONS_LEVEL,
     600: links since LINKS_LEVEL,
     700: balances since BALANCE_LEVEL,
     860: deleted since DELETED_OUTBOX_LEVEL,
@@ -157,8 +164,9 @@ impl FrozenShard {
         shard.producers = self.producers;
         shard.schedule_producers();
         shard.groups = GroupTable::thaw(self.groups);
-        shard.transactions = TransactionTable::thaw(&self.transactions);
+        shard.transactions = TransactionTable::thaw(&self.transactions, self.has_long_transactions);
         shard.participations = Participations::thaw(self.participations);
+        shard.later_runs = LaterRuns::thaw(self.later_runs);
         shard.restore_pending_cursors();
         shard.held = self.held.thaw()?;
         shard.last_values = self.last_values.thaw(&shard.held)?;

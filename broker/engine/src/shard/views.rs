@@ -186,6 +186,8 @@ impl Shard {
             groups: self.groups.freeze(),
             transactions: self.transactions.freeze(),
             participations: self.participations.freeze(),
+            has_long_transactions: self.transactions.is_upgraded(),
+            later_runs: self.later_runs.freeze(),
             clients: self.clients.freeze(),
             client_limits: self.clients.limits.clone(),
             outbox: self.outbox.clone(),

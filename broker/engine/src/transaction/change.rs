@@ -6,8 +6,9 @@ use alloc::collections::BTreeSet;
 use millrace_types::{Address, ShardId};
 use serde::{Deserialize, Serialize};
 
-use super::{ProducerEpoch, Ticket};
-use crate::command::Command;
+use super::{ProducerEpoch, Ticket, UPGRADE_NEEDS};
+use crate::codec::fields::Needs;
+use crate::command::{Command, Dedup, DedupId};
 use crate::group::{Committer, GroupCursors, GroupName};
 
 /// What `Command::Transaction` does. `Stage` and `Finish` go to a participant, all others to the
@@ -51,8 +52,11 @@ pub enum TransactionChange {
         /// The new cursors.
         cursors: GroupCursors,
     },
-    /// Carries out the coordinator's decision. Can be repeated, and is never refused.
+    /// Carries out the coordinator's decision. Can be repeated, and is never refused. The outcome
+    /// `Numbered` means that an abort has removed only so many runs, and has to be repeated.
     Finish(Ticket, Decision),
+    /// Switches a shard to the rules of `LONG_TRANSACTIONS_LEVEL`, in both of its roles.
+    Upgrade,
 }
 
 /// The partitions and groups that a producer is about to write to.
@@ -123,5 +127,26 @@ impl From<TransactionChange> for Command {
     fn from(change: TransactionChange) -> Self {
         let transaction = Some(Box::new(change));
         Self::Transaction { transaction }
+    }
+}
+
+impl Command {
+    /// True for a step of a transaction, and for a publish with a batch of one.
+    #[must_use]
+    pub fn is_transactional(&self) -> bool {
+        let has_ticket = |it: Dedup| matches!(it.id, DedupId::Transactional(..));
+        match self {
+            Self::Transaction { .. } => true,
+            Self::Publish { dedup, .. } => dedup.is_some_and(has_ticket),
+            Self::PublishMany { parts } => parts.iter().any(|it| it.dedup.is_some_and(has_ticket)),
+            _ => false,
+        }
+    }
+
+    pub(crate) fn transaction_needs(&self) -> Option<Needs> {
+        let Self::Transaction { transaction } = self else {
+            return None;
+        };
+        matches!(transaction.as_deref(), Some(TransactionChange::Upgrade)).then_some(UPGRADE_NEEDS)
     }
 }

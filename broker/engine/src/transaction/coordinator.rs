@@ -12,9 +12,11 @@ use serde::{Deserialize, Serialize};
 
 use super::TransactionStage::{Finished, Finishing, Open};
 use super::fault::LimitUse;
+use super::idle::IdleIds;
 use super::{
-    Decision, Enlisting, Enlistment, EpochRule, NAMESPACE_TRANSACTION_BYTES_MAX, ProducerEpoch,
-    TIMEOUT_MS_MAX, Ticket, Transaction, TransactionChange, TransactionFault, TransactionOutcome,
+    Decision, Enlisting, Enlistment, EpochRule, LONG_TIMEOUT_MS_MAX,
+    NAMESPACE_TRANSACTION_BYTES_MAX, ProducerEpoch, TIMEOUT_MS_MAX, Ticket, Transaction,
+    TransactionChange, TransactionFault, TransactionOutcome,
 };
 use crate::chunks::Chunks;
 use crate::group::GroupName;
@@ -26,8 +28,7 @@ use crate::shard::{Changes, NUMBERS_PER_MS};
 const TICK_MS: u64 = 2_000;
 /// Upper bound of the transactions and ids that expire in one entry.
 const EXPIRED_MAX: usize = 256;
-/// An id that is idle for this long gives way to a new one of its namespace, if that does not fit.
-/// Some clients use a new id for each transaction.
+/// Before `TransactionChange::Upgrade`, only an id that is idle this long gives way to a new one.
 const EVICTABLE_MS: u64 = 3_600_000;
 
 /// The stored part of a `TransactionTable`.
@@ -42,6 +43,7 @@ pub(crate) struct StoredTransactions {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TransactionTable {
     stored: StoredTransactions,
+    is_upgraded: bool,
     deadlines: BTreeSet<(Elapsed, DedupKey)>,
     unfinished: BTreeSet<DedupKey>,
     namespaces: BTreeMap<String, NamespaceIds>,
@@ -51,14 +53,19 @@ pub struct TransactionTable {
 #[derive(Clone, Debug, Default, PartialEq)]
 struct NamespaceIds {
     bytes: usize,
-    /// The ids without a transaction, by the time since which they have none.
-    idle: BTreeSet<(Elapsed, DedupKey)>,
+    idle: IdleIds,
 }
 
 /// The changed copy of a transaction, and the reply.
 type ChangedTransaction = Result<(Transaction, TransactionOutcome), Refusal>;
 
 impl TransactionTable {
+    /// True if the shard has applied `TransactionChange::Upgrade`.
+    #[must_use]
+    pub const fn is_upgraded(&self) -> bool {
+        self.is_upgraded
+    }
+
     /// The transactional id with a key.
     #[must_use]
     pub fn get(&self, key: DedupKey) -> Option<&Transaction> {
@@ -137,6 +144,10 @@ impl TransactionTable {
                 self.complete(*ticket, at.elapsed);
                 return Ok(Outcome::Done);
             }
+            TransactionChange::Upgrade => {
+                self.is_upgraded = true;
+                return Ok(Outcome::Done);
+            }
             TransactionChange::Stage { .. } | TransactionChange::Finish(..) => {
                 return Ok(Outcome::Done);
             }
@@ -196,8 +207,11 @@ impl TransactionTable {
         self.stored.clone()
     }
 
-    pub(crate) fn thaw(stored: &StoredTransactions) -> Self {
-        let mut table = Self::default();
+    pub(crate) fn thaw(stored: &StoredTransactions, is_upgraded: bool) -> Self {
+        let mut table = Self {
+            is_upgraded,
+            ..Self::default()
+        };
         table.stored.serial = stored.serial;
         for known in stored.by_key.values() {
             table.insert(Arc::clone(known));
@@ -218,25 +232,38 @@ impl TransactionTable {
     /// `next` is what the id becomes if it is unknown.
     fn init(&mut self, mut next: Transaction, known: Option<ProducerEpoch>) -> ChangedTransaction {
         let (timeout_ms, now) = (next.timeout_ms, next.since);
-        if !(1..=TIMEOUT_MS_MAX).contains(&timeout_ms) {
-            let text = format!("has a time limit of {timeout_ms} ms; want 1 to {TIMEOUT_MS_MAX}");
-            return Err(TransactionFault::Timeout.because(&next.id, &text));
-        }
+        let max = match self.is_upgraded {
+            true => LONG_TIMEOUT_MS_MAX,
+            false => TIMEOUT_MS_MAX,
+        };
+        TransactionFault::check_timeout(&next.id, timeout_ms, max)?;
         if let Some(present) = self.get(next.ticket.key) {
             next = present.clone();
             next.init(known, now)?;
             next.timeout_ms = timeout_ms;
         } else {
             if let Err(refusal) = self.check_capacity(&next, NAMESPACE_TRANSACTION_BYTES_MAX / 2) {
-                let ids = self.namespaces.get(next.id.namespace());
-                let oldest = ids.and_then(|ids| ids.idle.first().copied());
-                let oldest = oldest.filter(|(since, _)| now.millis_since(*since) >= EVICTABLE_MS);
-                self.remove(oldest.ok_or(refusal)?.1);
+                self.remove(self.evictable(&next).ok_or(refusal)?);
             }
             next.previous = known;
         }
         let outcome = next.outcome_or_wait();
         Ok((next, outcome))
+    }
+
+    /// The idle id that gives way to a new one that does not fit. If only the shard is full, it is
+    /// one of the namespace that uses most.
+    fn evictable(&self, new: &Transaction) -> Option<DedupKey> {
+        let own = self.namespaces.get(new.id.namespace());
+        if !self.is_upgraded {
+            let (since, key) = own?.idle.oldest()?;
+            return (new.since.millis_since(since) >= EVICTABLE_MS).then_some(key);
+        }
+        let own = own.filter(|it| it.bytes + new.bytes() > NAMESPACE_TRANSACTION_BYTES_MAX / 2);
+        let all = self.namespaces.values();
+        let all = all.filter(|it| it.idle.oldest().is_some());
+        let ids = own.or_else(|| all.max_by_key(|it| it.bytes))?;
+        ids.idle.least_needed()
     }
 
     fn enlist(&self, new: &Enlistment, at: Stamp) -> ChangedTransaction {
@@ -302,10 +329,11 @@ impl TransactionTable {
             .or_default();
         ids.bytes += bytes;
         self.bytes += bytes;
-        match next.is_unfinished() {
-            true => self.unfinished.insert(key),
-            false => ids.idle.insert((next.since, key)),
-        };
+        if next.is_unfinished() {
+            self.unfinished.insert(key);
+        } else {
+            ids.idle.insert(&next);
+        }
         self.deadlines.extend(next.deadline().map(|at| (at, key)));
         self.stored.serial = self.stored.serial.max(next.ticket.serial);
         self.stored.by_key.insert(key, next);
@@ -323,7 +351,7 @@ impl TransactionTable {
         }
         if let Some(ids) = self.namespaces.get_mut(old.id.namespace()) {
             ids.bytes -= bytes;
-            ids.idle.remove(&(old.since, key));
+            ids.idle.remove(&old);
             if ids.bytes == 0 {
                 self.namespaces.remove(old.id.namespace());
             }

@@ -54,6 +54,18 @@ impl TransactionFault {
         Refusal::new(code, text).with(KEY, name)
     }
 
+    /// Checks the time limit that a producer asks for.
+    ///
+    /// # Errors
+    /// The fault `Timeout`.
+    pub fn check_timeout(id: &GroupName, timeout_ms: u64, max: u64) -> Result<(), Refusal> {
+        if (1..=max).contains(&timeout_ms) {
+            return Ok(());
+        }
+        let text = format!("has a time limit of {timeout_ms} ms; want 1 to {max}");
+        Err(Self::Timeout.because(id, &text))
+    }
+
     /// The refusal with a text that continues the transactional id.
     pub(super) fn because(self, id: &GroupName, text: &str) -> Refusal {
         let (namespace, name) = (id.namespace(), id.name());

@@ -90,8 +90,8 @@ impl Participations {
         *self.ranges.entry(namespace.into()).or_default() += 1;
     }
 
-    /// Refuses further writes of a transaction, and returns those that it has made.
-    pub(crate) fn finish(&mut self, ticket: Ticket) -> Participation {
+    /// Refuses further writes of a transaction.
+    pub(crate) fn close(&mut self, ticket: Ticket) {
         let serial = self.last_finished(ticket).unwrap_or(0).max(ticket.serial);
         let stored = &mut self.stored;
         if stored.finished.len() >= FINISHED_MIN {
@@ -100,7 +100,11 @@ impl Participations {
         stored
             .finished
             .insert((ticket.coordinator, ticket.key), serial);
-        let ended = Arc::unwrap_or_clone(stored.open.remove(&ticket).unwrap_or_default());
+    }
+
+    /// Removes the writes of a transaction that is closed, and returns them.
+    pub(crate) fn finish(&mut self, ticket: Ticket) -> Participation {
+        let ended = Arc::unwrap_or_clone(self.stored.open.remove(&ticket).unwrap_or_default());
         for (namespace, ranges) in &ended.ranges {
             match self.ranges.get_mut(namespace) {
                 Some(count) if *count > ranges.len() => *count -= ranges.len(),

@@ -229,7 +229,10 @@ impl Transaction {
             }
             Finishing(made) | Finished(made) if has_decided && made == decision => {}
             Empty if is_previous => return Err(self.fenced()),
-            _ if is_previous && !raises => return Err(self.fenced()),
+            // A commit after the time limit. Kafka Streams survives this refusal, and not the next.
+            _ if is_previous && (!raises || decision == Decision::Commit) => {
+                return Err(self.fenced());
+            }
             _ => return Err(WrongStage.because(&self.id, "has no open transaction")),
         }
         Ok(self.outcome())

@@ -170,6 +170,7 @@ impl ShardWork for DataWork {
 
     fn order(shard: &mut DataShard, mut proposal: Proposal, now: Instant) {
         shard.upgrade(Some(&proposal.command), now);
+        shard.upgrade_transactions(&proposal.command, now);
         shard.complete_for_consumers(&mut proposal.command);
         shard.note_sent(now);
         shard.put_on_its_way(proposal, now);

@@ -43,6 +43,8 @@ pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenShard, &[u8])> {
         groups: BTreeMap::new(),
         transactions: Default::default(),
         participations: Default::default(),
+        has_long_transactions: false,
+        later_runs: Default::default(),
         semantics: crate::Semantics::Legacy,
         hold: crate::HoldStage::Never,
         guard: Default::default(),

@@ -139,7 +139,9 @@ fn the_time_limit_aborts_and_an_idle_id_goes_after_a_week() {
     bench.now += TIMEOUT_MS - 1;
     step(&mut bench, enlist(producer, 1, Add)).unwrap();
     assert_eq!(bench.pass(1).effects, [Effect::FinishDue(ticket)]);
-    assert_eq!(step(&mut bench, end(producer, Commit, Keep)), Err(Fenced));
+    for rule in [Keep, Raise] {
+        assert_eq!(step(&mut bench, end(producer, Commit, rule)), Err(Fenced));
+    }
     assert!(step(&mut bench, TransactionChange::Abort(ticket)).is_ok());
 
     checked(&mut bench, Complete(ticket));

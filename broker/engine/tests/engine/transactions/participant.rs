@@ -6,7 +6,7 @@ use millrace_engine::group::{Committer, GroupChange, IDLE_GROUP_MS};
 use millrace_engine::outcome::{BodyChange, Effect, Outcome};
 use millrace_engine::spec::{Compaction, PartitionSpec};
 use millrace_engine::transaction::Decision::{Abort, Commit};
-use millrace_engine::transaction::TransactionChange::Finish;
+use millrace_engine::transaction::TransactionChange::{Finish, Upgrade};
 use millrace_engine::transaction::{NAMESPACE_OPEN_RANGES_MAX, TransactionFault};
 use millrace_types::{ErrorCode, Wall};
 use proptest::prelude::*;
@@ -291,9 +291,13 @@ proptest! {
     #[test]
     fn counts_and_gaps_equal_those_of_a_list_of_offsets(
         steps in prop::collection::vec((0..8_u8, 0..3_u8, 1..5_u32), 1..40),
+        upgrade_at in 0..30_u32,
     ) {
         let (mut bench, mut fates, mut serials) = (Bench::new(queue_spec()), Vec::new(), [0; 3]);
         for (epoch, (kind, key, count)) in (0..).zip(steps) {
+            if epoch == upgrade_at {
+                checked(&mut bench, Upgrade);
+            }
             let open = ticket(key, serials[usize::from(key)]);
             match kind {
                 0 => {

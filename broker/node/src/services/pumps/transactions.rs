@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use millrace_engine::Shard;
+use millrace_engine::outcome::Outcome;
 use millrace_engine::transaction::{Decision, Ticket, TransactionChange, TransactionStage};
 use millrace_types::{ShardId, mutant};
 
@@ -47,6 +48,7 @@ async fn finish_in(core: &Core, shard: ShardId, ticket: Ticket, decision: Decisi
         let command = TransactionChange::Finish(ticket, decision).into();
         let finish = core.order(shard, command, Bytes::new());
         match core.host.within(patience, finish).await {
+            Some(Ok(Outcome::Numbered(_))) => continue,
             Some(Ok(_)) => return,
             Some(Err(refusal)) => {
                 tracing::debug!(%ticket, %shard, %refusal, "a finish is repeated")

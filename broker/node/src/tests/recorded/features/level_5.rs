@@ -128,7 +128,7 @@ fn transaction(kinds: &mut Kinds, change: &TransactionChange) {
         TransactionChange::Stage { .. },
         TransactionChange::Finish(_, Decision::Commit),
         TransactionChange::Finish(_, Decision::Abort),
-    ]);
+    ], 6: [TransactionChange::Upgrade]);
     if let TransactionChange::Enlist(new) = change {
         for one in &new.participants {
             variants!(kinds, one, 5: [Participant::Partition(..), Participant::Group(_)]);
