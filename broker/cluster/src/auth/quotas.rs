@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use millrace_engine::catalogue::{DeclaredBinding, QueueBinding};
-use millrace_node::ClientUsage;
+use millrace_node::{ClientUsage, SettleTag};
 use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -275,6 +275,43 @@ impl AuthLayer {
         let first = Amount { messages, ..amount };
         quotas.charge(namespace, first, patience(caller)).await?;
         quotas.pay(namespace, amount.messages - messages).await
+    }
+
+    /// As `charge` in parts, for the results of a commit that has inputs. Where they do not fit,
+    /// what the commit accepts in the namespace is subtracted.
+    ///
+    /// # Errors
+    /// `QUOTA_EXCEEDED`.
+    pub(crate) async fn charge_results(
+        &self,
+        caller: &Caller,
+        namespace: &str,
+        amount: Amount,
+        settlements: &[SettleTag],
+    ) -> Result<(), Refusal> {
+        if caller.is_of_node() {
+            return Ok(());
+        }
+        let (quotas, wait_max) = (self.quotas(), patience(caller));
+        let keep = |bytes| {
+            let keep =
+                move |book: &mut QuotaBook, known| book.keep_results(namespace, bytes, known);
+            quotas.decide(wait_max, keep)
+        };
+        if let Err(refusal) = keep(amount.bytes).await {
+            match self.broker().accepted_bytes(namespace, settlements).await {
+                0 => return Err(refusal),
+                freed if freed < amount.bytes => keep(amount.bytes - freed).await?,
+                _ => {}
+            }
+        }
+        let first = quotas.part(namespace, amount.messages);
+        let turn = (Instant::now(), wait_max.min(WAIT_MAX));
+        let wait = quotas.book().pace(namespace, first.into(), turn)?;
+        if !wait.is_zero() {
+            sleep(wait).await;
+        }
+        quotas.pay(namespace, amount.messages - first).await
     }
 
     /// Counts a reply as a message of the namespace that has asked for it, and returns how long

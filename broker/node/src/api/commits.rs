@@ -1,15 +1,18 @@
 //! The calls that settle, publish and advance cursors in one atomic commit.
 
 use bytes::Bytes;
+use futures::future::join_all;
+use millrace_engine::command::Settle;
 use millrace_engine::commit::{CursorInput, NEEDS};
 use millrace_engine::group::{CursorKey, GroupChange, GroupCursor, GroupCursors};
-use millrace_types::{Refusal, ShardId};
+use millrace_types::{LONG_TRANSACTIONS_LEVEL, Refusal, ShardId};
 
 use super::Broker;
 use crate::base::partition::shard_of;
 use crate::model::requests::SettleTag;
 use crate::services::commits::run::CommitRun;
 use crate::services::commits::{CommitCursors, Committed, PlannedCommit, by_shard, decode_tag};
+use crate::services::transactions::{TransactionCall, TransactionReply};
 
 /// A shard whose own replication is below this decides no commit, because the results wait there.
 /// The cluster's replication cannot be the bound: it may change between two attempts.
@@ -83,6 +86,35 @@ impl Broker {
         CommitRun::new(&self.services().commits, commit)
             .conclude(Err(refusal))
             .await
+    }
+
+    /// The bytes that these settlements free in a namespace. A shard that does not answer counts as
+    /// none, and so do all below feature level 6.
+    #[crate::boxed]
+    pub async fn accepted_bytes(&self, namespace: &str, settlements: &[SettleTag]) -> u64 {
+        if !self.core.has_level(LONG_TRANSACTIONS_LEVEL) {
+            return 0;
+        }
+        let mut asked = Vec::new();
+        for group in self.group_tags(settlements).await {
+            let mut accepted = Vec::new();
+            for at in group.positions {
+                if settlements[at].settle == Settle::Accept {
+                    accepted.extend(decode_tag(&settlements[at], at));
+                }
+            }
+            let is_own = group.queue.is_ok_and(|it| it.namespace() == namespace);
+            if let Some(first) = accepted.first().filter(|_| is_own) {
+                let offsets = accepted.iter().map(|it| it.held.offset).collect();
+                let call = TransactionCall::Leased(first.queue, offsets);
+                asked.push(self.transaction_call(first.shard, call));
+            }
+        }
+        let bytes = |reply| match reply {
+            Ok(TransactionReply::Bytes(bytes)) => bytes,
+            _ => 0,
+        };
+        join_all(asked).await.into_iter().map(bytes).sum()
     }
 
     /// Counts a transaction whose publishes and settlements a front applies one after the other.

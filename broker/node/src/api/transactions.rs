@@ -9,7 +9,7 @@ use futures::future::try_join_all;
 use millrace_engine::group::{Committer, GroupName};
 use millrace_engine::transaction::{
     Decision, Enlisting, Enlistment, EpochRule, NEEDS, Participant, ProducerEpoch, Ticket,
-    Transaction, TransactionChange, TransactionOutcome,
+    Transaction, TransactionChange, TransactionFault, TransactionOutcome,
 };
 use millrace_types::{Address, Offset, Refusal, ShardId};
 
@@ -20,6 +20,13 @@ use crate::services::transactions::{
 };
 
 impl Broker {
+    /// Longest time limit that this node lets a producer give its transactions.
+    #[must_use]
+    pub fn transaction_timeout_ms_max(&self) -> u64 {
+        let max = self.core.options.transaction_timeout_max;
+        u64::try_from(max.as_millis()).unwrap_or(u64::MAX)
+    }
+
     /// Gives a producer of a transactional id its epoch. Fences the earlier producers, and finishes
     /// their transaction. A producer that goes on after an error names its epoch in `known`.
     ///
@@ -31,6 +38,7 @@ impl Broker {
         timeout_ms: u64,
         known: Option<ProducerEpoch>,
     ) -> Result<ProducerEpoch, Refusal> {
+        TransactionFault::check_timeout(id, timeout_ms, self.transaction_timeout_ms_max())?;
         let change = TransactionChange::Init {
             id: id.clone(),
             timeout_ms,
@@ -201,7 +209,7 @@ impl Broker {
         }
     }
 
-    async fn transaction_call(
+    pub(super) async fn transaction_call(
         &self,
         shard: ShardId,
         call: TransactionCall,

@@ -173,6 +173,8 @@ pub struct NodeOptions {
     /// Time after which the messages that wait for a consumer return to the queue, because the
     /// consumer accepts none.
     pub consumer_stall: Duration,
+    /// Longest time limit that a producer may give its transactions.
+    pub transaction_timeout_max: Duration,
     /// Sizes of the journal.
     pub journal: JournalOptions,
 }
@@ -202,6 +204,9 @@ impl NodeOptions {
             advertised: Advertised::default(),
             session_ttl: SESSION_TTL_DEFAULT,
             consumer_stall: STALL_DEFAULT,
+            transaction_timeout_max: Duration::from_millis(
+                millrace_engine::transaction::TIMEOUT_MS_MAX,
+            ),
             journal: JournalOptions::default(),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use millrace_engine::Shard;
@@ -24,6 +24,8 @@ use crate::shards::core::Core;
 const FINISH_WAIT: Duration = Duration::from_secs(1);
 /// Number of such waits after which the next transaction of the same id is refused.
 const WAITS_MAX: usize = 3;
+/// Shortest time between two warnings about a full coordinator. Its clients retry without end.
+const WARN_EVERY: Duration = Duration::from_secs(60);
 /// Approximate upper bound of one page of transactions.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
@@ -52,6 +54,9 @@ pub(crate) enum TransactionCall {
     Unknown(ShardId, Vec<Ticket>),
     /// The open transactions of a partition, with their first offsets. Reply: `Open`.
     OpenIn(LogId),
+    /// The size of these messages of a queue, as far as they are in flight. Reply: `Bytes`. From
+    /// `LONG_TRANSACTIONS_LEVEL` on.
+    Leased(LogId, Vec<Offset>),
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -60,6 +65,7 @@ pub(crate) enum TransactionReply {
     Found(Vec<Transaction>),
     Unknown(Vec<Ticket>),
     Open(Vec<(Ticket, Offset)>),
+    Bytes(u64),
 }
 
 /// The refusal for a reply of another kind than the call has.
@@ -73,6 +79,7 @@ pub(crate) struct Transactions {
     pub(super) core: Arc<Core>,
     /// The calls that wait until the participants have finished a transaction.
     pub(crate) finishes: FinishWaiters,
+    warned: Mutex<Option<Instant>>,
 }
 
 rpc! {
@@ -86,6 +93,7 @@ impl Transactions {
         Self {
             core: Arc::clone(core),
             finishes: FinishWaiters::default(),
+            warned: Mutex::new(None),
         }
     }
 
@@ -131,8 +139,21 @@ impl Transactions {
             TransactionCall::Change(key, change) => self
                 .change_transaction(shard, key, change)
                 .await
+                .inspect_err(|refusal| self.warn_if_full(shard, refusal))
                 .map(TransactionReply::Changed),
             call => self.ask_current(shard, move |it| look_up(it, call)).await?,
+        }
+    }
+
+    /// Kafka's replies have no text here, so only the log can name the limit.
+    fn warn_if_full(&self, shard: ShardId, refusal: &Refusal) {
+        if TransactionFault::of(refusal) != Some(TransactionFault::Full) {
+            return;
+        }
+        let (now, mut warned) = (self.host.now(), self.warned.lock());
+        if warned.is_none_or(|at| now >= at + WARN_EVERY) {
+            *warned = Some(now);
+            tracing::warn!(%shard, %refusal, "producers wait until other transactions end");
         }
     }
 
@@ -207,6 +228,9 @@ fn look_up(shard: &Shard, call: TransactionCall) -> Result<TransactionReply, Ref
         TransactionCall::OpenIn(log) => {
             let open = shard.partition(log).map(|it| it.open_transactions());
             TransactionReply::Open(open.into_iter().flatten().collect())
+        }
+        TransactionCall::Leased(queue, offsets) => {
+            TransactionReply::Bytes(shard.queue(queue).map_or(0, |it| it.leased_bytes(&offsets)))
         }
     })
 }

@@ -121,6 +121,46 @@ async fn a_namespace_keeps_no_more_than_its_quota_whichever_node_takes_its_messa
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_full_quota_stops_no_worker_that_commits() {
+    let nodes = [Node::declaring(vec![queue("orders"), queue("results")]).await];
+    let (node, orders) = (&nodes[0], "queue/test/orders");
+    node.has_every_feature().await;
+    node.publish(orders, vec![message(&"x".repeat(10_000)); 10])
+        .await;
+    let taken = node.receive(orders, 10).await;
+    let client = v1::committer_client::CommitterClient::new(node.clients().await);
+    let commit = async |inputs: &[v1::Delivery], bytes: usize| {
+        let settlements = (!inputs.is_empty()).then(|| settlement(Outcome::Accept, inputs));
+        let request = v1::CommitRequest {
+            settlements: Vec::from_iter(settlements),
+            publishes: vec![v1::CommitPublish {
+                address: "queue/test/results".into(),
+                message: Some(message(&"r".repeat(bytes))),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let answer = within(client.clone().commit(request)).await;
+        answer.err().map(|status| detail(&status).reason)
+    };
+    let (full, bytes) = (Some("QUOTA_EXCEEDED".to_owned()), |it| QuotaLimits {
+        bytes: Some(it),
+        ..NONE
+    });
+
+    // Results may be larger than their inputs, up to an eighth beyond the quota.
+    limit(&nodes, bytes(100_000)).await;
+    assert_eq!(commit(&[], 1_000).await, full);
+    assert_eq!(commit(&taken[..1], 30_000).await, full);
+    assert_eq!(commit(&taken[..1], 15_000).await, None);
+
+    // However far a namespace is beyond its quota, a commit may free space.
+    limit(&nodes, bytes(20_000)).await;
+    assert_eq!(commit(&taken[1..2], 15_000).await, full);
+    assert_eq!(commit(&taken[1..3], 15_000).await, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_quota_that_topics_use_up_is_a_finding_of_its_namespace() {
     let nodes = [Node::declaring(vec![topic("events", 1)]).await];
     nodes[0].has_every_feature().await;

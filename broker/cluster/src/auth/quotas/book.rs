@@ -16,6 +16,9 @@ use crate::base::amount::Amount;
 /// How long the copies of a new binding count before a measurement has to show them.
 const EXPECTED_FOR: Duration = Duration::from_secs(10);
 
+/// Workers may exceed the quota of bytes by the quota divided by this number.
+const WORKERS_RESERVE_PARTS: u64 = 8;
+
 /// A decision, or `None` if it needs a new measurement.
 pub(super) type Verdict<T = ()> = Option<Result<T, Refusal>>;
 
@@ -218,12 +221,34 @@ impl QuotaBook {
 
     /// Decides whether a namespace may keep more bytes.
     pub(super) fn keep(&mut self, namespace: &str, bytes: u64, known: Knowledge) -> Verdict {
+        self.keep_within(namespace, bytes, known, |limit| limit)
+    }
+
+    /// As `keep`, for the results of a worker. They may exceed the limit a little, so that a
+    /// backlog with which publishers have filled the namespace can move on.
+    pub(super) fn keep_results(
+        &mut self,
+        namespace: &str,
+        bytes: u64,
+        known: Knowledge,
+    ) -> Verdict {
+        let bound = |limit: u64| limit.saturating_add(limit / WORKERS_RESERVE_PARTS);
+        self.keep_within(namespace, bytes, known, bound)
+    }
+
+    fn keep_within(
+        &mut self,
+        namespace: &str,
+        bytes: u64,
+        known: Knowledge,
+        bound: fn(u64) -> u64,
+    ) -> Verdict {
         let (limit, nodes) = (self.quotas.of(namespace).bytes, self.nodes);
         let Some(limit) = limit else {
             return Some(Ok(()));
         };
         let account = self.account(namespace, Instant::now());
-        let admitted = account.bytes.admit(bytes, limit, (nodes, known))?;
+        let admitted = account.bytes.admit(bytes, bound(limit), (nodes, known))?;
         Some(admitted.map_err(|used| {
             let text = format!(
                 "the queues, topics and sessions of namespace {namespace} keep {used} bytes, and \

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Buf as _;
 use millrace_engine::balance::Intake;
+use millrace_engine::command::Settle;
 use millrace_engine::commit::ExchangeWay;
 use millrace_engine::outbox::{LaneTarget, TargetKind};
 use millrace_node::{CatalogueView, CommitCopies, LiveMessage, PlannedCommit, Reach, WhenFull};
@@ -224,11 +225,26 @@ impl PublishLayer {
             added.map_err(|refusal| of_publish(refusal, at))?;
         }
         for (address, amount) in costs.into_values() {
-            let charge = || self.charge(caller, &address, amount, Payment::InParts);
+            let charge = || self.charge_commit(caller, &address, amount, commit);
             let charged = Box::pin(self.outlasting(entrance, charge)).await;
             charged.map_err(|refusal| unless_too_large(refusal, amount))?;
         }
         Ok(routes)
+    }
+
+    /// A commit without inputs is only a publish.
+    async fn charge_commit(
+        &self,
+        caller: &Caller,
+        address: &Address,
+        amount: Amount,
+        commit: &PlannedCommit,
+    ) -> Result<(), Refusal> {
+        let (namespace, inputs) = (address.namespace(), &commit.settlements);
+        match commit.cursors.is_some() || inputs.iter().any(|it| it.settle == Settle::Accept) {
+            true => self.charge_results(caller, namespace, amount, inputs).await,
+            false => self.charge(caller, address, amount, Payment::InParts).await,
+        }
     }
 
     fn add_copies(
