@@ -64,6 +64,42 @@ impl ConsumeLayer {
         self.at_leader(caller, shard, reading).await
     }
 
+    /// The offset and the time of storing of a partition's last committed message, if it has one.
+    ///
+    /// # Errors
+    /// The refusal.
+    #[crate::boxed]
+    pub async fn last_stored(
+        &self,
+        caller: &Caller,
+        address: &Address,
+        partition: u32,
+    ) -> Result<Option<(Offset, Wall)>, Refusal> {
+        let read = |from| {
+            let read = Read {
+                address: address.clone(),
+                partition,
+                from,
+                messages_max: 1,
+                bytes_max: 1,
+            };
+            self.read_isolated(caller, read, Isolation::Committed)
+        };
+        let held = read(Position::Latest).await?.available;
+        // The last offset has a message unless a transaction was aborted there. Then this bisects.
+        let (mut low, mut high, mut last) = (held.start.get(), held.end.get(), None);
+        let mut at = high.saturating_sub(1);
+        while low < high {
+            let found = read(Position::Offset(Offset::new(at))).await?;
+            match found.records.first() {
+                Some(it) => (low, last) = (it.offset.get() + 1, Some((it.offset, it.stored_at))),
+                None => high = at,
+            }
+            at = low.midpoint(high);
+        }
+        Ok(last)
+    }
+
     /// Continues to read a partition from an offset. If the replica on this node has applied that
     /// offset, it answers; otherwise the leader does.
     ///

@@ -161,15 +161,17 @@ impl Subscription {
         Ok(start)
     }
 
-    /// The offset of a partition's last message. After a restore, the next one is far beyond it.
+    /// The offset of a partition's last message, if it has one. After a restore or an abort, the
+    /// next one is far beyond it.
     ///
     /// # Errors
     /// The refusal.
     #[crate::boxed]
-    pub async fn last(&mut self, partition: u32) -> Result<Offset, Refusal> {
-        let wanted = self.wanted(partition, Position::Latest, (1, 1));
-        let held = self.cluster.read(&self.caller, wanted).await?.available;
-        Ok(Offset::new(held.end.get().saturating_sub(1)))
+    pub async fn last(&mut self, partition: u32) -> Result<Option<Offset>, Refusal> {
+        let last = self
+            .cluster
+            .last_stored(&self.caller, &self.address, partition);
+        Ok(last.await?.map(|(offset, _)| offset))
     }
 
     /// Moves back in a partition that has not been read yet, or whose last read had messages.

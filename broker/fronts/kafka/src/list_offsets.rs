@@ -7,7 +7,7 @@ use kafka_protocol::messages::list_offsets_response::{
 use kafka_protocol::messages::{ListOffsetsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use millrace_cluster::{Isolation, Layout, Position, Read, ReadAnswer};
-use millrace_types::{ErrorCode, Offset, Refusal, Wall};
+use millrace_types::{ErrorCode, Refusal, Wall};
 
 use crate::admin::has_append_time;
 use crate::brokers::Brokers;
@@ -141,20 +141,12 @@ async fn find(
 
 /// The position of the first record among those that were stored last.
 async fn last_stored(call: &Call, layout: &Layout, partition: u32) -> Result<Position, Refusal> {
-    let read = |from| read_one(call, layout, partition, from, Isolation::Committed);
-    let held = read(Position::Latest).await?.available;
-    // The last offset has a record unless a transaction was aborted there. Then this bisects.
-    let (mut low, mut high, mut time) = (held.start.get(), held.end.get(), None);
-    let mut at = high.saturating_sub(1);
-    while low < high {
-        let found = read(Position::Offset(Offset::new(at))).await?;
-        match found.records.first() {
-            Some(record) => (low, time) = (record.offset.get() + 1, Some(record.stored_at)),
-            None => high = at,
-        }
-        at = low.midpoint(high);
-    }
-    Ok(time.map_or(Position::Latest, Position::Time))
+    let last = call
+        .cluster
+        .last_stored(&call.caller, &layout.address, partition);
+    Ok(last
+        .await?
+        .map_or(Position::Latest, |it| Position::Time(it.1)))
 }
 
 async fn read_one(

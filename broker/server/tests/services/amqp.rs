@@ -29,7 +29,7 @@ users: [{name: ann, token: of-ann}, {name: eve, token: of-eve}]
 rights: [{users: [ann], verbs: [publish, consume], queues: ['test/*']}]
 ";
 
-fn with_amqp(config: &mut Config) {
+pub(crate) fn with_amqp(config: &mut Config) {
     let mut rows = millrace_crds::listeners::LISTENERS.iter();
     let mut listener = ListenerConfig::local(rows.find(|row| row.name == "amqp").unwrap());
     listener.settings.tls = TlsMode::Optional;
@@ -336,12 +336,17 @@ async fn the_last_message_of_a_stream_is_found_after_a_restore() {
     let mut membership = MembershipClient::new(control);
     membership.restore(RestoreRequest::default()).await.unwrap();
 
+    assert_eq!(last_of(address, "log").await, b"last");
+}
+
+/// The first message that a consumer with `x-stream-offset: last` gets.
+pub(crate) async fn last_of(address: SocketAddr, stream: &str) -> Vec<u8> {
     let mut wire = guest(address).await;
     wire.call((60, 10), &[&[0, 0, 0, 0, 0, 1, 0]]).await;
     let start = long(b"\x0fx-stream-offsetS\0\0\0\x04last");
-    wire.call((60, 20), &[&[0, 0], &short("log"), &[0, 0], &start])
+    wire.call((60, 20), &[&[0, 0], &short(stream), &[0, 0], &start])
         .await;
     wire.expect(DELIVER).await;
     wire.frame().await;
-    assert_eq!(wire.frame().await, Some((3, b"last".to_vec())));
+    wire.frame().await.unwrap().1
 }

@@ -89,6 +89,7 @@ impl StreamConsumer {
                 StreamStart::Last => {
                     let last = subscription.last(partition).await;
                     last.map_err(|it| client.refused(&topic, &it))?
+                        .unwrap_or(end)
                 }
                 _ => end,
             };
