@@ -36,7 +36,7 @@ pub(crate) struct Args {
     id: Option<String>,
     #[command(flatten)]
     pub(crate) connection: Connection,
-    /// Namespace of the producer [default: default]
+    /// Namespace of the producer, or of a topic that it holds up [default: default]
     #[arg(short, long, env = "MILLRACE_NAMESPACE")]
     pub(crate) namespace: Option<String>,
     /// With `list`: all namespaces
@@ -89,7 +89,23 @@ async fn list(client: &Client, namespace: String, format: ListFormat) -> Result<
     }
 }
 
-async fn abort(client: &Client, request: AbortTransactionRequest) -> Result<(), Failure> {
+/// The namespace of the only producer with this id that the list of a namespace has.
+async fn producers_namespace(client: &Client, request: &AbortTransactionRequest) -> Option<String> {
+    let namespace = request.namespace.clone();
+    let listed = client.transactions(ListTransactionsRequest { namespace });
+    let listed = listed.await.ok().filter(|it| !it.truncated)?;
+    let mut found = listed
+        .transactions
+        .into_iter()
+        .filter(|it| it.id == request.id);
+    let only = found.next().filter(|_| found.next().is_none())?;
+    Some(only.namespace)
+}
+
+async fn abort(client: &Client, mut request: AbortTransactionRequest) -> Result<(), Failure> {
+    if let Some(namespace) = producers_namespace(client, &request).await {
+        request.namespace = namespace;
+    }
     let id = format!("{}/{}", request.namespace, terminal::inline(&request.id));
     let failed = |error| Failure::call(format!("cannot abort {id}"), client.url(), &error);
     if !client.abort_transaction(request).await.map_err(failed)? {

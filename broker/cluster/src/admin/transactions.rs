@@ -26,7 +26,8 @@ const LISTED_MAX: usize = 1000;
 const LISTED_BYTES_MAX: usize = 2 << 20;
 
 impl AdminLayer {
-    /// The unfinished transactions that the caller may browse, the oldest first.
+    /// The unfinished transactions of a namespace and those that hold up its topics, the oldest
+    /// first. The caller sees one if it may browse the id, or browse or manage such a topic.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` below feature level 5; `NOT_LEADER` or `SHARD_UNAVAILABLE` if a shard
@@ -39,12 +40,12 @@ impl AdminLayer {
     ) -> Result<v1::ListTransactionsResponse, Refusal> {
         let known = &self.admit_known(caller).await?;
         let shards = self.group_shards().await?.into_iter();
-        let asked = shards.map(|shard| self.transactions_in(shard, unfinished(namespace)));
+        let asked = shards.map(|shard| self.transactions_in(shard, unfinished()));
         let mut found: Vec<_> = try_join_all(asked).await?.into_iter().flatten().collect();
         found.sort_by_key(|it| it.began);
         let (mut transactions, mut bytes, mut truncated) = (Vec::new(), 0, false);
         for one in &found {
-            if !self.may_see_group(known, &protected(&one.id)).await {
+            if !self.lists_transaction(known, namespace, one).await {
                 continue;
             }
             truncated = transactions.len() == LISTED_MAX || bytes > LISTED_BYTES_MAX;
@@ -130,7 +131,7 @@ impl AdminLayer {
     }
 
     /// Aborts the open transaction of an id, and fences its producer. Returns false if there is
-    /// none.
+    /// none. The caller has to manage the id, or a topic that the transaction holds up.
     ///
     /// # Errors
     /// As `describe_transaction`.
@@ -141,8 +142,12 @@ impl AdminLayer {
         id: &GroupName,
     ) -> Result<bool, Refusal> {
         let caller = &caller.doing("abort transaction");
-        self.admit_transaction(caller, &[Verb::Manage], id).await?;
+        let known = &self.admit_known(caller).await?;
         let found = self.broker().transaction(id).await?;
+        match self.managed_topic(known, found.as_ref()).await? {
+            Some(topic) => drop(self.admit(caller, Verb::Manage, topic).await?),
+            None => self.admit_transaction(caller, &[Verb::Manage], id).await?,
+        }
         let Some(open) = found.filter(|it| it.stage == TransactionStage::Open) else {
             return Ok(false);
         };
@@ -160,8 +165,48 @@ impl AdminLayer {
             return Vec::new();
         }
         let shards = self.broker().led_shards().into_iter();
-        let found = join_all(shards.map(|it| self.transactions_in(it, unfinished(None)))).await;
+        let found = join_all(shards.map(|it| self.transactions_in(it, unfinished()))).await;
         found.iter().flatten().flatten().map(summary).collect()
+    }
+
+    async fn lists_transaction(
+        &self,
+        known: &Caller,
+        namespace: Option<&str>,
+        one: &Transaction,
+    ) -> bool {
+        let is_asked = |name: &str| namespace.is_none_or(|it| it == name);
+        if is_asked(one.id.namespace()) && self.may_see_group(known, &protected(&one.id)).await {
+            return true;
+        }
+        for topic in held_topics(one) {
+            if is_asked(topic.namespace())
+                && (self.may_see(known, topic).await || self.may_manage(known, topic).await)
+            {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// The topic by whose right a caller aborts a transaction whose id it does not manage.
+    async fn managed_topic<'a>(
+        &self,
+        known: &Caller,
+        transaction: Option<&'a Transaction>,
+    ) -> Result<Option<&'a Address>, Refusal> {
+        if let Some(one) = transaction
+            && !self
+                .try_grant(known, Verb::Manage, &protected(&one.id))
+                .await?
+        {
+            for topic in held_topics(one) {
+                if self.try_grant(known, Verb::Manage, topic).await? {
+                    return Ok(Some(topic));
+                }
+            }
+        }
+        Ok(None)
     }
 
     async fn transactions_in(
@@ -208,9 +253,18 @@ impl AdminLayer {
     }
 }
 
-fn unfinished(namespace: Option<&str>) -> TransactionSearch {
+fn held_topics(transaction: &Transaction) -> BTreeSet<&Address> {
+    let mut topics = BTreeSet::new();
+    for participant in &transaction.participants {
+        if let Participant::Partition(topic, _) = participant {
+            topics.insert(topic);
+        }
+    }
+    topics
+}
+
+fn unfinished() -> TransactionSearch {
     TransactionSearch {
-        namespace: namespace.map(str::to_owned),
         is_unfinished: true,
         ..TransactionSearch::default()
     }
