@@ -199,6 +199,15 @@ pub(crate) struct Args {
     /// node waits up to 15s for its content
     #[arg(long, value_name = "DIR", env = "MILLRACE_SETTINGS_DIR")]
     settings_dir: Option<PathBuf>,
+    /// Longest `transaction.timeout.ms` that Kafka's producers may ask for, up to 168h
+    /// [default: 1h]
+    #[arg(
+        long,
+        value_name = "DURATION",
+        env = "MILLRACE_MAX_TRANSACTION_TIMEOUT",
+        value_parser = transaction_timeout
+    )]
+    max_transaction_timeout: Option<Duration>,
     /// How long clients have to finish their work when the node stops [default: 15s]
     #[arg(
         long,
@@ -444,6 +453,7 @@ fn config(args: Args) -> Config {
         journal_file_size: args.journal_file_size,
         lead_at_least: None,
         verdict_hold: args.verdict_hold,
+        transaction_timeout_max: args.max_transaction_timeout,
         drain_timeout: args.drain_timeout.unwrap_or(DRAIN_TIMEOUT_DEFAULT),
         deregistration_delay: args
             .deregistration_delay
@@ -452,6 +462,12 @@ fn config(args: Args) -> Config {
         ready_file: args.ready_file,
         restore: args.restoring.config(),
     }
+}
+
+fn transaction_timeout(text: &str) -> Result<Duration, String> {
+    let allowed = Duration::from_secs(1)..=Duration::from_secs(168 * 3600);
+    let timeout = Some(duration(text)?).filter(|it| allowed.contains(it));
+    timeout.ok_or_else(|| "must be between 1s and 168h".to_owned())
 }
 
 /// The file that says who may do what: the one that a person named, or the operator's.

@@ -329,6 +329,11 @@ pub struct BrokerConfig {
          info,millrace_node=debug",
     ))]
     pub log: String,
+    /// Longest `transaction.timeout.ms` that Kafka's producers may ask for. The brokers restart
+    /// when it changes. A duration, 1s to 168h. Default: 1h.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = between("1s", "168h"))]
+    pub max_transaction_timeout: Option<Span>,
 }
 
 /// How a broker stops.
@@ -435,6 +440,7 @@ impl Default for BrokerConfig {
             shards: None,
             replication: replication(),
             log: log(),
+            max_transaction_timeout: None,
         }
     }
 }

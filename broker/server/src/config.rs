@@ -90,6 +90,8 @@ pub struct Config {
     pub lead_at_least: Option<Duration>,
     /// How long a cause holds before it becomes a verdict; `None` takes 30 seconds. For tests.
     pub verdict_hold: Option<Duration>,
+    /// Longest time limit of a transaction; `None` takes an hour.
+    pub transaction_timeout_max: Option<Duration>,
     /// Time that clients have to finish when the node stops.
     pub drain_timeout: Duration,
     /// How long the client port stays open after the stop began, if there are other nodes. Services
@@ -256,6 +258,7 @@ impl Config {
             journal_file_size: Some(LOCAL_JOURNAL_FILE_BYTES),
             lead_at_least: None,
             verdict_hold: None,
+            transaction_timeout_max: None,
             drain_timeout: DRAIN_TIMEOUT_DEFAULT,
             deregistration_delay: Duration::ZERO,
             feature_level_max: u32::MAX,

@@ -481,6 +481,9 @@ pub(crate) fn node_options(config: &Config) -> NodeOptions {
     if let Some(workers) = config.workers {
         options.workers = workers;
     }
+    if let Some(max) = config.transaction_timeout_max {
+        options.transaction_timeout_max = max;
+    }
     if let Some(bytes) = config.disk_reserve {
         options.disk_reserve_bytes = bytes;
     }

@@ -29,6 +29,8 @@ use crate::{labels, names, reasons};
 pub(super) const SHARDS_VARIABLE: &str = "MILLRACE_SHARDS";
 /// Environment variable with the time that a broker may drain before it stops.
 const DRAIN_VARIABLE: &str = "MILLRACE_DRAIN_TIMEOUT";
+/// Environment variable with the longest time limit of a transaction.
+const TRANSACTION_VARIABLE: &str = "MILLRACE_MAX_TRANSACTION_TIMEOUT";
 /// Settings file with the filter of the broker's log.
 const LOG_FILE: &str = "log";
 /// Settings file with the highest feature level that the broker offers; empty means any.
@@ -281,6 +283,9 @@ fn settings(
         ),
         (DRAIN_VARIABLE.to_owned(), drain_timeout),
     ]);
+    if let Some(max) = &spec.config.max_transaction_timeout {
+        settings.insert(TRANSACTION_VARIABLE.to_owned(), max.as_str().to_owned());
+    }
     if let Some(reserve) = &spec.storage.reserve {
         let bytes = bytes("spec.storage.reserve", reserve)?;
         settings.insert(RESERVE_VARIABLE.to_owned(), bytes.to_string());

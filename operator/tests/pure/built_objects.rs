@@ -105,6 +105,17 @@ fn a_cluster_with_every_field_set_is_built_as_in_its_golden_file() {
     golden("cluster-every-field.yaml", &manifests(&desired));
 }
 
+#[test]
+fn the_longest_transaction_timeout_reaches_the_brokers() {
+    let spec = serde_json::json!({ "config": { "maxTransactionTimeout": "24h" } });
+    let built = manifests(&validated(&with_spec(spec), claimless()));
+
+    assert!(
+        built.contains("MILLRACE_MAX_TRANSACTION_TIMEOUT: 24h"),
+        "{built}"
+    );
+}
+
 /// The hashes are from the golden files of version 0.3.0. Never write them again.
 #[test]
 fn an_upgrade_of_the_operator_from_0_3_0_restarts_no_broker() {

@@ -36,6 +36,12 @@ pub fn transactional_id(namespace: &str, name: &str) -> Result<GroupName, Refusa
 }
 
 impl ConsumeLayer {
+    /// Longest time limit that this node lets a producer give its transactions.
+    #[must_use]
+    pub fn transaction_timeout_ms_max(&self) -> u64 {
+        self.broker().transaction_timeout_ms_max()
+    }
+
     /// The shard whose leader coordinates a transactional id, for a caller with a right to the id.
     ///
     /// # Errors

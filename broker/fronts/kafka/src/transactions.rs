@@ -189,10 +189,16 @@ pub(crate) fn transaction_error(refusal: &Refusal) -> Option<ResponseError> {
 
 /// The code for any refusal of a coordinator. After an unknown outcome, clients repeat the request.
 pub(crate) fn coordinator_error(refusal: &Refusal) -> ResponseError {
+    let is_of_id = refusal
+        .metadata
+        .get("field")
+        .is_some_and(|it| it == "transactional_id");
     match refusal.code {
         _ if refusal.applied != Applied::No => ResponseError::CoordinatorNotAvailable,
         // After this code, and no other, clients stop at once instead of trying for ever.
-        ErrorCode::InvalidArgument if refusal.metadata.contains_key("feature_level") => {
+        ErrorCode::InvalidArgument
+            if is_of_id || refusal.metadata.contains_key("feature_level") =>
+        {
             ResponseError::TransactionalIdAuthorizationFailed
         }
         ErrorCode::WrongKind => ResponseError::InvalidTopicException,

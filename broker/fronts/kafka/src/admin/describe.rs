@@ -181,6 +181,7 @@ async fn broker_settings(call: &Call, id: &str) -> Result<Vec<Shown>, AdminFault
         return Err(AdminFault::new(ResponseError::InvalidRequest, text));
     }
     let creates = call.settings.creates_topics.to_string();
+    let timeout_ms = call.cluster.transaction_timeout_ms_max().to_string();
     let own = [
         ("auto.create.topics.enable", ValueType::Boolean, creates),
         ("broker.id", ValueType::Int, id.to_owned()),
@@ -190,6 +191,7 @@ async fn broker_settings(call: &Call, id: &str) -> Result<Vec<Shown>, AdminFault
             replicas.to_string(),
         ),
         ("node.id", ValueType::Int, id.to_owned()),
+        ("transaction.max.timeout.ms", ValueType::Int, timeout_ms),
     ];
     let shown = |(name, kind, value), source| Shown {
         name,

@@ -133,6 +133,7 @@ async fn topics_of_resources_and_brokers_are_described() {
     let id = metadata.controller_id.0.to_string();
     let broker = describe(&mut wire, 4, BROKER, &id).await;
     assert!(set(&broker).contains(&"default.replication.factor=1".to_owned()));
+    assert!(set(&broker).contains(&"transaction.max.timeout.ms=3600000".to_owned()));
     for (kind, name, code) in [
         (BROKER, "", 0),
         (BROKER, "77", 42),

@@ -1,5 +1,6 @@
 //! Transactions in both protocols, what each level of isolation sees, and what operators see.
 
+mod long;
 mod producer;
 
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
@@ -245,7 +246,7 @@ async fn an_operator_sees_what_a_transaction_holds_up_and_aborts_it() {
 
     assert!(client.abort(abort()).await.unwrap().get_ref().aborted);
     assert!(!client.abort(abort()).await.unwrap().get_ref().aborted);
-    assert_ne!(worker.end(wire, 5, COMMIT).await, 0);
+    assert_eq!(worker.end(wire, 5, COMMIT).await, 90);
     assert!(read_to(wire, COMMITTED, 1).await.is_empty());
     shown(&node, &group, |it| is(it, Kind::Idle, "")).await;
     shown(&node, &held[0], |it| is(it, Kind::Idle, "")).await;
