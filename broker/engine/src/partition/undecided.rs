@@ -85,10 +85,8 @@ impl Partition {
         decision: Decision,
         changes: &mut Changes,
     ) {
-        let kept = self.first;
-        let remove = |first: &Offset| Some(kept.max(*first)..self.undecided.remove(first)?.end);
-        let mut offsets: Vec<Range<Offset>> = firsts.iter().filter_map(remove).collect();
-        offsets.retain(|range| !range.is_empty());
+        let remove = |first: &Offset| Some(*first..self.undecided.remove(first)?.end);
+        let offsets: Vec<Range<Offset>> = firsts.iter().filter_map(remove).collect();
         let (log, end) = (self.log, self.stable_end());
         if decision == Decision::Abort {
             self.abort_runs(offsets, changes);
@@ -96,8 +94,12 @@ impl Partition {
         changes.effects.push(Effect::Appended { log, end });
     }
 
-    /// Removes the messages of an aborted transaction at these offsets.
-    pub(crate) fn abort_runs(&mut self, offsets: Vec<Range<Offset>>, changes: &mut Changes) {
+    /// Removes the messages of an aborted transaction at these offsets, as far as they are kept.
+    pub(crate) fn abort_runs(&mut self, mut offsets: Vec<Range<Offset>>, changes: &mut Changes) {
+        offsets.retain_mut(|range| {
+            range.start = range.start.max(self.first);
+            range.start < range.end
+        });
         offsets.iter().for_each(|range| self.remove_aborted(range));
         let log = self.log;
         changes.bodies.push(BodyChange::Thin { log, offsets });
