@@ -13566,7 +13566,7 @@ pub struct DeleteGroupRequest {
 pub struct DeleteGroupResponse {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListTransactionsRequest {
-    /// Empty: all namespaces.
+    /// Of the producer, or of a topic that it holds up. Empty: all namespaces.
     #[prost(string, tag = "1")]
     pub namespace: ::prost::alloc::string::String,
 }
@@ -13668,6 +13668,7 @@ pub mod transaction_summary {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AbortTransactionRequest {
+    /// Of the producer.
     #[prost(string, tag = "1")]
     pub namespace: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
@@ -14210,7 +14211,8 @@ pub mod transactions_client {
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
     /// Shows and aborts open transactions. Needs feature level 5. The rights to a transactional id are
-    /// those to the consumer group of the same name.
+    /// those to the consumer group of the same name. A right to a topic that a transaction holds up
+    /// counts too.
     #[derive(Debug, Clone)]
     pub struct TransactionsClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -14363,7 +14365,8 @@ pub mod transactions_server {
         >;
     }
     /// Shows and aborts open transactions. Needs feature level 5. The rights to a transactional id are
-    /// those to the consumer group of the same name.
+    /// those to the consumer group of the same name. A right to a topic that a transaction holds up
+    /// counts too.
     #[derive(Debug)]
     pub struct TransactionsServer<T> {
         inner: Arc<T>,
