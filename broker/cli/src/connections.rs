@@ -42,7 +42,13 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.connection.client()?;
     if !args.close.is_empty() {
-        return close(&client, &args.close, &args.reason.unwrap_or_default()).await;
+        return close(
+            &client,
+            &args.close,
+            &args.reason.unwrap_or_default(),
+            args.output,
+        )
+        .await;
     }
     let request = ListConnectionsRequest {
         node: args.node.unwrap_or_default(),
@@ -77,16 +83,27 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
 }
 
 /// Closes all connections that exist, and fails if one does not.
-async fn close(client: &Client, ids: &[String], reason: &str) -> Result<(), Failure> {
-    let mut missing = Vec::new();
+async fn close(
+    client: &Client,
+    ids: &[String],
+    reason: &str,
+    format: ListFormat,
+) -> Result<(), Failure> {
+    let (mut done, mut missing) = (Vec::new(), Vec::new());
     for id in ids {
         let shown = terminal::inline(id);
         let closed = client.close_connection(id, reason).await;
         let doing = format!("cannot close connection {shown}");
         match closed.map_err(|error| Failure::call(doing, client.url(), &error))? {
-            true => tell::line(format_args!("connection {shown} is closed")),
+            true => {
+                tell::line(format_args!("connection {shown} is closed"));
+                done.push(id);
+            }
             false => missing.push(shown),
         }
+    }
+    if format == ListFormat::Json {
+        output::text(&serde_json::json!({"closed": done, "not_found": missing}).to_string())?;
     }
     if missing.is_empty() {
         return Ok(());

@@ -57,7 +57,12 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     match (args.verb, args.id) {
         (TransactionVerb::List, None) => list(&client, namespace, args.output).await,
         (TransactionVerb::Abort, Some(id)) => {
-            abort(&client, AbortTransactionRequest { namespace, id }).await
+            let result = serde_json::json!({"namespace": namespace, "aborted": id});
+            abort(&client, AbortTransactionRequest { namespace, id }).await?;
+            match args.output {
+                ListFormat::Json => output::text(&result.to_string()),
+                ListFormat::Table => Ok(()),
+            }
         }
         _ => Err(Failure::usage("`list` takes no id, and `abort` needs one")),
     }
