@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import threading
 from collections.abc import Iterator
 from types import SimpleNamespace
@@ -125,6 +126,24 @@ def test_a_failure_of_a_batch_counts_for_each_of_its_messages(broker: Broker) ->
             client.publish("queue/billing", "")
         client.work_batches("queue/billing", handler, size=2, wait=30, until=stop)
     assert attempts == [[0, 0], [1, 1]]
+
+
+def test_the_blocking_worker_reuses_its_threads_but_not_their_context(broker: Broker) -> None:
+    publish(broker, ["short"] * 20)
+    mark = contextvars.ContextVar("mark", default=False)
+    seen: list[tuple[threading.Thread, bool]] = []
+    stop = threading.Event()
+
+    def handler(_: Delivery) -> None:
+        seen.append((threading.current_thread(), mark.get()))
+        mark.set(True)
+        if len(seen) == 20:
+            stop.set()
+
+    with sync.Client(broker.url) as client:
+        client.work(QUEUE, handler, until=stop)
+    assert set(seen) == {(seen[0][0], False)}
+    assert not seen[0][0].is_alive()
 
 
 def test_a_selector_takes_only_matching_messages(broker: Broker) -> None:

@@ -66,6 +66,7 @@ class Schedule:
 
     def __init__(self, session: Session, plan: Plan) -> None:
         self.session = session
+        self.concurrency = plan.concurrency
         self._plan = plan
         self._lock = threading.Lock()
         self._running = 0

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import concurrent.futures
 import contextlib
+import contextvars
+import queue
 import signal
 import threading
 import time
@@ -261,26 +263,40 @@ class Publisher:
 
 
 class _Worker:
-    """Runs each job in a thread, and those that waited for its key after it."""
+    """Runs each job in a thread of its pool, and those that waited for its key after it."""
 
     def __init__(self, schedule: Schedule, handler: Callable[[list[Delivery]], object]) -> None:
         self._schedule = schedule
         self._handler = handler
-        self._threads: set[threading.Thread] = set()
+        self._threads: list[threading.Thread] = []
+        self._jobs: queue.SimpleQueue[Job | None] = queue.SimpleQueue()
+        self._idle = threading.Semaphore(0)
 
     def run(self, stop: concurrent.futures.Future[None], grace: float) -> None:
         try:
             while not stop.done():
                 step = self._schedule.next()
                 if isinstance(step, Job):
-                    thread = threading.Thread(target=self._work, args=(step,), daemon=True)
-                    self._threads.add(thread)
-                    thread.start()
+                    self._begin(step)
                 else:
                     concurrent.futures.wait([step, stop], self._schedule.patience(), _FIRST)
                     step.cancel()
         finally:
             self._finish(time.monotonic() + grace)
+
+    def _begin(self, job: Job) -> None:
+        may_grow = len(self._threads) < self._schedule.concurrency
+        if may_grow and not self._idle.acquire(blocking=False):
+            self._threads.append(threading.Thread(target=self._serve, daemon=True))
+            self._threads[-1].start()
+        self._jobs.put(job)
+
+    def _serve(self) -> None:
+        while (job := self._jobs.get()) is not None:
+            # Context variables must not pass from one message to the next.
+            contextvars.Context().run(self._work, job)
+            del job
+            self._idle.release()
 
     def _work(self, job: Job | None) -> None:
         while job is not None:
@@ -291,18 +307,19 @@ class _Worker:
             except BaseException as error:  # SystemExit would end only this thread
                 failure = _handlers.failure(error)
             job = self._schedule.end(job, failure)
-        self._threads.discard(threading.current_thread())
 
     def _finish(self, end: float) -> None:
         self._schedule.stop()
+        for _ in self._threads:
+            self._jobs.put(None)
         try:
-            for thread in self._threads.copy():
+            for thread in self._threads:
                 if thread.is_alive():
                     thread.join(max(end - time.monotonic(), 0.0))
         finally:
             closing = self._schedule.session.close()
         closing.result()
-        for thread in self._threads.copy():
+        for thread in self._threads:
             _give_up(thread)
 
 
