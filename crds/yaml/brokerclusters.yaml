@@ -344,6 +344,19 @@ spec:
                         info,millrace_node=debug
                       rule: >-
                         self.matches('^([a-z0-9_:]+=)?(off|error|warn|info|debug|trace)(,([a-z0-9_:]+=)?(off|error|warn|info|debug|trace))*$')
+                  maxTransactionTimeout:
+                    description: |-
+                      Longest `transaction.timeout.ms` that Kafka's producers may ask for. The brokers restart
+                      when it changes. A duration, 1s to 168h. Default: 1h.
+                    maxLength: 20
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        must be 1s to 168h, in hours, minutes and seconds like 36h, 1h30m or 500ms (a
+                        day is 24h, a week 168h)
+                      rule: >-
+                        self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
+                        duration('1s') && duration(self) <= duration('168h')
                   replication:
                     default: 3
                     description: |-
@@ -367,6 +380,11 @@ spec:
                     - message: shards can be raised, but not lowered
                       rule: self >= oldSelf
                 type: object
+              disruptionBudget:
+                description: |-
+                  Whether the brokers have a PodDisruptionBudget. Without one, draining several nodes at once
+                  can stop a majority. Default: true.
+                type: boolean
               hibernate:
                 description: |-
                   Stops all brokers at once, and keeps their disks. Remove the field to start them again.
@@ -412,6 +430,16 @@ spec:
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-list-type: map
+              labels:
+                additionalProperties:
+                  maxLength: 63
+                  pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                  type: string
+                description: |-
+                  Labels of all objects that the operator makes for this cluster, also of pods, PVCs and
+                  Secrets. The brokers restart when they change. At most 32.
+                maxProperties: 32
+                type: object
               listeners:
                 default: {}
                 description: Ports for clients of other protocols than gRPC.
@@ -421,6 +449,23 @@ spec:
                       Port for clients of RabbitMQ (AMQP 0-9-1), usually 5672; `tls` is RequiredInEnforce unless it is set.
                       The brokers restart when it is added or removed. Default: no such port.
                     properties:
+                      advertisedHost:
+                        description: |-
+                          DNS name or IP address at which clients reach the Service, such as that of its load
+                          balancer, or `localhost` for a forwarded port. Status, generated Secrets and the brokers'
+                          certificates get it. For Kafka, the brokers restart when it changes.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: >-
+                          ^([a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*|[0-9a-f]*:[0-9a-f]*:[0-9a-f:]*)$
+                        type: string
+                      advertisedPort:
+                        description: |-
+                          Port at which clients reach `advertisedHost`. For Kafka, the brokers restart when it
+                          changes. 1 to 65535. Default: `port`.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
                       createQueues:
                         description: |-
                           Whether a JMS queue is created when a client first uses it, if the client may declare it.
@@ -453,6 +498,109 @@ spec:
                           type: string
                         maxItems: 32
                         type: array
+                      service:
+                        description: |-
+                          A Service with only this listener, `NAME-LISTENER`; `spec.service` then has it only while
+                          its type is ClusterIP. With `kafkanodes`, each broker gets one, `POD-kafka`. Default: none.
+                        properties:
+                          annotations:
+                            additionalProperties:
+                              maxLength: 4096
+                              type: string
+                            description: |-
+                              Annotations of the Service; load balancers of many clouds are configured by them. At most
+                              32.
+                            maxProperties: 32
+                            type: object
+                          externalTrafficPolicy:
+                            description: How connections from outside of the Kubernetes cluster reach a broker.
+                            enum:
+                            - Cluster
+                            - Local
+                            type: string
+                          ipFamilyPolicy:
+                            description: |-
+                              As in Kubernetes' Service. Brokers listen on IPv6 only where it is the first family of the
+                              Kubernetes cluster. Default: SingleStack.
+                            enum:
+                            - SingleStack
+                            - PreferDualStack
+                            - RequireDualStack
+                            type: string
+                          labels:
+                            additionalProperties:
+                              maxLength: 63
+                              pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                              type: string
+                            description: Additional labels. Those of the operator cannot be set. At most 32.
+                            maxProperties: 32
+                            type: object
+                          loadBalancerClass:
+                            description: |-
+                              The controller that provides the load balancer, such as `service.k8s.aws/nlb`. Only has an
+                              effect with type LoadBalancer, and cannot change then. Default: that of the cloud.
+                            maxLength: 317
+                            minLength: 1
+                            pattern: >-
+                              ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                            type: string
+                          loadBalancerSourceRanges:
+                            description: |-
+                              Address ranges that may connect to the load balancer, such as `10.0.0.0/8`. Default: all. At
+                              most 32.
+                            items:
+                              maxLength: 43
+                              type: string
+                            maxItems: 32
+                            type: array
+                          nodePorts:
+                            additionalProperties:
+                              maximum: 65535.0
+                              minimum: 1.0
+                              type: integer
+                            description: |-
+                              Node ports by the names of the Service's ports, such as `grpc: 30070` or `mqtt-tls: 30883`.
+                              Has no effect with type ClusterIP. Default: Kubernetes chooses them.
+                            maxProperties: 32
+                            type: object
+                          proxyProtocolFrom:
+                            description: |-
+                              Address ranges of proxies, which must send the PROXY protocol at all ports of this Service.
+                              The brokers restart when it changes. At most 32. Default: none.
+                            items:
+                              maxLength: 43
+                              pattern: ^[0-9a-fA-F.:]+/[0-9]{1,3}$
+                              type: string
+                            maxItems: 32
+                            type: array
+                          trafficDistribution:
+                            description: "As in Kubernetes' Service. Default: connections go to any broker."
+                            enum:
+                            - PreferClose
+                            - PreferSameZone
+                            - PreferSameNode
+                            type: string
+                          type:
+                            default: ClusterIP
+                            description: |-
+                              From where the Service can be reached. Unless `auth.mode` is Enforce, every client that can
+                              connect can read and write all queues and topics. Default: ClusterIP.
+                            enum:
+                            - ClusterIP
+                            - NodePort
+                            - LoadBalancer
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - fieldPath: .loadBalancerSourceRanges
+                          message: must be address ranges like 10.0.0.0/8
+                          rule: "!has(self.loadBalancerSourceRanges) || self.loadBalancerSourceRanges.all(range, range.matches('^[0-9a-fA-F.:]+/[0-9]{1,3}$'))"
+                        - fieldPath: .loadBalancerSourceRanges
+                          message: is for type LoadBalancer
+                          rule: "!has(self.loadBalancerSourceRanges) || size(self.loadBalancerSourceRanges) == 0 || self.type == 'LoadBalancer'"
+                        - fieldPath: .loadBalancerClass
+                          message: "cannot change while type is LoadBalancer: set another type first"
+                          rule: "self.type != 'LoadBalancer' || oldSelf.type != 'LoadBalancer' || (has(self.loadBalancerClass) ? self.loadBalancerClass : '') == (has(oldSelf.loadBalancerClass) ? oldSelf.loadBalancerClass : '')"
                       tls:
                         description: Whether clients have to use TLS.
                         enum:
@@ -467,6 +615,14 @@ spec:
                         maximum: 65535.0
                         minimum: 1.0
                         type: integer
+                      tlsSecretName:
+                        description: |-
+                          Secret of type `kubernetes.io/tls` with the certificate that all clients of this listener
+                          see. The brokers restart when the name changes. Default: the certificate of `spec.tls`.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                        type: string
                       virtualHosts:
                         description: |-
                           Namespaces of virtual hosts, such as `my_app=shop`; also for the HTTP API. The brokers
@@ -517,6 +673,109 @@ spec:
                           type: string
                         maxItems: 32
                         type: array
+                      service:
+                        description: |-
+                          A Service with only this listener, `NAME-LISTENER`; `spec.service` then has it only while
+                          its type is ClusterIP. With `kafkanodes`, each broker gets one, `POD-kafka`. Default: none.
+                        properties:
+                          annotations:
+                            additionalProperties:
+                              maxLength: 4096
+                              type: string
+                            description: |-
+                              Annotations of the Service; load balancers of many clouds are configured by them. At most
+                              32.
+                            maxProperties: 32
+                            type: object
+                          externalTrafficPolicy:
+                            description: How connections from outside of the Kubernetes cluster reach a broker.
+                            enum:
+                            - Cluster
+                            - Local
+                            type: string
+                          ipFamilyPolicy:
+                            description: |-
+                              As in Kubernetes' Service. Brokers listen on IPv6 only where it is the first family of the
+                              Kubernetes cluster. Default: SingleStack.
+                            enum:
+                            - SingleStack
+                            - PreferDualStack
+                            - RequireDualStack
+                            type: string
+                          labels:
+                            additionalProperties:
+                              maxLength: 63
+                              pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                              type: string
+                            description: Additional labels. Those of the operator cannot be set. At most 32.
+                            maxProperties: 32
+                            type: object
+                          loadBalancerClass:
+                            description: |-
+                              The controller that provides the load balancer, such as `service.k8s.aws/nlb`. Only has an
+                              effect with type LoadBalancer, and cannot change then. Default: that of the cloud.
+                            maxLength: 317
+                            minLength: 1
+                            pattern: >-
+                              ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                            type: string
+                          loadBalancerSourceRanges:
+                            description: |-
+                              Address ranges that may connect to the load balancer, such as `10.0.0.0/8`. Default: all. At
+                              most 32.
+                            items:
+                              maxLength: 43
+                              type: string
+                            maxItems: 32
+                            type: array
+                          nodePorts:
+                            additionalProperties:
+                              maximum: 65535.0
+                              minimum: 1.0
+                              type: integer
+                            description: |-
+                              Node ports by the names of the Service's ports, such as `grpc: 30070` or `mqtt-tls: 30883`.
+                              Has no effect with type ClusterIP. Default: Kubernetes chooses them.
+                            maxProperties: 32
+                            type: object
+                          proxyProtocolFrom:
+                            description: |-
+                              Address ranges of proxies, which must send the PROXY protocol at all ports of this Service.
+                              The brokers restart when it changes. At most 32. Default: none.
+                            items:
+                              maxLength: 43
+                              pattern: ^[0-9a-fA-F.:]+/[0-9]{1,3}$
+                              type: string
+                            maxItems: 32
+                            type: array
+                          trafficDistribution:
+                            description: "As in Kubernetes' Service. Default: connections go to any broker."
+                            enum:
+                            - PreferClose
+                            - PreferSameZone
+                            - PreferSameNode
+                            type: string
+                          type:
+                            default: ClusterIP
+                            description: |-
+                              From where the Service can be reached. Unless `auth.mode` is Enforce, every client that can
+                              connect can read and write all queues and topics. Default: ClusterIP.
+                            enum:
+                            - ClusterIP
+                            - NodePort
+                            - LoadBalancer
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - fieldPath: .loadBalancerSourceRanges
+                          message: must be address ranges like 10.0.0.0/8
+                          rule: "!has(self.loadBalancerSourceRanges) || self.loadBalancerSourceRanges.all(range, range.matches('^[0-9a-fA-F.:]+/[0-9]{1,3}$'))"
+                        - fieldPath: .loadBalancerSourceRanges
+                          message: is for type LoadBalancer
+                          rule: "!has(self.loadBalancerSourceRanges) || size(self.loadBalancerSourceRanges) == 0 || self.type == 'LoadBalancer'"
+                        - fieldPath: .loadBalancerClass
+                          message: "cannot change while type is LoadBalancer: set another type first"
+                          rule: "self.type != 'LoadBalancer' || oldSelf.type != 'LoadBalancer' || (has(self.loadBalancerClass) ? self.loadBalancerClass : '') == (has(oldSelf.loadBalancerClass) ? oldSelf.loadBalancerClass : '')"
                       tls:
                         description: Whether clients have to use TLS.
                         enum:
@@ -531,6 +790,14 @@ spec:
                         maximum: 65535.0
                         minimum: 1.0
                         type: integer
+                      tlsSecretName:
+                        description: |-
+                          Secret of type `kubernetes.io/tls` with the certificate that all clients of this listener
+                          see. The brokers restart when the name changes. Default: the certificate of `spec.tls`.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                        type: string
                     required:
                     - port
                     type: object
@@ -619,7 +886,9 @@ spec:
                         maxItems: 32
                         type: array
                       service:
-                        description: The Service that each broker gets, `POD-kafka`. Can be changed at any time.
+                        description: |-
+                          A Service with only this listener, `NAME-LISTENER`; `spec.service` then has it only while
+                          its type is ClusterIP. With `kafkanodes`, each broker gets one, `POD-kafka`. Default: none.
                         properties:
                           annotations:
                             additionalProperties:
@@ -718,6 +987,14 @@ spec:
                         - Required
                         - RequiredInEnforce
                         type: string
+                      tlsSecretName:
+                        description: |-
+                          Secret of type `kubernetes.io/tls` with the certificate that all clients of this listener
+                          see. The brokers restart when the name changes. Default: the certificate of `spec.tls`.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                        type: string
                     required:
                     - port
                     - service
@@ -730,8 +1007,8 @@ spec:
                       advertisedHost:
                         description: |-
                           DNS name or IP address at which clients reach the Service, such as that of its load
-                          balancer, or `localhost` for a forwarded port. The certificates of the brokers get it. The
-                          brokers restart when it changes.
+                          balancer, or `localhost` for a forwarded port. Status, generated Secrets and the brokers'
+                          certificates get it. For Kafka, the brokers restart when it changes.
                         maxLength: 253
                         minLength: 1
                         pattern: >-
@@ -739,8 +1016,8 @@ spec:
                         type: string
                       advertisedPort:
                         description: |-
-                          Port at which clients reach `advertisedHost`. The brokers restart when it changes. 1 to
-                          65535. Default: `port`.
+                          Port at which clients reach `advertisedHost`. For Kafka, the brokers restart when it
+                          changes. 1 to 65535. Default: `port`.
                         maximum: 65535.0
                         minimum: 1.0
                         type: integer
@@ -776,6 +1053,109 @@ spec:
                           type: string
                         maxItems: 32
                         type: array
+                      service:
+                        description: |-
+                          A Service with only this listener, `NAME-LISTENER`; `spec.service` then has it only while
+                          its type is ClusterIP. With `kafkanodes`, each broker gets one, `POD-kafka`. Default: none.
+                        properties:
+                          annotations:
+                            additionalProperties:
+                              maxLength: 4096
+                              type: string
+                            description: |-
+                              Annotations of the Service; load balancers of many clouds are configured by them. At most
+                              32.
+                            maxProperties: 32
+                            type: object
+                          externalTrafficPolicy:
+                            description: How connections from outside of the Kubernetes cluster reach a broker.
+                            enum:
+                            - Cluster
+                            - Local
+                            type: string
+                          ipFamilyPolicy:
+                            description: |-
+                              As in Kubernetes' Service. Brokers listen on IPv6 only where it is the first family of the
+                              Kubernetes cluster. Default: SingleStack.
+                            enum:
+                            - SingleStack
+                            - PreferDualStack
+                            - RequireDualStack
+                            type: string
+                          labels:
+                            additionalProperties:
+                              maxLength: 63
+                              pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                              type: string
+                            description: Additional labels. Those of the operator cannot be set. At most 32.
+                            maxProperties: 32
+                            type: object
+                          loadBalancerClass:
+                            description: |-
+                              The controller that provides the load balancer, such as `service.k8s.aws/nlb`. Only has an
+                              effect with type LoadBalancer, and cannot change then. Default: that of the cloud.
+                            maxLength: 317
+                            minLength: 1
+                            pattern: >-
+                              ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                            type: string
+                          loadBalancerSourceRanges:
+                            description: |-
+                              Address ranges that may connect to the load balancer, such as `10.0.0.0/8`. Default: all. At
+                              most 32.
+                            items:
+                              maxLength: 43
+                              type: string
+                            maxItems: 32
+                            type: array
+                          nodePorts:
+                            additionalProperties:
+                              maximum: 65535.0
+                              minimum: 1.0
+                              type: integer
+                            description: |-
+                              Node ports by the names of the Service's ports, such as `grpc: 30070` or `mqtt-tls: 30883`.
+                              Has no effect with type ClusterIP. Default: Kubernetes chooses them.
+                            maxProperties: 32
+                            type: object
+                          proxyProtocolFrom:
+                            description: |-
+                              Address ranges of proxies, which must send the PROXY protocol at all ports of this Service.
+                              The brokers restart when it changes. At most 32. Default: none.
+                            items:
+                              maxLength: 43
+                              pattern: ^[0-9a-fA-F.:]+/[0-9]{1,3}$
+                              type: string
+                            maxItems: 32
+                            type: array
+                          trafficDistribution:
+                            description: "As in Kubernetes' Service. Default: connections go to any broker."
+                            enum:
+                            - PreferClose
+                            - PreferSameZone
+                            - PreferSameNode
+                            type: string
+                          type:
+                            default: ClusterIP
+                            description: |-
+                              From where the Service can be reached. Unless `auth.mode` is Enforce, every client that can
+                              connect can read and write all queues and topics. Default: ClusterIP.
+                            enum:
+                            - ClusterIP
+                            - NodePort
+                            - LoadBalancer
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - fieldPath: .loadBalancerSourceRanges
+                          message: must be address ranges like 10.0.0.0/8
+                          rule: "!has(self.loadBalancerSourceRanges) || self.loadBalancerSourceRanges.all(range, range.matches('^[0-9a-fA-F.:]+/[0-9]{1,3}$'))"
+                        - fieldPath: .loadBalancerSourceRanges
+                          message: is for type LoadBalancer
+                          rule: "!has(self.loadBalancerSourceRanges) || size(self.loadBalancerSourceRanges) == 0 || self.type == 'LoadBalancer'"
+                        - fieldPath: .loadBalancerClass
+                          message: "cannot change while type is LoadBalancer: set another type first"
+                          rule: "self.type != 'LoadBalancer' || oldSelf.type != 'LoadBalancer' || (has(self.loadBalancerClass) ? self.loadBalancerClass : '') == (has(oldSelf.loadBalancerClass) ? oldSelf.loadBalancerClass : '')"
                       tls:
                         description: Whether clients have to use TLS.
                         enum:
@@ -790,6 +1170,14 @@ spec:
                         maximum: 65535.0
                         minimum: 1.0
                         type: integer
+                      tlsSecretName:
+                        description: |-
+                          Secret of type `kubernetes.io/tls` with the certificate that all clients of this listener
+                          see. The brokers restart when the name changes. Default: the certificate of `spec.tls`.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                        type: string
                     required:
                     - advertisedHost
                     - port
@@ -799,6 +1187,23 @@ spec:
                       Port for clients of MQTT, usually 1883; `tls` is RequiredInEnforce unless it is set.
                       The brokers restart when it is added or removed. Default: no such port.
                     properties:
+                      advertisedHost:
+                        description: |-
+                          DNS name or IP address at which clients reach the Service, such as that of its load
+                          balancer, or `localhost` for a forwarded port. Status, generated Secrets and the brokers'
+                          certificates get it. For Kafka, the brokers restart when it changes.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: >-
+                          ^([a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*|[0-9a-f]*:[0-9a-f]*:[0-9a-f:]*)$
+                        type: string
+                      advertisedPort:
+                        description: |-
+                          Port at which clients reach `advertisedHost`. For Kafka, the brokers restart when it
+                          changes. 1 to 65535. Default: `port`.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
                       allowedOrigins:
                         description: |-
                           The web pages that may connect by WebSocket, such as `https://app.example.com`, or `*` for
@@ -873,6 +1278,109 @@ spec:
                           type: string
                         maxItems: 32
                         type: array
+                      service:
+                        description: |-
+                          A Service with only this listener, `NAME-LISTENER`; `spec.service` then has it only while
+                          its type is ClusterIP. With `kafkanodes`, each broker gets one, `POD-kafka`. Default: none.
+                        properties:
+                          annotations:
+                            additionalProperties:
+                              maxLength: 4096
+                              type: string
+                            description: |-
+                              Annotations of the Service; load balancers of many clouds are configured by them. At most
+                              32.
+                            maxProperties: 32
+                            type: object
+                          externalTrafficPolicy:
+                            description: How connections from outside of the Kubernetes cluster reach a broker.
+                            enum:
+                            - Cluster
+                            - Local
+                            type: string
+                          ipFamilyPolicy:
+                            description: |-
+                              As in Kubernetes' Service. Brokers listen on IPv6 only where it is the first family of the
+                              Kubernetes cluster. Default: SingleStack.
+                            enum:
+                            - SingleStack
+                            - PreferDualStack
+                            - RequireDualStack
+                            type: string
+                          labels:
+                            additionalProperties:
+                              maxLength: 63
+                              pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                              type: string
+                            description: Additional labels. Those of the operator cannot be set. At most 32.
+                            maxProperties: 32
+                            type: object
+                          loadBalancerClass:
+                            description: |-
+                              The controller that provides the load balancer, such as `service.k8s.aws/nlb`. Only has an
+                              effect with type LoadBalancer, and cannot change then. Default: that of the cloud.
+                            maxLength: 317
+                            minLength: 1
+                            pattern: >-
+                              ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                            type: string
+                          loadBalancerSourceRanges:
+                            description: |-
+                              Address ranges that may connect to the load balancer, such as `10.0.0.0/8`. Default: all. At
+                              most 32.
+                            items:
+                              maxLength: 43
+                              type: string
+                            maxItems: 32
+                            type: array
+                          nodePorts:
+                            additionalProperties:
+                              maximum: 65535.0
+                              minimum: 1.0
+                              type: integer
+                            description: |-
+                              Node ports by the names of the Service's ports, such as `grpc: 30070` or `mqtt-tls: 30883`.
+                              Has no effect with type ClusterIP. Default: Kubernetes chooses them.
+                            maxProperties: 32
+                            type: object
+                          proxyProtocolFrom:
+                            description: |-
+                              Address ranges of proxies, which must send the PROXY protocol at all ports of this Service.
+                              The brokers restart when it changes. At most 32. Default: none.
+                            items:
+                              maxLength: 43
+                              pattern: ^[0-9a-fA-F.:]+/[0-9]{1,3}$
+                              type: string
+                            maxItems: 32
+                            type: array
+                          trafficDistribution:
+                            description: "As in Kubernetes' Service. Default: connections go to any broker."
+                            enum:
+                            - PreferClose
+                            - PreferSameZone
+                            - PreferSameNode
+                            type: string
+                          type:
+                            default: ClusterIP
+                            description: |-
+                              From where the Service can be reached. Unless `auth.mode` is Enforce, every client that can
+                              connect can read and write all queues and topics. Default: ClusterIP.
+                            enum:
+                            - ClusterIP
+                            - NodePort
+                            - LoadBalancer
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - fieldPath: .loadBalancerSourceRanges
+                          message: must be address ranges like 10.0.0.0/8
+                          rule: "!has(self.loadBalancerSourceRanges) || self.loadBalancerSourceRanges.all(range, range.matches('^[0-9a-fA-F.:]+/[0-9]{1,3}$'))"
+                        - fieldPath: .loadBalancerSourceRanges
+                          message: is for type LoadBalancer
+                          rule: "!has(self.loadBalancerSourceRanges) || size(self.loadBalancerSourceRanges) == 0 || self.type == 'LoadBalancer'"
+                        - fieldPath: .loadBalancerClass
+                          message: "cannot change while type is LoadBalancer: set another type first"
+                          rule: "self.type != 'LoadBalancer' || oldSelf.type != 'LoadBalancer' || (has(self.loadBalancerClass) ? self.loadBalancerClass : '') == (has(oldSelf.loadBalancerClass) ? oldSelf.loadBalancerClass : '')"
                       tls:
                         description: Whether clients have to use TLS.
                         enum:
@@ -887,6 +1395,14 @@ spec:
                         maximum: 65535.0
                         minimum: 1.0
                         type: integer
+                      tlsSecretName:
+                        description: |-
+                          Secret of type `kubernetes.io/tls` with the certificate that all clients of this listener
+                          see. The brokers restart when the name changes. Default: the certificate of `spec.tls`.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                        type: string
                       topic:
                         description: |-
                           The Topic, an exchange, whose subjects are the topics of MQTT, in the namespace of each
@@ -903,6 +1419,23 @@ spec:
                       Port for clients of RabbitMQ's HTTP API, usually 15672; `tls` is RequiredInEnforce unless it is set.
                       The brokers restart when it is added or removed. Default: no such port.
                     properties:
+                      advertisedHost:
+                        description: |-
+                          DNS name or IP address at which clients reach the Service, such as that of its load
+                          balancer, or `localhost` for a forwarded port. Status, generated Secrets and the brokers'
+                          certificates get it. For Kafka, the brokers restart when it changes.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: >-
+                          ^([a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*|[0-9a-f]*:[0-9a-f]*:[0-9a-f:]*)$
+                        type: string
+                      advertisedPort:
+                        description: |-
+                          Port at which clients reach `advertisedHost`. For Kafka, the brokers restart when it
+                          changes. 1 to 65535. Default: `port`.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
@@ -930,6 +1463,109 @@ spec:
                           type: string
                         maxItems: 32
                         type: array
+                      service:
+                        description: |-
+                          A Service with only this listener, `NAME-LISTENER`; `spec.service` then has it only while
+                          its type is ClusterIP. With `kafkanodes`, each broker gets one, `POD-kafka`. Default: none.
+                        properties:
+                          annotations:
+                            additionalProperties:
+                              maxLength: 4096
+                              type: string
+                            description: |-
+                              Annotations of the Service; load balancers of many clouds are configured by them. At most
+                              32.
+                            maxProperties: 32
+                            type: object
+                          externalTrafficPolicy:
+                            description: How connections from outside of the Kubernetes cluster reach a broker.
+                            enum:
+                            - Cluster
+                            - Local
+                            type: string
+                          ipFamilyPolicy:
+                            description: |-
+                              As in Kubernetes' Service. Brokers listen on IPv6 only where it is the first family of the
+                              Kubernetes cluster. Default: SingleStack.
+                            enum:
+                            - SingleStack
+                            - PreferDualStack
+                            - RequireDualStack
+                            type: string
+                          labels:
+                            additionalProperties:
+                              maxLength: 63
+                              pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                              type: string
+                            description: Additional labels. Those of the operator cannot be set. At most 32.
+                            maxProperties: 32
+                            type: object
+                          loadBalancerClass:
+                            description: |-
+                              The controller that provides the load balancer, such as `service.k8s.aws/nlb`. Only has an
+                              effect with type LoadBalancer, and cannot change then. Default: that of the cloud.
+                            maxLength: 317
+                            minLength: 1
+                            pattern: >-
+                              ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                            type: string
+                          loadBalancerSourceRanges:
+                            description: |-
+                              Address ranges that may connect to the load balancer, such as `10.0.0.0/8`. Default: all. At
+                              most 32.
+                            items:
+                              maxLength: 43
+                              type: string
+                            maxItems: 32
+                            type: array
+                          nodePorts:
+                            additionalProperties:
+                              maximum: 65535.0
+                              minimum: 1.0
+                              type: integer
+                            description: |-
+                              Node ports by the names of the Service's ports, such as `grpc: 30070` or `mqtt-tls: 30883`.
+                              Has no effect with type ClusterIP. Default: Kubernetes chooses them.
+                            maxProperties: 32
+                            type: object
+                          proxyProtocolFrom:
+                            description: |-
+                              Address ranges of proxies, which must send the PROXY protocol at all ports of this Service.
+                              The brokers restart when it changes. At most 32. Default: none.
+                            items:
+                              maxLength: 43
+                              pattern: ^[0-9a-fA-F.:]+/[0-9]{1,3}$
+                              type: string
+                            maxItems: 32
+                            type: array
+                          trafficDistribution:
+                            description: "As in Kubernetes' Service. Default: connections go to any broker."
+                            enum:
+                            - PreferClose
+                            - PreferSameZone
+                            - PreferSameNode
+                            type: string
+                          type:
+                            default: ClusterIP
+                            description: |-
+                              From where the Service can be reached. Unless `auth.mode` is Enforce, every client that can
+                              connect can read and write all queues and topics. Default: ClusterIP.
+                            enum:
+                            - ClusterIP
+                            - NodePort
+                            - LoadBalancer
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - fieldPath: .loadBalancerSourceRanges
+                          message: must be address ranges like 10.0.0.0/8
+                          rule: "!has(self.loadBalancerSourceRanges) || self.loadBalancerSourceRanges.all(range, range.matches('^[0-9a-fA-F.:]+/[0-9]{1,3}$'))"
+                        - fieldPath: .loadBalancerSourceRanges
+                          message: is for type LoadBalancer
+                          rule: "!has(self.loadBalancerSourceRanges) || size(self.loadBalancerSourceRanges) == 0 || self.type == 'LoadBalancer'"
+                        - fieldPath: .loadBalancerClass
+                          message: "cannot change while type is LoadBalancer: set another type first"
+                          rule: "self.type != 'LoadBalancer' || oldSelf.type != 'LoadBalancer' || (has(self.loadBalancerClass) ? self.loadBalancerClass : '') == (has(oldSelf.loadBalancerClass) ? oldSelf.loadBalancerClass : '')"
                       tls:
                         description: Whether clients have to use TLS.
                         enum:
@@ -944,6 +1580,14 @@ spec:
                         maximum: 65535.0
                         minimum: 1.0
                         type: integer
+                      tlsSecretName:
+                        description: |-
+                          Secret of type `kubernetes.io/tls` with the certificate that all clients of this listener
+                          see. The brokers restart when the name changes. Default: the certificate of `spec.tls`.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                        type: string
                     required:
                     - port
                     type: object
@@ -952,6 +1596,23 @@ spec:
                       Port for clients of Amazon SQS, usually 9324; `tls` is Optional unless it is set.
                       The brokers restart when it is added or removed. Default: no such port.
                     properties:
+                      advertisedHost:
+                        description: |-
+                          DNS name or IP address at which clients reach the Service, such as that of its load
+                          balancer, or `localhost` for a forwarded port. Status, generated Secrets and the brokers'
+                          certificates get it. For Kafka, the brokers restart when it changes.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: >-
+                          ^([a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*|[0-9a-f]*:[0-9a-f]*:[0-9a-f:]*)$
+                        type: string
+                      advertisedPort:
+                        description: |-
+                          Port at which clients reach `advertisedHost`. For Kafka, the brokers restart when it
+                          changes. 1 to 65535. Default: `port`.
+                        maximum: 65535.0
+                        minimum: 1.0
+                        type: integer
                       maxConnections:
                         description: |-
                           Most connections at each broker. The brokers restart when it changes. 1 to 1048576. Default:
@@ -979,6 +1640,109 @@ spec:
                           type: string
                         maxItems: 32
                         type: array
+                      service:
+                        description: |-
+                          A Service with only this listener, `NAME-LISTENER`; `spec.service` then has it only while
+                          its type is ClusterIP. With `kafkanodes`, each broker gets one, `POD-kafka`. Default: none.
+                        properties:
+                          annotations:
+                            additionalProperties:
+                              maxLength: 4096
+                              type: string
+                            description: |-
+                              Annotations of the Service; load balancers of many clouds are configured by them. At most
+                              32.
+                            maxProperties: 32
+                            type: object
+                          externalTrafficPolicy:
+                            description: How connections from outside of the Kubernetes cluster reach a broker.
+                            enum:
+                            - Cluster
+                            - Local
+                            type: string
+                          ipFamilyPolicy:
+                            description: |-
+                              As in Kubernetes' Service. Brokers listen on IPv6 only where it is the first family of the
+                              Kubernetes cluster. Default: SingleStack.
+                            enum:
+                            - SingleStack
+                            - PreferDualStack
+                            - RequireDualStack
+                            type: string
+                          labels:
+                            additionalProperties:
+                              maxLength: 63
+                              pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                              type: string
+                            description: Additional labels. Those of the operator cannot be set. At most 32.
+                            maxProperties: 32
+                            type: object
+                          loadBalancerClass:
+                            description: |-
+                              The controller that provides the load balancer, such as `service.k8s.aws/nlb`. Only has an
+                              effect with type LoadBalancer, and cannot change then. Default: that of the cloud.
+                            maxLength: 317
+                            minLength: 1
+                            pattern: >-
+                              ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                            type: string
+                          loadBalancerSourceRanges:
+                            description: |-
+                              Address ranges that may connect to the load balancer, such as `10.0.0.0/8`. Default: all. At
+                              most 32.
+                            items:
+                              maxLength: 43
+                              type: string
+                            maxItems: 32
+                            type: array
+                          nodePorts:
+                            additionalProperties:
+                              maximum: 65535.0
+                              minimum: 1.0
+                              type: integer
+                            description: |-
+                              Node ports by the names of the Service's ports, such as `grpc: 30070` or `mqtt-tls: 30883`.
+                              Has no effect with type ClusterIP. Default: Kubernetes chooses them.
+                            maxProperties: 32
+                            type: object
+                          proxyProtocolFrom:
+                            description: |-
+                              Address ranges of proxies, which must send the PROXY protocol at all ports of this Service.
+                              The brokers restart when it changes. At most 32. Default: none.
+                            items:
+                              maxLength: 43
+                              pattern: ^[0-9a-fA-F.:]+/[0-9]{1,3}$
+                              type: string
+                            maxItems: 32
+                            type: array
+                          trafficDistribution:
+                            description: "As in Kubernetes' Service. Default: connections go to any broker."
+                            enum:
+                            - PreferClose
+                            - PreferSameZone
+                            - PreferSameNode
+                            type: string
+                          type:
+                            default: ClusterIP
+                            description: |-
+                              From where the Service can be reached. Unless `auth.mode` is Enforce, every client that can
+                              connect can read and write all queues and topics. Default: ClusterIP.
+                            enum:
+                            - ClusterIP
+                            - NodePort
+                            - LoadBalancer
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - fieldPath: .loadBalancerSourceRanges
+                          message: must be address ranges like 10.0.0.0/8
+                          rule: "!has(self.loadBalancerSourceRanges) || self.loadBalancerSourceRanges.all(range, range.matches('^[0-9a-fA-F.:]+/[0-9]{1,3}$'))"
+                        - fieldPath: .loadBalancerSourceRanges
+                          message: is for type LoadBalancer
+                          rule: "!has(self.loadBalancerSourceRanges) || size(self.loadBalancerSourceRanges) == 0 || self.type == 'LoadBalancer'"
+                        - fieldPath: .loadBalancerClass
+                          message: "cannot change while type is LoadBalancer: set another type first"
+                          rule: "self.type != 'LoadBalancer' || oldSelf.type != 'LoadBalancer' || (has(self.loadBalancerClass) ? self.loadBalancerClass : '') == (has(oldSelf.loadBalancerClass) ? oldSelf.loadBalancerClass : '')"
                       tls:
                         description: Whether clients have to use TLS.
                         enum:
@@ -993,6 +1757,14 @@ spec:
                         maximum: 65535.0
                         minimum: 1.0
                         type: integer
+                      tlsSecretName:
+                        description: |-
+                          Secret of type `kubernetes.io/tls` with the certificate that all clients of this listener
+                          see. The brokers restart when the name changes. Default: the certificate of `spec.tls`.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                        type: string
                     required:
                     - port
                     type: object
@@ -1074,6 +1846,109 @@ spec:
                         required:
                         - url
                         type: object
+                      service:
+                        description: |-
+                          A Service with only this listener, `NAME-LISTENER`; `spec.service` then has it only while
+                          its type is ClusterIP. With `kafkanodes`, each broker gets one, `POD-kafka`. Default: none.
+                        properties:
+                          annotations:
+                            additionalProperties:
+                              maxLength: 4096
+                              type: string
+                            description: |-
+                              Annotations of the Service; load balancers of many clouds are configured by them. At most
+                              32.
+                            maxProperties: 32
+                            type: object
+                          externalTrafficPolicy:
+                            description: How connections from outside of the Kubernetes cluster reach a broker.
+                            enum:
+                            - Cluster
+                            - Local
+                            type: string
+                          ipFamilyPolicy:
+                            description: |-
+                              As in Kubernetes' Service. Brokers listen on IPv6 only where it is the first family of the
+                              Kubernetes cluster. Default: SingleStack.
+                            enum:
+                            - SingleStack
+                            - PreferDualStack
+                            - RequireDualStack
+                            type: string
+                          labels:
+                            additionalProperties:
+                              maxLength: 63
+                              pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                              type: string
+                            description: Additional labels. Those of the operator cannot be set. At most 32.
+                            maxProperties: 32
+                            type: object
+                          loadBalancerClass:
+                            description: |-
+                              The controller that provides the load balancer, such as `service.k8s.aws/nlb`. Only has an
+                              effect with type LoadBalancer, and cannot change then. Default: that of the cloud.
+                            maxLength: 317
+                            minLength: 1
+                            pattern: >-
+                              ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                            type: string
+                          loadBalancerSourceRanges:
+                            description: |-
+                              Address ranges that may connect to the load balancer, such as `10.0.0.0/8`. Default: all. At
+                              most 32.
+                            items:
+                              maxLength: 43
+                              type: string
+                            maxItems: 32
+                            type: array
+                          nodePorts:
+                            additionalProperties:
+                              maximum: 65535.0
+                              minimum: 1.0
+                              type: integer
+                            description: |-
+                              Node ports by the names of the Service's ports, such as `grpc: 30070` or `mqtt-tls: 30883`.
+                              Has no effect with type ClusterIP. Default: Kubernetes chooses them.
+                            maxProperties: 32
+                            type: object
+                          proxyProtocolFrom:
+                            description: |-
+                              Address ranges of proxies, which must send the PROXY protocol at all ports of this Service.
+                              The brokers restart when it changes. At most 32. Default: none.
+                            items:
+                              maxLength: 43
+                              pattern: ^[0-9a-fA-F.:]+/[0-9]{1,3}$
+                              type: string
+                            maxItems: 32
+                            type: array
+                          trafficDistribution:
+                            description: "As in Kubernetes' Service. Default: connections go to any broker."
+                            enum:
+                            - PreferClose
+                            - PreferSameZone
+                            - PreferSameNode
+                            type: string
+                          type:
+                            default: ClusterIP
+                            description: |-
+                              From where the Service can be reached. Unless `auth.mode` is Enforce, every client that can
+                              connect can read and write all queues and topics. Default: ClusterIP.
+                            enum:
+                            - ClusterIP
+                            - NodePort
+                            - LoadBalancer
+                            type: string
+                        type: object
+                        x-kubernetes-validations:
+                        - fieldPath: .loadBalancerSourceRanges
+                          message: must be address ranges like 10.0.0.0/8
+                          rule: "!has(self.loadBalancerSourceRanges) || self.loadBalancerSourceRanges.all(range, range.matches('^[0-9a-fA-F.:]+/[0-9]{1,3}$'))"
+                        - fieldPath: .loadBalancerSourceRanges
+                          message: is for type LoadBalancer
+                          rule: "!has(self.loadBalancerSourceRanges) || size(self.loadBalancerSourceRanges) == 0 || self.type == 'LoadBalancer'"
+                        - fieldPath: .loadBalancerClass
+                          message: "cannot change while type is LoadBalancer: set another type first"
+                          rule: "self.type != 'LoadBalancer' || oldSelf.type != 'LoadBalancer' || (has(self.loadBalancerClass) ? self.loadBalancerClass : '') == (has(oldSelf.loadBalancerClass) ? oldSelf.loadBalancerClass : '')"
                       tls:
                         description: Whether clients have to use TLS.
                         enum:
@@ -1088,6 +1963,14 @@ spec:
                         maximum: 65535.0
                         minimum: 1.0
                         type: integer
+                      tlsSecretName:
+                        description: |-
+                          Secret of type `kubernetes.io/tls` with the certificate that all clients of this listener
+                          see. The brokers restart when the name changes. Default: the certificate of `spec.tls`.
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                        type: string
                     required:
                     - port
                     type: object
@@ -2320,6 +3203,20 @@ spec:
                 required:
                 - confirm
                 type: object
+              replaceLostAfter:
+                description: |-
+                  Gives a broker a new volume elsewhere once its own is pinned to a Node that has been deleted
+                  for this long, while every shard has a majority without it. A volume that can be attached
+                  to another Node is kept. A duration, 1m to 720h. Default: only `replaceNodes` replaces one.
+                maxLength: 20
+                type: string
+                x-kubernetes-validations:
+                - message: >-
+                    must be 1m to 720h, in hours, minutes and seconds like 36h, 1h30m or 500ms (a
+                    day is 24h, a week 168h)
+                  rule: >-
+                    self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
+                    duration('1m') && duration(self) <= duration('720h')
               replaceNodes:
                 description: |-
                   Ids of brokers whose disks are lost for good, as listed in `status.nodes`. The operator
@@ -2362,6 +3259,16 @@ spec:
                         x-kubernetes-validations:
                         - message: must be a number of processors like 2, 500m or "0.5"
                           rule: string(self).matches('^[0-9]{1,6}([.][0-9]{1,3}|m)?$')
+                      ephemeral-storage:
+                        description: |-
+                          Bytes of the node's own disk, for logs and `/tmp`, as a quantity (`1Gi`). Messages are not
+                          stored there.
+                        maxLength: 21
+                        x-kubernetes-int-or-string: true
+                        x-kubernetes-validations:
+                        - message: must be 0 to 512Pi, as a number of bytes like 512Mi or 10G, without a B
+                          rule: >-
+                            string(self).matches('^[0-9]{1,19}([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$') && quantity(string(self)).compareTo(quantity('0')) >= 0 && quantity(string(self)).compareTo(quantity('512Pi')) <= 0
                       memory:
                         description: Bytes of memory, as a quantity (`512Mi`).
                         maxLength: 21
@@ -2384,6 +3291,16 @@ spec:
                         x-kubernetes-validations:
                         - message: must be a number of processors like 2, 500m or "0.5"
                           rule: string(self).matches('^[0-9]{1,6}([.][0-9]{1,3}|m)?$')
+                      ephemeral-storage:
+                        description: |-
+                          Bytes of the node's own disk, for logs and `/tmp`, as a quantity (`1Gi`). Messages are not
+                          stored there.
+                        maxLength: 21
+                        x-kubernetes-int-or-string: true
+                        x-kubernetes-validations:
+                        - message: must be 0 to 512Pi, as a number of bytes like 512Mi or 10G, without a B
+                          rule: >-
+                            string(self).matches('^[0-9]{1,19}([.][0-9]{1,3})?(k|M|G|T|P|Ki|Mi|Gi|Ti|Pi)?$') && quantity(string(self)).compareTo(quantity('0')) >= 0 && quantity(string(self)).compareTo(quantity('512Pi')) <= 0
                       memory:
                         description: Bytes of memory, as a quantity (`512Mi`).
                         maxLength: 21
@@ -3424,6 +4341,16 @@ spec:
                       type: string
                     maxItems: 32
                     type: array
+                  nodePorts:
+                    additionalProperties:
+                      maximum: 65535.0
+                      minimum: 1.0
+                      type: integer
+                    description: |-
+                      Node ports by the names of the Service's ports, such as `grpc: 30070` or `mqtt-tls: 30883`.
+                      Has no effect with type ClusterIP. Default: Kubernetes chooses them.
+                    maxProperties: 32
+                    type: object
                   proxyProtocolFrom:
                     description: |-
                       Address ranges of proxies, which must send the PROXY protocol at all ports of this Service.
@@ -3964,6 +4891,10 @@ spec:
                 - expiresAt
                 - fingerprint
                 type: object
+              blockedSince:
+                description: Time since which the removal or replacement of a broker is blocked.
+                format: date-time
+                type: string
               clusterID:
                 description: Id of the cluster, created once and stored on every disk of the cluster.
                 maxLength: 64
@@ -4412,6 +5343,35 @@ spec:
                 required:
                 - backlog
                 type: object
+              spreading:
+                description: |-
+                  Present while brokers share a machine after one was added, removed or replaced. The operator
+                  moves one as soon as there is a better machine.
+                properties:
+                  pairs:
+                    description: |-
+                      Number of pairs of brokers that shared a machine then. If a move does not lower it, no other
+                      follows.
+                    format: int32
+                    type: integer
+                  since:
+                    description: Time at which the move became due, or began.
+                    format: date-time
+                    type: string
+                  uid:
+                    description: >-
+                      Uid of the pod that restarts, or of the PVC that is replaced. Absent until the
+                      move begins.
+                    maxLength: 64
+                    type: string
+                required:
+                - pairs
+                - since
+                type: object
+              storageClassName:
+                description: The StorageClass that the StatefulSet last had; empty for the default class.
+                maxLength: 253
+                type: string
               topology:
                 description: Progress of the brokers in applying changes of queues and topics.
                 properties:

@@ -90,8 +90,9 @@ spec:
                 properties:
                   secretName:
                     description: |-
-                      Secret in this namespace with the login, `token` or `tls.crt` and `tls.key`, and with the
-                      source's CA in `ca.crt`. Changes need no restart. Default: no login, and the system's CAs.
+                      Secret in this namespace with the source's CA in `ca.crt`, and with a login: an access key
+                      in `username` and `password`, or `token`, or `tls.crt` and `tls.key`. Changes need no
+                      restart. Default: no login, and the system's CAs.
                     maxLength: 253
                     minLength: 1
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$

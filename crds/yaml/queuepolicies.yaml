@@ -49,7 +49,7 @@ spec:
             description: The desired state of a QueuePolicy.
             properties:
               alerts:
-                description: Alerts for groups, and for queues that have none of their own.
+                description: Alerts for groups and exchanges, and for queues that have none of their own.
                 properties:
                   backlog:
                     description: "The health status is FallsBehind if more messages wait than this. At least 1. Default: none."
@@ -93,12 +93,13 @@ spec:
                 default: Queues
                 description: |-
                   `Queues` of any protocol, only the `ClassicQueues` or `QuorumQueues` of RabbitMQ's clients,
-                  or consumer `Groups`. Default: Queues.
+                  consumer `Groups`, or `Exchanges`. Default: Queues.
                 enum:
                 - Queues
                 - ClassicQueues
                 - QuorumQueues
                 - Groups
+                - Exchanges
                 type: string
               ceilings:
                 description: |-
@@ -117,6 +118,12 @@ spec:
                         type: boolean
                       drop:
                         description: "Whether messages that would become dead letters are dropped instead. Default: false."
+                        type: boolean
+                      dropIfMissing:
+                        description: |-
+                          For a queue with `maxMessages` or `maxBytes`, while `topicRef` does not exist: whether the
+                          oldest dead letters are dropped once 20000 or 64Mi wait, so that they never make the queue
+                          refuse publishes. Default: true, but false for a queue from before feature level 6.
                         type: boolean
                       limits:
                         description: |-
@@ -310,6 +317,12 @@ spec:
                       drop:
                         description: "Whether messages that would become dead letters are dropped instead. Default: false."
                         type: boolean
+                      dropIfMissing:
+                        description: |-
+                          For a queue with `maxMessages` or `maxBytes`, while `topicRef` does not exist: whether the
+                          oldest dead letters are dropped once 20000 or 64Mi wait, so that they never make the queue
+                          refuse publishes. Default: true, but false for a queue from before feature level 6.
+                        type: boolean
                       limits:
                         description: |-
                           Limits of the queue's own dead-letter queue; not allowed with `queueRef`. While that queue
@@ -485,8 +498,8 @@ spec:
             type: object
             x-kubernetes-validations:
             - fieldPath: .applyTo
-              message: Groups take only alerts
-              rule: self.applyTo != 'Groups' || !(has(self.defaults) || has(self.ceilings))
+              message: Groups and Exchanges take only alerts
+              rule: "!(self.applyTo in ['Groups', 'Exchanges']) || !(has(self.defaults) || has(self.ceilings))"
             - fieldPath: .ceilings
               message: "are limits only: deadLetter, expiry.action and limits.overflow belong in defaults"
               rule: "!has(self.ceilings) || !(has(self.ceilings.deadLetter) || (has(self.ceilings.expiry) && has(self.ceilings.expiry.action)) || (has(self.ceilings.limits) && has(self.ceilings.limits.overflow)))"

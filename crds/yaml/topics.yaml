@@ -387,6 +387,12 @@ spec:
                     format: int64
                     minimum: 1.0
                     type: integer
+                  passOpenTransactions:
+                    description: |-
+                      Whether retention also removes the messages of open transactions, and those behind them, as
+                      in Kafka. It never does while a queue is bound or a link reads. Default: true, but false for
+                      a topic from before feature level 6.
+                    type: boolean
                 type: object
               storage:
                 default: Log

@@ -253,6 +253,12 @@ spec:
                   drop:
                     description: "Whether messages that would become dead letters are dropped instead. Default: false."
                     type: boolean
+                  dropIfMissing:
+                    description: |-
+                      For a queue with `maxMessages` or `maxBytes`, while `topicRef` does not exist: whether the
+                      oldest dead letters are dropped once 20000 or 64Mi wait, so that they never make the queue
+                      refuse publishes. Default: true, but false for a queue from before feature level 6.
+                    type: boolean
                   limits:
                     description: |-
                       Limits of the queue's own dead-letter queue; not allowed with `queueRef`. While that queue
