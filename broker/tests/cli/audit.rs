@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::node::{Node, TOPOLOGY, eventually, millrace};
 
 /// Commands in an order in which they can run, each with the verb of its line.
-const WAYS: [(&str, &str); 39] = [
+const WAYS: [(&str, &str); 40] = [
     ("declare queue/own topic/t", "declare"),
     ("declare topic/x --exchange topic", "declare"),
     ("change topic/t --partitions 2", "declare"),
