@@ -17,10 +17,17 @@ pub struct Args {
 ///
 /// # Errors
 /// When stdout cannot be written.
-pub fn run(args: &Args, mut program: Command) -> Result<(), Failure> {
+pub fn run(args: &Args, program: Command) -> Result<(), Failure> {
+    output::text(&script(args.shell, program))
+}
+
+fn script(shell: Shell, mut program: Command) -> String {
     let (name, mut script) = (program.get_name().to_owned(), Vec::new());
-    clap_complete::generate(args.shell, &mut program, name, &mut script);
-    output::text(&String::from_utf8_lossy(&script))
+    clap_complete::generate(shell, &mut program, &name, &mut script);
+    // For bash, clap_complete spells a hyphen in the program's name in two ways, which then fail
+    // to match each other.
+    let script = String::from_utf8_lossy(&script);
+    script.replace(&name.replace('-', "__subcmd__"), &name.replace('-', "__"))
 }
 
 /// The commands, options or values that can take the place of the last of these words.
@@ -61,4 +68,19 @@ fn spellings(arg: &Arg) -> impl Iterator<Item = String> + use<> {
     let long = arg.get_long().map(|long| format!("--{long}"));
     let short = arg.get_short().map(|short| format!("-{short}"));
     long.into_iter().chain(short)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bash_completes_the_options_of_a_program_with_a_hyphen() {
+        let purge = Command::new("purge").arg(Arg::new("dry").long("dry-run"));
+        let script = script(Shell::Bash, Command::new("a-b").subcommand(purge));
+        let ask = "COMP_WORDS=(a-b purge --d); COMP_CWORD=2; _a__b a-b --d purge; echo $COMPREPLY";
+        let mut bash = std::process::Command::new("bash");
+        let said = bash.args(["-c", &format!("{script}\n{ask}")]).output();
+        assert_eq!(said.unwrap().stdout, b"--dry-run\n");
+    }
 }

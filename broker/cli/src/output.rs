@@ -34,7 +34,7 @@ pub struct TableOrJson {
     #[arg(value_name = "table|json")]
     output: ListFormat,
     /// The same as -o json
-    #[arg(long, conflicts_with = "output")]
+    #[arg(long)]
     json: bool,
 }
 

@@ -63,7 +63,7 @@ rights:
             ":5: error: rights[0].verbs",
         ),
         (
-            access.replace("default/", ""),
+            access.replace("default/*", "billing"),
             1,
             ":6: error: rights[0].queues",
         ),

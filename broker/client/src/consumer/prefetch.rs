@@ -25,7 +25,7 @@ pub(super) struct Prefetch {
     busy: Duration,
 }
 
-/// Who takes the messages.
+/// The part of the program that takes the messages.
 #[derive(Debug)]
 enum Taker {
     /// A worker, which reports its handlers.
