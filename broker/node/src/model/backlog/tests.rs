@@ -1,3 +1,5 @@
+//! Tests of how long retention and compaction wait for messages that became readable late.
+
 use millrace_engine::Shard;
 use millrace_engine::command::{BatchHeader, Command, Entry};
 use millrace_engine::spec::{Compaction, PartitionSpec};
