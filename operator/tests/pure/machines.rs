@@ -66,7 +66,7 @@ fn a_volume_stays_without_the_field_or_with_an_only_copy_or_without_a_majority()
         run(&mut world, 330);
 
         assert_eq!(claims(&world), before);
-        assert_eq!(world.says("Stalled"), ("True", reason));
+        assert_eq!(world.condition("Stalled").reason, reason);
     }
 }
 
@@ -180,12 +180,15 @@ fn a_blocked_removal_stalls_five_minutes_after_it_was_blocked() {
     world.observed.asked = Some(ReplicationWish { by, copies });
     run(&mut world, 295);
     assert_eq!(
-        world.says("Reconciling"),
-        ("True", reasons::SCALE_DOWN_BLOCKED)
+        world.condition("Reconciling").reason,
+        reasons::SCALE_DOWN_BLOCKED
     );
 
     run(&mut world, 10);
-    assert_eq!(world.says("Stalled"), ("True", reasons::SCALE_DOWN_BLOCKED));
+    assert_eq!(
+        world.condition("Stalled").reason,
+        reasons::SCALE_DOWN_BLOCKED
+    );
 
     world.set("replicas", json!(3));
     world.settle();

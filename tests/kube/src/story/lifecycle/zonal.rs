@@ -56,7 +56,7 @@ impl Zonal {
             "spec": {
                 "replicas": 3, "replaceLostAfter": "1m",
                 "storage": { "size": "1Gi", "storageClassName": HOME },
-                "config": { "shards": 1 }, "shutdown": { "drainTimeout": "10s" },
+                "config": { "shards": 2 }, "shutdown": { "drainTimeout": "10s" },
             },
         });
         world.shell.apply(HOME, &cluster.to_string())?;
