@@ -148,7 +148,7 @@ def work_in_part() -> None:
 def calm_by_the_shown_policy() -> None:
     def policies() -> list[str]:
         findings = json.loads(command("overview --json --rows 100"))["findings"]
-        return [it["policy"] for it in findings if it["name"] == "Dropping"]
+        return [it["policy"] for it in findings if it["policy"]]
 
     command("policy apply -", "---\n".join(policies()))
     until(lambda: not policies())

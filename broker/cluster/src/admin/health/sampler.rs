@@ -111,11 +111,13 @@ impl NodeSampler {
             self.shards.entry(*id).or_insert_with(|| LedShard::new(*id));
         }
         let losses = self.recent_losses(broker, now).await;
+        // In a statement of its own: a second read while the first lasts would deadlock a writer.
+        let view = broker.catalogue().borrow().clone();
         let round = SampleRound {
             losses,
             cluster: &cluster,
             broker,
-            view: broker.catalogue().borrow().clone(),
+            view,
             timing: self.timing,
             parts: led.len() + 1,
             quotas: cluster.full_quotas(),
