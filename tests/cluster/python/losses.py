@@ -47,11 +47,15 @@ EXPECTED = {
     "hung": "had never committed",
     "cluster": ": 4 were sent to a queue that did not exist, 1 waited in a queue that was unused",
 }
-channel = pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", int(AMQP))).channel()
+channel = pika.BlockingConnection(
+    pika.ConnectionParameters("127.0.0.1", int(AMQP))
+).channel()
 
 
 def command(line: str, stdin: str = "") -> str:
-    return subprocess.check_output([BINARY, *line.split(), "--server", URL], input=stdin, text=True)
+    return subprocess.check_output(
+        [BINARY, *line.split(), "--server", URL], input=stdin, text=True
+    )
 
 
 def until(is_done: Callable[[], object]) -> None:
@@ -75,14 +79,24 @@ def apply_policies() -> None:
 def lose_in_queues() -> None:
     for name, arguments in QUEUES.items():
         channel.queue_declare(name, durable=True, arguments=arguments)
-    channel.exchange_declare("later", "x-delayed-message", arguments={"x-delayed-type": "direct"})
+    channel.exchange_declare(
+        "later", "x-delayed-message", arguments={"x-delayed-type": "direct"}
+    )
     channel.queue_bind("rejected", "later", "right")
-    channel.basic_consume("rejected", lambda it, got, *_: it.basic_reject(got.delivery_tag, False))
-    channel.basic_consume("failing", lambda it, got, *_: it.basic_reject(got.delivery_tag, True))
+    channel.basic_consume(
+        "rejected", lambda it, got, *_: it.basic_reject(got.delivery_tag, False)
+    )
+    channel.basic_consume(
+        "failing", lambda it, got, *_: it.basic_reject(got.delivery_tag, True)
+    )
     for _ in range(4):
         for name in QUEUES:
-            channel.basic_publish("", name, b"x", pika.BasicProperties(expiration="600000"))
-        channel.basic_publish("later", "wrong", b"x", pika.BasicProperties(headers={"x-delay": 99}))
+            channel.basic_publish(
+                "", name, b"x", pika.BasicProperties(expiration="600000")
+            )
+        channel.basic_publish(
+            "later", "wrong", b"x", pika.BasicProperties(headers={"x-delay": 99})
+        )
 
 
 def lose_in_exchanges() -> None:
@@ -93,9 +107,15 @@ def lose_in_exchanges() -> None:
     channel.queue_unbind("rejected", "unbound", "key")
     channel.exchange_declare("rest", "direct")
     channel.queue_bind("rejected", "rest", "other")
-    alternates = {"no-alternate": "missing", "bad-alternate": "rest", "ignored": "amq.fanout"}
+    alternates = {
+        "no-alternate": "missing",
+        "bad-alternate": "rest",
+        "ignored": "amq.fanout",
+    }
     for name, alternate in alternates.items():
-        channel.exchange_declare(name, "topic", arguments={"alternate-exchange": alternate})
+        channel.exchange_declare(
+            name, "topic", arguments={"alternate-exchange": alternate}
+        )
     for name in ["unbound", *alternates] * 4:
         channel.basic_publish(name, "key", b"x")
 
@@ -129,7 +149,9 @@ def hang_beside_a_worker() -> None:
 
 
 def member(group: str, topic: str) -> Consumer:
-    found = Consumer({"bootstrap.servers": BROKERS, "group.id": group, "enable.auto.commit": False})
+    found = Consumer(
+        {"bootstrap.servers": BROKERS, "group.id": group, "enable.auto.commit": False}
+    )
     found.subscribe([topic])
     until(lambda: found.poll(0) or found.assignment())
     return found
@@ -145,13 +167,12 @@ def work_in_part() -> None:
     half.commit(offsets=[TopicPartition("pairs", 0, end)], asynchronous=False)
 
 
-def calm_by_the_shown_policy() -> None:
-    def policies() -> list[str]:
-        findings = json.loads(command("overview --json --rows 100"))["findings"]
-        return [it["policy"] for it in findings if it["policy"]]
-
-    command("policy apply -", "---\n".join(policies()))
-    until(lambda: not policies())
+def has_no_loss() -> bool:
+    """Applies the policies that the findings show. That for deleted queues names one at a time."""
+    findings = json.loads(command("overview --json --rows 100"))["findings"]
+    if policies := [it["policy"] for it in findings if it["policy"]]:
+        command("policy apply -", "---\n".join(policies))
+    return not policies
 
 
 def lose_with_queues() -> None:
@@ -164,7 +185,9 @@ def lose_with_queues() -> None:
 
 
 def lose_in_an_inbox() -> None:
-    device, backend = (Client(CallbackAPIVersion.VERSION2, it, clean_session=False) for it in "db")
+    device, backend = (
+        Client(CallbackAPIVersion.VERSION2, it, clean_session=False) for it in "db"
+    )
     device.on_subscribe = lambda *_: device.disconnect()
     device.connect("127.0.0.1", int(MQTT))
     device.subscribe("commands", 1)
@@ -189,7 +212,9 @@ def has_all_findings() -> bool:
     work_in_part()
     findings = json.loads(command("overview --json --rows 100"))["findings"]
     found = {it["about"].split("/")[-1]: it["evidence"] for it in findings}
-    return found.keys() == EXPECTED.keys() and all(EXPECTED[it] in found[it] for it in found)
+    return found.keys() == EXPECTED.keys() and all(
+        EXPECTED[it] in found[it] for it in found
+    )
 
 
 command("declare topic/events --set retention.messages=20")
@@ -206,6 +231,6 @@ for group in ["daily", "nightly", "console-consumer-7"]:
 hung, half = member("hung", "events"), member("half", "pairs")
 producer = Producer({"bootstrap.servers": BROKERS})
 until(has_all_findings)
-calm_by_the_shown_policy()
+until(has_no_loss)
 hung.close()
 half.close()
