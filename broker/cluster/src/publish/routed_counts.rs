@@ -21,7 +21,7 @@ pub(crate) struct RoutedCounts {
     pub(crate) unroutable: u64,
     /// The part of `unroutable` that was refused, and so is not lost.
     pub(crate) refused: u64,
-    /// Who gets the messages that are confirmed.
+    /// The messages that are confirmed, by their reach.
     pub(crate) reached: ReachCounts,
 }
 

@@ -9,7 +9,7 @@ use millrace_types::Address;
 /// Upper bound of the bindings that are looked at to find a lasting one.
 const BINDINGS_MAX: usize = 256;
 
-/// Who has got a message.
+/// The receivers that a message has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
     /// A lasting queue, a stored topic or a delayed exchange, which counts it.

@@ -69,7 +69,7 @@ pub(crate) struct CommitRoutes {
     pub(crate) counts: Vec<u32>,
     /// The index of the first publish for each target.
     first: BTreeMap<Address, usize>,
-    /// Who gets each publish to an exchange or a missing queue.
+    /// The reach of each publish to an exchange or a missing queue.
     reached: Vec<(Address, Reach)>,
 }
 

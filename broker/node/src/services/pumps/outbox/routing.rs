@@ -123,7 +123,11 @@ impl<'a> Routes<'a> {
         }
     }
 
-    fn count(&mut self, exchange: &'a Address, reach: Reach) {
+    fn count(&mut self, entry: &'a Unrouted, reach: Reach) {
+        let exchange = &entry.exchange;
+        if entry.was_delayed() && matches!(reach, Reach::Nobody | Reach::DeletedTarget) {
+            self.dropped.push(exchange);
+        }
         self.reached.entry(exchange).or_default().count(reach);
     }
 
@@ -138,9 +142,8 @@ impl<'a> Routes<'a> {
         let exchange = &entry.exchange;
         if !view.require(exchange).is_ok_and(|it| it.is_exchange()) {
             // It was removed, and its bindings and last values with it.
-            self.dropped.extend(entry.was_delayed().then_some(exchange));
             if entry.committed() != Some(ExchangeWay::Listeners) {
-                self.count(exchange, Reach::DeletedTarget);
+                self.count(entry, Reach::DeletedTarget);
             }
             return Ok(());
         }
@@ -169,10 +172,7 @@ impl<'a> Routes<'a> {
                 view.passage(&decoded),
             )?,
         };
-        let is_unroutable = routes.targets.is_empty() && routes.listened.is_empty();
-        self.dropped
-            .extend((entry.was_delayed() && is_unroutable).then_some(exchange));
-        self.count(exchange, reach(view, entry, &message, &routes));
+        self.count(entry, reach(view, entry, &message, &routes));
         for target in routes.targets.iter().filter(|it| view.is_exchange(it)) {
             self.delayed
                 .push((target, number, delayed_record(&decoded, &[])));
@@ -201,7 +201,7 @@ impl<'a> Routes<'a> {
     }
 }
 
-/// Who gets a message. Unless it has waited in its exchange, it is from a client of MQTT.
+/// A message that has not waited in its exchange is from a client of MQTT.
 fn reach(
     view: &CatalogueView,
     entry: &Unrouted,
