@@ -16,6 +16,7 @@ from terminal import ROOT, Terminal
 def main(page: Path) -> None:
     with tempfile.TemporaryDirectory(prefix="manual-") as scratch:
         terminal = Terminal(Path(scratch), ROOT, dict(os.environ))
+        terminal.limit_seconds = 600  # more than the `--timeout` of any command
         try:
             for block in blocks(page):
                 for command in block.commands():

@@ -21,6 +21,7 @@ class Terminal:
     ) -> None:
         self.scratch = scratch
         self.count = 0
+        self.limit_seconds = LIMIT_SECONDS
         self.shell = subprocess.Popen(
             [*wrapper, "bash", "-o", "pipefail"],
             stdin=subprocess.PIPE,
@@ -63,12 +64,12 @@ class Terminal:
         assert self.shell.stdin
         self.shell.stdin.write(f". '{script}' >'{output}' 2>&1 </dev/null; echo $? >'{code}'\n")
         self.shell.stdin.flush()
-        deadline = time.monotonic() + LIMIT_SECONDS
+        deadline = time.monotonic() + self.limit_seconds
         while not (code.exists() and code.read_text().endswith("\n")):
             if self.shell.poll() is not None:
                 raise ManualError(f"the shell has ended at: {text}\n{read(output)}")
             if time.monotonic() > deadline:
-                raise ManualError(f"no end within {LIMIT_SECONDS} s: {text}\n{read(output)}")
+                raise ManualError(f"no end within {self.limit_seconds} s: {text}\n{read(output)}")
             time.sleep(0.02)
         return int(code.read_text()), output
 
