@@ -30,6 +30,15 @@ def until(what: str, holds: Callable[[], object], seconds: float = LIMIT_SECONDS
         time.sleep(0.5)
 
 
+def failure(call: Callable[..., object], *arguments: object) -> str:
+    """The text of the assertion that a call fails, if any."""
+    try:
+        call(*arguments)
+    except AssertionError as error:
+        return str(error)
+    return ""
+
+
 def free_port() -> int:
     """Reserves a TCP port by holding the UDP port with its number, as the test kit does."""
     for step in range(20_000):

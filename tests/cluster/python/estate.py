@@ -30,6 +30,7 @@ expiring          =     =        =       =       =        =        =        A
 leased            =     =        =       =       =        F        F        F
 dead-letters      =     =        =       =       =        =        =        =
 outbox            =     =        =       =       =        =        =        =
+deleted           =     =        =       =       =        =        =        =
 topic             =     =        =       =       =        =        =        =
 compacted         =     =        =       =       =        =        =        =
 transaction       =     =        =       =       =        U        U        U
@@ -55,6 +56,7 @@ expiring          =        0       T       =     =      =
 leased            =        0       =       =     =      =
 dead-letters      =        0       =       =     =      =
 outbox            =        =       =       =     =      =
+deleted           =        =       =       =     =      =
 topic             =        0       =       =     =      =
 compacted         =        0       =       =     =      =
 transaction       =        0       =       =     =      =
@@ -78,7 +80,10 @@ KNOWN = {
     "a link copies no deduplication ids": ("planned forced", "deduplication"),
     "a link copies no sequences of producers": ("planned", "idempotent"),
     "a link copies no sessions or retained messages": ("planned forced", "session shared retained"),
-    "one waiting object stops all acks and offsets of a link": ("forced", "outbox transaction"),
+    "one waiting object stops all acks and offsets of a link": (
+        "forced",
+        "outbox deleted transaction",
+    ),
     "a policy of RabbitMQ reaches queues of SQS": ("policy", "leased deduplication sns"),
     "no policy reaches a stream": ("policy", "stream"),
 }

@@ -57,6 +57,9 @@ class Clients:
             line += f" --timeout {self.patience}s"
         return self.node.run(line, "--token-file", token, stdin=stdin)
 
+    def show(self, line: str) -> Any:
+        return json.loads(self.run(f"{line} -o json"))
+
     def consume(self, name: str) -> list[str]:
         """Takes what is ready in a queue, over gRPC."""
         return self.run(f"consume queue/{name} --wait 500ms --format raw").split()

@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from brokers import LIMIT_SECONDS, Cluster, until
+from brokers import LIMIT_SECONDS, Cluster, failure, until
 from estate_clients import Clients
 from estate_fixture import Estate, Row
 from estate_kinds import WAITING, Policy, Timed
@@ -87,6 +87,7 @@ def upgrade(estate: Estate) -> None:
     cluster.first.stop()
     cluster.first.binary = estate.binary
     cluster.start()
+    estate.open_balance()
     estate.read()
 
 
@@ -128,15 +129,18 @@ def catch_up(west: Cluster, seconds: float) -> None:
     until("the link has copied all acks and offsets", has_all, seconds)
 
 
-def empty_outbox(estate: Estate) -> None:
-    until("the outbox is empty", lambda: estate.row("outbox").take(estate.at) == WAITING)
+def empty_outboxes(estate: Estate) -> None:
+    def empty(row: Row) -> None:
+        until("the outbox is empty", lambda: len(row.take(estate.at)) == len(WAITING))
+
+    estate.each(empty, [estate.row("outbox"), estate.row("deleted")])
 
 
 @event
 def planned(estate: Estate) -> None:
     """A planned promotion. It cannot end while dead letters wait, and gives leases 30 seconds."""
     east, west = standby(estate, 60)
-    empty_outbox(estate)
+    empty_outboxes(estate)
     there, policy = Clients(west.first, estate.folder), estate.row("policy")
     with estate.blaming(policy):
         until("the standby has the policy", lambda: "rejected" in there.run("policy list"), 10)
@@ -146,6 +150,7 @@ def planned(estate: Estate) -> None:
     west.first.run("link promote east")
     east.kill()
     estate.move_to(west)
+    estate.open_balance()
     estate.read()
 
 
@@ -154,14 +159,16 @@ def forced(estate: Estate) -> None:
     """The source is lost when the link has copied everything."""
     east, west = standby(estate, 45)
     if stalled := failure(catch_up, west, 20):
-        # These two wait at the source. Without them, the other rows can still be judged.
-        estate.row("outbox").fault = estate.row("transaction").fault = stalled
-        empty_outbox(estate)
+        # These wait at the source. Without them, the other rows can still be judged.
+        for name in ["outbox", "deleted", "transaction"]:
+            estate.row(name).fault = stalled
+        empty_outboxes(estate)
         estate.at.run("transactions abort long")
         catch_up(west, LIMIT_SECONDS)
     east.kill()
     west.first.run("link promote east --force")
     estate.move_to(west)
+    estate.open_balance()
     estate.read()
 
 
@@ -178,6 +185,8 @@ def delete(estate: Estate) -> None:
     """Everything is deleted, and declared again at once."""
     estate.make(estate.cluster(), 30)
     estate.each(lambda row: row.kind.delete(estate.at))
+    # An empty message deletes a retained one.
+    estate.row("retained").seen["confirmed"] += 1 + len(WAITING)
     estate.each(lambda row: row.kind.declare(estate.at))
     estate.read()
 
@@ -214,7 +223,7 @@ def stay_full(estate: Estate) -> None:
     estate.each(estate.expect_refusal)
     time.sleep(max(0, end - time.monotonic()))
     estate.each(lambda row: row.take(estate.at))
-    assert estate.row("queue").taken, "a consumer gets nothing"
+    until("a consumer gets its messages", lambda: estate.row("queue").take(estate.at) == WAITING)
 
 
 @event
@@ -254,14 +263,6 @@ def quota(estate: Estate) -> None:
 def refusal(at: Clients) -> str:
     """Why a publish is refused, if it is."""
     return failure(replace(at, patience=1).run, "publish topic/probe", "probe")
-
-
-def failure(call: Callable[..., object], *arguments: object) -> str:
-    try:
-        call(*arguments)
-    except AssertionError as error:
-        return str(error)
-    return ""
 
 
 @event

@@ -7,18 +7,23 @@ Each kind carries `first`, which is consumed before the event; `WAITING`, which 
 
 import json
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from brokers import FRONTS, LIMIT_SECONDS, Cluster, until
+from brokers import FRONTS, LIMIT_SECONDS, Cluster, failure, until
 from estate_clients import Clients, password
 from estate_kinds import WAITING, Kind, Timed
 
 # Seconds that the reader waits for a row with a known fault, once all timers have ended.
 KNOWN_SECONDS = 8
+# Causes in the balance by which a message has gone its way, or somebody has removed it.
+PASSED = {"acknowledged", "dead_lettered", "forwarded", "moved", "compacted", "left_at_source"}
+PASSED |= {"broadcast", "no_listener"}
+REMOVED = {"aborted", "deleted", "session_ended"}
 
 
 @dataclass
@@ -32,6 +37,19 @@ class Row:
     # Sent without a confirmation, so they may arrive or not.
     unsure: set[str] = field(default_factory=set)
     fault: str = ""
+    # What the balance has to show for this row.
+    seen: Counter[str] = field(default_factory=Counter)
+
+    def count(self, each: dict[str, int], messages: int) -> None:
+        self.seen.update({name: number * messages for name, number in each.items()})
+
+    def send(self, at: Clients, body: str) -> None:
+        self.kind.send(at, body)
+        self.count(self.kind.sending, 1)
+
+    def hold(self, at: Clients, seconds: int) -> None:
+        self.kind.hold(at, WAITING, seconds)
+        self.count(self.kind.sending, len(WAITING))
 
     def wanted(self) -> list[str]:
         first = ["first"] if self.kind.keeps and self.fate != "empty" else []
@@ -40,7 +58,9 @@ class Row:
 
     def take(self, at: Clients) -> list[str]:
         """Reads on, and returns everything that has arrived."""
-        self.taken = ([] if self.kind.keeps else self.taken) + self.kind.take(at)
+        bodies = self.kind.take(at)
+        self.count(self.kind.taking, len(bodies))
+        self.taken = ([] if self.kind.keeps else self.taken) + bodies
         return [body for body in self.taken if body not in self.unsure]
 
 
@@ -50,7 +70,7 @@ class Estate:
     def __init__(self, binary: str, folder: Path, rows: list[Row]) -> None:
         self.binary, self.folder, self.rows = binary, folder, rows
         self.clusters: list[Cluster] = []
-        self.due = 0.0
+        self.due, self.is_inherited = 0.0, False
         for user in ["team", "stranger"]:
             (folder / f"{user}.token").write_text(password(user))
         self.set_access("Open")
@@ -107,7 +127,7 @@ class Estate:
 
         def begin(row: Row) -> None:
             row.kind.declare(self.at)
-            row.kind.send(self.at, "first")
+            row.send(self.at, "first")
             until("the first message arrives", lambda: row.take(self.at))
             assert row.taken == ["first"], row.taken
             row.taken = []
@@ -116,9 +136,15 @@ class Estate:
         for start in range(0, len(self.rows), 6):
             self.each(begin, self.rows[start : start + 6])
         timed = [row for row in self.rows if isinstance(row.kind, Timed)]
-        for rows in [row for row in self.rows if row not in timed], timed:
-            self.each(lambda row: row.kind.hold(self.at, WAITING, seconds), rows)
+        self.hold([row for row in self.rows if row not in timed], seconds)
+        # The released version has no balance.
+        if cluster.first.binary == self.binary:
+            self.check_balance(is_read=False)
+        self.hold(timed, seconds)
         self.due = time.monotonic() + seconds
+
+    def hold(self, rows: list[Row], seconds: int) -> None:
+        self.each(lambda row: row.hold(self.at, seconds), rows)
         faults = {row.kind.name: row.fault for row in self.rows if row.fault}
         assert not faults, f"the estate was not made: {faults}"
 
@@ -133,7 +159,7 @@ class Estate:
 
         def check(row: Row) -> None:
             row.kind.resume(self.at, row.fate)
-            row.kind.send(self.at, "last")
+            row.send(self.at, "last")
             time.sleep(pause)
             wanted, seconds = row.wanted(), KNOWN_SECONDS if row.is_known else LIMIT_SECONDS
             end = max(time.monotonic(), self.due) + seconds
@@ -151,3 +177,56 @@ class Estate:
             assert found == wanted, f"{found} arrive, and not {wanted}"
 
         self.each(check)
+        self.check_balance(is_read=True)
+
+    def open_balance(self) -> None:
+        """For an event after which the balance begins anew, with what the cluster holds."""
+        self.is_inherited = True
+        for row in self.rows:
+            row.seen.clear()
+        until("the balance is open", lambda: self.at.show("overview").get("balances"))
+
+    def check_balance(self, *, is_read: bool) -> None:
+        """Waits until the balance agrees with the clients, since it may be stored a little late."""
+        end = time.monotonic() + 30
+        while error := failure(self.compare_balance, is_read):
+            assert time.monotonic() < end, f"the balance is wrong: {error}"
+            time.sleep(1)
+
+    def compare_balance(self, is_read: bool) -> None:
+        (balance,) = self.at.show("overview")["balances"]
+        entered, left, missed = (
+            Counter({name: it["messages"] for name, it in balance[part].items()})
+            for part in ["entered", "left", "missed"]
+        )
+        held = Counter(balance["held"])
+        shown = f"entered {dict(entered)}, held {dict(held)}, left {dict(left)}"
+        assert balance["complete"], "a shard is missing"
+        assert entered.total() == held.total() + left.total(), f"it does not add up: {shown}"
+        assert balance["unaccounted"] == 0, balance
+
+        least, slack = Counter(confirmed=self.probes()), Counter[str]()
+        removed = 0
+        for row in self.rows:
+            least += row.seen
+            # One more message may have been stored: without a confirmation, or twice.
+            if row.unsure or row.fault or row.fate == "again":
+                slack += Counter(row.kind.sending)
+            if is_read and row.kind.taking and row.fate != "empty" and "last" not in row.taken:
+                least["expired"] += not self.is_inherited
+            if is_read and row.fate in ("empty", "undone") and row.kind.name != "retained":
+                removed += 0 if self.is_inherited else len(WAITING)
+        found = entered + left
+        for name in {"confirmed", "acknowledged"} | (set(left) - PASSED - REMOVED) | set(+least):
+            is_right = least[name] <= found[name] <= least[name] + slack[name]
+            assert is_right, f"clients have seen {least[name]} {name}: {shown}"
+        assert sum(left[name] for name in REMOVED) >= removed, f"{removed} are removed: {shown}"
+        assert not missed, f"no reader has missed a message: {dict(missed)}"
+        if is_read:
+            assert held.total() == held["topics"], f"clients have taken everything: {shown}"
+
+    def probes(self) -> int:
+        """Number of messages by which an event has found out whether publishes are refused."""
+        if "probe" not in self.at.run("list"):
+            return 0
+        return len(self.at.run("read topic/probe --format raw").splitlines())

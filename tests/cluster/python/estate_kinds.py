@@ -207,23 +207,46 @@ class DeadLetters(Kind, name="dead-letters"):
 class Outbox(Amqp, name="outbox"):
     """Dead letters wait for a full queue."""
 
-    arguments: ClassVar[dict[str, Any]] = {
-        "x-dead-letter-exchange": "",
-        "x-dead-letter-routing-key": "outbox.full",
-    }
+    # A queue that is declared again may overtake the letters of the deleted one.
+    is_ordered = False
 
     def declare(self, at: Clients) -> None:
+        one = {"x-max-length": 1, "x-overflow": "reject-publish"}
+        target = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": f"{self.name}.full"}
         with at.channel() as channel:
-            one = {"x-max-length": 1, "x-overflow": "reject-publish"}
-            channel.queue_declare("outbox.full", durable=True, arguments=one)
-        super().declare(at)
+            channel.queue_declare(f"{self.name}.full", durable=True, arguments=one)
+            channel.queue_declare(self.name, durable=True, arguments=target)
 
     def send(self, at: Clients, body: str) -> None:
         super().send(at, body)
         until("the message is rejected", lambda: at.drain(self.name, rejects=True))
 
     def take(self, at: Clients) -> list[str]:
-        return at.drain("outbox.full")
+        return at.drain(f"{self.name}.full")
+
+
+class Deleted(Kind, name="deleted"):
+    """The dead letters of a deleted queue wait for a full one."""
+
+    is_ordered = False
+
+    def declare(self, at: Clients) -> None:
+        at.run("declare queue/deleted.full --max-messages 1")
+
+    def send(self, at: Clients, body: str) -> None:
+        at.run("declare queue/deleted --set deadLetter.queueRef.name=deleted.full")
+        at.run("publish queue/deleted", body)
+        at.run("consume queue/deleted --count 1 --wait 60s --reject")
+
+    def hold(self, at: Clients, bodies: list[str], seconds: int) -> None:
+        super().hold(at, bodies, seconds)
+        at.run("delete queue/deleted --force")
+
+    def take(self, at: Clients) -> list[str]:
+        return at.consume("deleted.full")
+
+    def delete(self, at: Clients) -> None:
+        """The queue is deleted already."""
 
 
 class Topic(Kind, name="topic"):
@@ -476,7 +499,7 @@ class Sns(Sqs, name="sns"):
     """A subscription with a filter."""
 
     guarded = "topic/default/news"
-    sending = Exchange.sending
+    sending: ClassVar[dict[str, int]] = {"confirmed": 2, "no_listener": 1}
     topic = ARN.format("sns", "news")
 
     def declare(self, at: Clients) -> None:
