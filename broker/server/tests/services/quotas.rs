@@ -129,9 +129,12 @@ async fn a_full_quota_stops_no_worker_that_commits() {
         .await;
     let taken = node.receive(orders, 10).await;
     let client = v1::committer_client::CommitterClient::new(node.clients().await);
-    let commit = async |inputs: &[v1::Delivery], bytes: usize| {
+    let mut count = 0;
+    let mut commit = async |inputs: &[v1::Delivery], bytes: usize| {
+        count += 1;
         let settlements = (!inputs.is_empty()).then(|| settlement(Outcome::Accept, inputs));
         let request = v1::CommitRequest {
+            id: format!("commit {count}").into(),
             settlements: Vec::from_iter(settlements),
             publishes: vec![v1::CommitPublish {
                 address: "queue/test/results".into(),
