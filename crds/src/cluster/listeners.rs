@@ -274,8 +274,8 @@ fn narrowed(mut schema: Value, kind: &ListenerKind) -> Value {
     }
     if has_services {
         schema["required"] = ["port", "service"].as_slice().into();
-        schema["properties"]["service"]["required"] = ["type"].as_slice().into();
     }
+    schema["properties"]["service"]["required"] = ["type"].as_slice().into();
     if let Some(fields) = schema["properties"]["service"]["properties"].as_object_mut() {
         fields.retain(|name, _| name != "appProtocol" && (name != "nodePorts" || !has_services));
     }
