@@ -164,8 +164,8 @@ pub(crate) fn declared(name: &str, spec: DeclaredSpec) -> Declared {
     let wire = format!("{name} {spec:?}").replace(&rules, "");
     let wire = wire.replace(", partitioner: Fnv", "");
     let wire = wire.replace(", subscriber_namespaces: [], bindings: []", "");
-    let unset = ["compaction", "route", "selector"].map(|it| format!(", {it}: None"));
-    let wire = unset.iter().fold(wire, |wire, it| wire.replace(it, ""));
+    let unset = ["compaction", "passes_transactions", "route", "selector"].iter();
+    let wire = unset.fold(wire, |wire, it| wire.replace(&format!(", {it}: None"), ""));
     Declared {
         address: address(name),
         uid: format!("uid of {name}"),
