@@ -256,7 +256,7 @@ fn kube_backup(house: &House, report: &Report) {
 }
 
 fn estate(house: &House) -> Result<Tally> {
-    let released = released::latest(house)?;
+    let released = released::last(house)?.broker;
     nextest::run_with(house, Group::Estate, "all()", |test| {
         test.env("MILLRACE_RELEASED_BIN", released);
     })

@@ -114,16 +114,6 @@ pub(crate) fn record(house: &House) -> Result<()> {
     Ok(())
 }
 
-/// Builds the broker of the latest release, unless the cache has it.
-///
-/// # Errors
-/// When the clone lacks its commit, or it does not build.
-pub(crate) fn latest(house: &House) -> Result<PathBuf> {
-    let [release, ..] = &RELEASES;
-    release.build(house, Wanted::Broker)?;
-    Ok(release.place(house).join("millrace"))
-}
-
 /// Builds the broker of a released version in the optimised profile, unless the cache has it.
 ///
 /// # Errors
