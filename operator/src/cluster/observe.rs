@@ -17,9 +17,11 @@ use super::dereference::claims;
 use super::desired::Desired;
 use super::facts::{Observed, Pod, Said, TokenState};
 use super::object::{Holder, Kind, holder, unlabelled};
+use super::placement;
 use super::plan::{question, requires_token_tls};
 use super::pod_events::explain;
 use crate::brokers::{Brokers, Unanswered, addresses, first, identities};
+use crate::context::Context;
 use crate::labels;
 use crate::names::ClusterKey;
 use crate::pods::pods;
@@ -30,11 +32,11 @@ use crate::token::{Token, authorities, secret, token_in};
 /// # Errors
 /// When the API server refuses or does not answer.
 pub(crate) async fn observe(
-    client: &Client,
-    brokers: &dyn Brokers,
+    ctx: &Context,
     desired: &Desired,
     status: Option<BrokerClusterStatus>,
 ) -> kube::Result<Observed> {
+    let (client, brokers) = (&ctx.client, &*ctx.brokers);
     let mut objects = BTreeMap::new();
     for object in build::objects(desired) {
         let api: Api<DynamicObject> = Api::namespaced_with(
@@ -71,10 +73,17 @@ pub(crate) async fn observe(
         status,
         ..Observed::default()
     };
+    let mut trusting = None;
     if let Some(token) = secret.as_ref().and_then(token_in) {
         let mut token = token.trusting(authorities(client, &desired.key).await?);
         token.requires_tls = requires_token_tls(desired, &observed);
         hear(brokers, &token, desired, &mut observed).await;
+        trusting = Some(token);
+    }
+    // It depends on which brokers are silent, and the question depends on it.
+    observed.placement = placement::read(ctx, desired, &observed).await?;
+    if let Some(token) = trusting {
+        ask(brokers, &token, desired, &mut observed).await;
         certificates::observe(client, brokers, &token, desired, &mut observed).await?;
     }
     explain(client, desired, &mut observed).await;
@@ -108,25 +117,35 @@ async fn unwanted(
     there.map_err(kube::Error::SerdeError)
 }
 
-/// Asks each broker for its identity, one of them for the nodes and shards of the cluster, and then
-/// for the answer that the plan depends on. If no broker answers, the fields stay empty.
+/// Asks each broker for its identity, and one of them for the nodes and shards of the cluster. If
+/// no broker answers, the fields stay empty.
 async fn hear(brokers: &dyn Brokers, token: &Token, desired: &Desired, observed: &mut Observed) {
     let said = identities(brokers, token, &observed.pods).await;
     observed.brokers = said.into_iter().collect();
-    let is_member =
-        |pod: &&Pod| matches!(observed.brokers.get(&pod.name), Some(Said::Member { .. }));
-    let members: Vec<Pod> = observed.pods.iter().filter(is_member).cloned().collect();
-    let addresses = addresses(&members);
+    let addresses = addresses(&members(observed));
     if addresses.is_empty() {
         return;
     }
     let view = first(&addresses, |at| brokers.view(at, token)).await;
     observed.view = note("nodes and shards", desired, view);
-    if let Some(question) = question(desired, observed) {
+}
+
+/// Asks a broker for the answer that the plan depends on.
+async fn ask(brokers: &dyn Brokers, token: &Token, desired: &Desired, observed: &mut Observed) {
+    let addresses = addresses(&members(observed));
+    if !addresses.is_empty()
+        && let Some(question) = question(desired, observed)
+    {
         let answer = first(&addresses, |at| brokers.ask(at, token, &question)).await;
         let answer = note("question about a node", desired, answer);
         observed.answer = answer.map(|answer| (question, answer));
     }
+}
+
+fn members(observed: &Observed) -> Vec<Pod> {
+    let is_member =
+        |pod: &&Pod| matches!(observed.brokers.get(&pod.name), Some(Said::Member { .. }));
+    observed.pods.iter().filter(is_member).cloned().collect()
 }
 
 /// Logs a missing answer and returns `None`: the plan works with what is known.

@@ -22,7 +22,6 @@ use super::facts::{Observed, Rejection};
 use super::machines;
 use super::object::Kind;
 use super::observe::observe;
-use super::placement;
 use super::plan::Waiting;
 use super::restore;
 use super::size::size;
@@ -304,7 +303,7 @@ async fn pipeline(
         Err(invalid) => return Ok(refused(&invalid)),
     };
     course.adopted = has_claims && recorded.cluster_id.is_none();
-    let observed = observe(&ctx.client, &*ctx.brokers, desired, cluster.status.clone())
+    let observed = observe(ctx, desired, cluster.status.clone())
         .await
         .map_err(ReconcileError::Observe)?;
     let observed = course.observed.insert(observed);
@@ -315,8 +314,6 @@ async fn pipeline(
         let machines = machines::read(&ctx.client, desired, &observed.pods).await;
         observed.machines = machines.map_err(ReconcileError::Observe)?;
     }
-    let placement = placement::read(ctx, desired, observed).await;
-    observed.placement = placement.map_err(ReconcileError::Observe)?;
     let restore = restore::observe(&ctx.client, &*ctx.backups, desired, observed).await;
     observed.restore = restore.map_err(ReconcileError::Observe)?;
     let is_written = has_live_settings(desired, observed);

@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::*;
 use crate::cluster::facts::Claim;
+use crate::cluster::placement;
 
 const NODES: &str = "/api/v1/nodes";
 const VOLUME: &str = "/api/v1/persistentvolumes/pv";
