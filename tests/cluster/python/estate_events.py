@@ -187,6 +187,8 @@ def delete(estate: Estate) -> None:
     estate.each(lambda row: row.kind.delete(estate.at))
     # An empty message deletes a retained one.
     estate.row("retained").seen["confirmed"] += 1 + len(WAITING)
+    # Nobody deletes the queue of a shared subscription: it expires after its last member.
+    estate.row("shared").seen["queue_expired"] += len(WAITING)
     estate.each(lambda row: row.kind.declare(estate.at))
     estate.read()
 

@@ -216,6 +216,9 @@ class Estate:
                 least["expired"] += not self.is_inherited
             if is_read and row.fate in ("empty", "undone") and row.kind.name != "retained":
                 removed += 0 if self.is_inherited else len(WAITING)
+        # The messages of a row with a fault may have any fate.
+        astray = sum(len(WAITING) + 1 for row in self.rows if row.fault)
+        slack.update(dict.fromkeys(set(left) - {"acknowledged"}, astray))
         found = entered + left
         for name in {"confirmed", "acknowledged"} | (set(left) - PASSED - REMOVED) | set(+least):
             is_right = least[name] <= found[name] <= least[name] + slack[name]
@@ -223,7 +226,7 @@ class Estate:
         assert sum(left[name] for name in REMOVED) >= removed, f"{removed} are removed: {shown}"
         assert not missed, f"no reader has missed a message: {dict(missed)}"
         if is_read:
-            assert held.total() == held["topics"], f"clients have taken everything: {shown}"
+            assert held.total() - held["topics"] <= astray, f"clients have taken all: {shown}"
 
     def probes(self) -> int:
         """Number of messages by which an event has found out whether publishes are refused."""
