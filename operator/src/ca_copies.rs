@@ -59,12 +59,13 @@ pub(crate) async fn reconcile(
         return Ok(Action::requeue(EVERY));
     };
     let mark = format!("{}/{}", key.namespace, key.name);
-    let mut all_labels = labels::without_own(&cluster.spec.labels, &key);
+    let of_spec = labels::without_own(&cluster.spec.labels, &key);
+    let mut all_labels = of_spec.clone();
     all_labels.insert(labels::CA_COPY.to_owned(), "true".to_owned());
     let copy = ConfigMap {
         metadata: ObjectMeta {
             name: Some(key.authorities_copy()),
-            labels: Some(all_labels.clone()),
+            labels: Some(all_labels),
             annotations: Some([(labels::CA_OF.to_owned(), mark.clone())].into()),
             ..ObjectMeta::default()
         },
@@ -82,7 +83,7 @@ pub(crate) async fn reconcile(
             None => users.as_ref().is_none_or(|it| it.contains(&namespace)),
             Some(there) => {
                 there.annotations().get(labels::CA_OF) == Some(&mark)
-                    && (there.data != copy.data || !labels::has_all(&there.metadata, &all_labels))
+                    && (there.data != copy.data || !labels::has_all(&there.metadata, &of_spec))
             }
         };
         if is_due {
