@@ -180,22 +180,30 @@ async fn a_blocked_publisher_acks_and_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_that_fails_counts_against_the_message_that_it_acks() {
-    assert_eq!(failures_after_a_refused_commit(&[0; 2_000]).await, 1);
+    assert_eq!(failures_after_a_refused_commit(&[0; 2_000], 1).await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_that_a_full_queue_refuses_counts_no_failure() {
-    assert_eq!(failures_after_a_refused_commit(b"a").await, 0);
+    assert_eq!(failures_after_a_refused_commit(b"a", 1).await, 0);
 }
 
-/// Acks an order, and sends its result twice to a queue that takes one message of 1 KiB.
-async fn failures_after_a_refused_commit(result: &[u8]) -> u32 {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_commit_beyond_the_whole_limit_of_a_queue_counts_a_failure() {
+    assert_eq!(failures_after_a_refused_commit(b"a", 2).await, 1);
+}
+
+/// Acks an order, and sends copies of its result to a queue that is full with one message, of at
+/// most 1 KiB.
+async fn failures_after_a_refused_commit(result: &[u8], copies: usize) -> u32 {
     let (node, address) = node().await;
     let small = queue_with("small", |spec| {
         let limits = spec.limits.get_or_insert_default();
         (limits.max_messages, limits.max_message_bytes) = (1, 1_024);
     });
     node.declare(vec![small]).await;
+    node.publish("queue/test/small", vec![message("first")])
+        .await;
     node.publish(ORDERS, vec![message("order")]).await;
     let mut wire = guest(address).await;
     wire.call((90, 10), &[]).await;
@@ -203,7 +211,7 @@ async fn failures_after_a_refused_commit(result: &[u8]) -> u32 {
         .await;
 
     let (result, commit) = (publish("small", result), method((90, 20), &[]));
-    wire.send(&[ack(1), result.clone(), result, commit].concat())
+    wire.send(&[ack(1), result.repeat(copies), commit].concat())
         .await;
 
     assert_eq!(wire.code((20, 40)).await, 406);
