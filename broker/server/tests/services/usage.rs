@@ -404,7 +404,10 @@ async fn a_queue_hands_over_its_dead_letters_however_it_is_deleted() {
 
         deleted(&node).await;
         let arrived = Ok((round * u64::from(LETTERS), 0));
-        assert_eq!(counts(&node, QUEUE).await, arrived, "{ending}");
+        eventually(&format!("the letters have arrived: {ending}"), || async {
+            counts(&node, QUEUE).await == arrived
+        })
+        .await;
     }
 }
 
