@@ -259,7 +259,14 @@ async fn an_exchange_counts_its_routes_and_alerts_change_the_verdict_of_its_queu
 #[tokio::test(flavor = "multi_thread")]
 async fn the_loss_of_an_exchange_outlasts_a_restart_and_ends_with_the_policy_that_it_shows() {
     let objects = vec![exchange("x", v1::exchange::Type::Topic), bound("a", "a")];
-    let (mut node, x) = (declaring(objects).await, named(X));
+    let mut node = Node::with(|config| {
+        hurried(config);
+        config.client_quotas = millrace_server::ClientQuotas::everywhere(10);
+    })
+    .await;
+    node.has_every_feature().await;
+    node.declare(objects).await;
+    let x = named(X);
     node.publish(X, vec![about("b"); 3]).await;
     let has_lost = |it: &v1::Activity| is(it, Kind::Dropping, "3 matched no binding");
     shown(&node, &x, has_lost).await;

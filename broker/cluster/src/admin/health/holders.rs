@@ -15,7 +15,7 @@ pub(super) struct Holders {
     /// The number of settlements of each, and since when it has held messages without another one.
     silent: BTreeMap<SessionId, (u64, Wall)>,
     ended: EndedWaits,
-    /// Those that have been silent for too long, the longest first, each with the beginning.
+    /// The consumers that have been silent for too long, the longest first, and since when.
     pub(super) stuck: Vec<(ConsumerProgress, Wall)>,
 }
 

@@ -29,13 +29,13 @@ pub(super) struct OpenTransaction {
 }
 
 /// By partition and first offset.
-type Found = BTreeMap<(LogId, Offset), OpenTransaction>;
+type ByPosition = BTreeMap<(LogId, Offset), OpenTransaction>;
 
 /// The transactions of the present sample, and of the one before.
 #[derive(Debug, Default)]
 pub(super) struct OpenTransactions {
-    present: Found,
-    before: Found,
+    present: ByPosition,
+    before: ByPosition,
 }
 
 /// A partition of a topic.

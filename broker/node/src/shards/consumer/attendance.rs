@@ -34,7 +34,7 @@ pub struct ConsumerExit {
 /// A connected consumer at one moment.
 #[derive(Clone, Debug)]
 pub struct ConsumerProgress {
-    /// Its session.
+    /// Stays the same when the client reconnects.
     pub session: SessionId,
     /// Name that the client gave.
     pub name: String,
