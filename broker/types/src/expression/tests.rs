@@ -127,7 +127,7 @@ fn mistakes_that_the_grammar_accepts_are_explained() {
     for (text, part) in [
         ("event-type = 'paid'", "double quotes"),
         ("n = 1 OR NOT 'paid' <> event-type", "double quotes"),
-        ("is-paid = TRUE", "double quotes"),
+        ("was-paid = TRUE", "double quotes"),
         (r#"region = "eu-west""#, "single quotes: 'eu-west'"),
         (r#""x-region" = "eu" AND n > 1"#, "single quotes: 'eu'"),
         ("LOWER(region) = 'EU'", "capitals"),
