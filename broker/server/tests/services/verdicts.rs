@@ -10,6 +10,7 @@ use millrace_proto::v1::settlement::Outcome;
 use millrace_proto::v1::topology_object::Spec;
 use millrace_proto::v1::verdict::Kind;
 use millrace_server::Config;
+use millrace_server::config::ClientQuotas;
 use millrace_types::Offset;
 
 use crate::elsewhere::{self, QUEUE, TOPIC};
@@ -261,7 +262,7 @@ async fn the_loss_of_an_exchange_outlasts_a_restart_and_ends_with_the_policy_tha
     let objects = vec![exchange("x", v1::exchange::Type::Topic), bound("a", "a")];
     let mut node = Node::with(|config| {
         hurried(config);
-        config.client_quotas = millrace_server::ClientQuotas::everywhere(10);
+        config.client_quotas = ClientQuotas::everywhere(10);
     })
     .await;
     node.has_every_feature().await;
