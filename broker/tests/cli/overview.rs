@@ -107,6 +107,11 @@ spec: {bindings: [{topic: {name: x}, subject: right}]}
     node.text(&["purge", "queue/bound"], b"");
     publish("right", b"c\n");
     publish("wrong", b"d\ne\nf\ng\n");
+    // A broker stores the count of its drops about a second later.
+    eventually("the drops are in the balance", || {
+        let text = node.text(&["overview"], b"");
+        text.contains("7 entered")
+    });
     node.stop();
     node.start();
 
