@@ -38,5 +38,8 @@ func runHandler(handler func() error, ended func(error)) {
 			ended(err)
 		}()
 		err = handler()
+		// The methods of a nil pointer in the error may panic. That has to happen here, where it is recovered.
+		_ = errors.As(err, new(retry))
+		_ = errors.As(err, new(rejection))
 	}()
 }

@@ -28,6 +28,9 @@ func undone(client *millrace.Client) map[string]func(context.Context, func(*mill
 			_, _ = commit.Send(ctx)
 			return nil
 		},
+		"typed nil: nil pointer": func(context.Context, func(*millrace.Commit)) error {
+			return (*millrace.Error)(nil)
+		},
 		"foreign context: context canceled": func(context.Context, func(*millrace.Commit)) error {
 			return context.Canceled
 		},

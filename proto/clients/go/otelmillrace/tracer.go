@@ -6,6 +6,7 @@ package otelmillrace
 
 import (
 	"context"
+	"fmt"
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
@@ -53,7 +54,7 @@ func (spans spans) start(
 	ctx, span := spans.tracer.Start(ctx, operation+" "+address, options...)
 	return ctx, func(err error) {
 		if err != nil {
-			span.SetStatus(codes.Error, err.Error())
+			span.SetStatus(codes.Error, fmt.Sprint(err))
 		}
 		span.End()
 	}
