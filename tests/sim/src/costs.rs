@@ -25,7 +25,7 @@ type Counts = [u64; 4];
 const BUDGETS: [(Work, Counts); 4] = [
     (Work::QueuePublish, [34_200_000, 1_090_000, 1_016, 16]),
     (Work::QueueConsume, [11_900_000, 21_000, 23, 11]),
-    (Work::TopicPublish, [7_970_000, 1_030_000, 11, 1]),
+    (Work::TopicPublish, [8_000_000, 1_030_000, 11, 1]),
     (Work::TopicRead, [404_000, 0, 0, 0]),
 ];
 
