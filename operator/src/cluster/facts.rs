@@ -74,7 +74,7 @@ pub struct Machine {
 pub struct Placement {
     /// Names of machines that would take a broker. Read only while brokers share one.
     pub usable: BTreeSet<String>,
-    /// Those of them to which a volume can be attached, by uid of the claim. Read only while a
+    /// Usable machines to which a volume can be attached, by uid of the claim. Read only while a
     /// broker is to move.
     pub reach: BTreeMap<String, BTreeSet<String>>,
     /// Volumes of silent brokers that are pinned to a deleted Node, by uid of the claim. Read only

@@ -44,7 +44,7 @@ const MEMORY_BYTES_DEFAULT: u64 = 1 << 30;
 /// Default CPU request of a broker: without one, a busy machine would delay its heartbeats.
 const CPU_REQUEST_DEFAULT: &str = "100m";
 
-type Labels = BTreeMap<String, String>;
+type LabelMap = BTreeMap<String, String>;
 
 /// Why a cluster cannot be reconciled until a user changes something.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -224,7 +224,7 @@ fn identity(cluster: &BrokerCluster, references: &References) -> Result<ClusterI
     }
 }
 
-fn common_labels(spec: &BrokerClusterSpec, key: &ClusterKey) -> Result<Labels, Invalid> {
+fn common_labels(spec: &BrokerClusterSpec, key: &ClusterKey) -> Result<LabelMap, Invalid> {
     let mut keys = spec.labels.keys();
     match keys.find(|it| !millrace_crds::is_qualified(it)) {
         Some(wrong) => Err(field(
@@ -235,7 +235,7 @@ fn common_labels(spec: &BrokerClusterSpec, key: &ClusterKey) -> Result<Labels, I
     }
 }
 
-fn pod(spec: &BrokerClusterSpec, common: &Labels) -> millrace_crds::Pod {
+fn pod(spec: &BrokerClusterSpec, common: &LabelMap) -> millrace_crds::Pod {
     let mut pod = spec.pod.clone();
     pod.labels = common.clone().into_iter().chain(pod.labels).collect();
     let restart = spec.update.restart_at.clone();
@@ -293,7 +293,7 @@ fn settings(
     Ok(settings)
 }
 
-fn disk(storage: &Storage, key: &ClusterKey, common: &Labels) -> Result<Disk, Invalid> {
+fn disk(storage: &Storage, key: &ClusterKey, common: &LabelMap) -> Result<Disk, Invalid> {
     // The schema cannot check keys, and with a wrong one Kubernetes would create no further claim.
     let mut keys = storage.labels.keys().chain(storage.annotations.keys());
     if let Some(wrong) = keys.find(|it| !millrace_crds::is_qualified(it)) {

@@ -47,15 +47,11 @@ EXPECTED = {
     "hung": "had never committed",
     "cluster": ": 4 were sent to a queue that did not exist, 1 waited in a queue that was unused",
 }
-channel = pika.BlockingConnection(
-    pika.ConnectionParameters("127.0.0.1", int(AMQP))
-).channel()
+channel = pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", int(AMQP))).channel()
 
 
 def command(line: str, stdin: str = "") -> str:
-    return subprocess.check_output(
-        [BINARY, *line.split(), "--server", URL], input=stdin, text=True
-    )
+    return subprocess.check_output([BINARY, *line.split(), "--server", URL], input=stdin, text=True)
 
 
 def until(is_done: Callable[[], object]) -> None:
@@ -79,24 +75,14 @@ def apply_policies() -> None:
 def lose_in_queues() -> None:
     for name, arguments in QUEUES.items():
         channel.queue_declare(name, durable=True, arguments=arguments)
-    channel.exchange_declare(
-        "later", "x-delayed-message", arguments={"x-delayed-type": "direct"}
-    )
+    channel.exchange_declare("later", "x-delayed-message", arguments={"x-delayed-type": "direct"})
     channel.queue_bind("rejected", "later", "right")
-    channel.basic_consume(
-        "rejected", lambda it, got, *_: it.basic_reject(got.delivery_tag, False)
-    )
-    channel.basic_consume(
-        "failing", lambda it, got, *_: it.basic_reject(got.delivery_tag, True)
-    )
+    channel.basic_consume("rejected", lambda it, got, *_: it.basic_reject(got.delivery_tag, False))
+    channel.basic_consume("failing", lambda it, got, *_: it.basic_reject(got.delivery_tag, True))
     for _ in range(4):
         for name in QUEUES:
-            channel.basic_publish(
-                "", name, b"x", pika.BasicProperties(expiration="600000")
-            )
-        channel.basic_publish(
-            "later", "wrong", b"x", pika.BasicProperties(headers={"x-delay": 99})
-        )
+            channel.basic_publish("", name, b"x", pika.BasicProperties(expiration="600000"))
+        channel.basic_publish("later", "wrong", b"x", pika.BasicProperties(headers={"x-delay": 99}))
 
 
 def lose_in_exchanges() -> None:
@@ -113,9 +99,7 @@ def lose_in_exchanges() -> None:
         "ignored": "amq.fanout",
     }
     for name, alternate in alternates.items():
-        channel.exchange_declare(
-            name, "topic", arguments={"alternate-exchange": alternate}
-        )
+        channel.exchange_declare(name, "topic", arguments={"alternate-exchange": alternate})
     for name in ["unbound", *alternates] * 4:
         channel.basic_publish(name, "key", b"x")
 
@@ -149,9 +133,7 @@ def hang_beside_a_worker() -> None:
 
 
 def member(group: str, topic: str) -> Consumer:
-    found = Consumer(
-        {"bootstrap.servers": BROKERS, "group.id": group, "enable.auto.commit": False}
-    )
+    found = Consumer({"bootstrap.servers": BROKERS, "group.id": group, "enable.auto.commit": False})
     found.subscribe([topic])
     until(lambda: found.poll(0) or found.assignment())
     return found
@@ -185,9 +167,7 @@ def lose_with_queues() -> None:
 
 
 def lose_in_an_inbox() -> None:
-    device, backend = (
-        Client(CallbackAPIVersion.VERSION2, it, clean_session=False) for it in "db"
-    )
+    device, backend = (Client(CallbackAPIVersion.VERSION2, it, clean_session=False) for it in "db")
     device.on_subscribe = lambda *_: device.disconnect()
     device.connect("127.0.0.1", int(MQTT))
     device.subscribe("commands", 1)
@@ -212,9 +192,7 @@ def has_all_findings() -> bool:
     work_in_part()
     findings = json.loads(command("overview --json --rows 100"))["findings"]
     found = {it["about"].split("/")[-1]: it["evidence"] for it in findings}
-    return found.keys() == EXPECTED.keys() and all(
-        EXPECTED[it] in found[it] for it in found
-    )
+    return found.keys() == EXPECTED.keys() and all(EXPECTED[it] in found[it] for it in found)
 
 
 command("declare topic/events --set retention.messages=20")

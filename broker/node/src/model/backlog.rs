@@ -25,7 +25,7 @@ const RELEASES_MAX: usize = 16;
 
 /// How far the readers that retention waits for have come.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Readers {
+pub(crate) struct AwaitedReaders {
     /// The first offset that some bound queue has not read.
     pub(crate) queues: Option<Offset>,
     /// The first offset that a link to another cluster has not read.
@@ -34,7 +34,7 @@ pub(crate) struct Readers {
     pub(crate) is_disk_full: bool,
 }
 
-impl Readers {
+impl AwaitedReaders {
     fn slowest(&self) -> Option<Offset> {
         self.queues.into_iter().chain(self.link).min()
     }
@@ -94,7 +94,7 @@ impl ReaderBacklog {
     }
 
     /// Notes what has happened since the last call. Has to come before `trim_to`.
-    pub(crate) fn observe(&mut self, partition: &Partition, readers: &Readers, now: Stamp) {
+    pub(crate) fn observe(&mut self, partition: &Partition, readers: &AwaitedReaders, now: Stamp) {
         let (known, stable_end) = (self.undecided.start, partition.stable_end());
         if known < stable_end && (!self.undecided.is_empty() || is_late(partition, known, now)) {
             self.release(known..stable_end, now.elapsed);
@@ -123,7 +123,7 @@ impl ReaderBacklog {
     pub(crate) fn trim_to(
         &self,
         partition: &Partition,
-        readers: &Readers,
+        readers: &AwaitedReaders,
         now: Stamp,
     ) -> Option<Offset> {
         let Some(slowest) = readers.slowest() else {

@@ -366,8 +366,8 @@ impl ShardLog {
     }
 
     /// The last entries that are committed, synced here, and in the log.
-    pub(crate) fn reach(&self) -> Reach {
-        Reach {
+    pub(crate) fn reach(&self) -> LogReach {
+        LogReach {
             committed: self.replica.committed(),
             synced: self.replica.synced_to(),
             last: self.replica.last(),
@@ -389,7 +389,7 @@ impl ShardLog {
 
 /// How far a log reaches.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Reach {
+pub(crate) struct LogReach {
     /// The last entry known to be committed.
     pub(crate) committed: LogIndex,
     /// The last entry that is synced to this node's disk.
@@ -503,7 +503,7 @@ mod tests {
         assert_eq!(names, ["a", "b", "c"]);
         assert_eq!((log.proposed.len(), log.proposed.bytes()), (0, 0));
         assert!(log.is_idle());
-        let Reach {
+        let LogReach {
             committed,
             synced,
             last,

@@ -63,7 +63,7 @@ impl CatalogueView {
             .targets)
     }
 
-    /// Who gets a message with these routes.
+    /// The receivers of a message with these routes.
     #[must_use]
     pub fn reach(&self, routes: &MessageRoutes<'_>) -> Reach {
         let Ok(topology) = self.topology() else {

@@ -22,10 +22,10 @@ fn second(second: u64) -> Stamp {
     }
 }
 
-fn queue_at(cursor: u64) -> Readers {
-    Readers {
+fn queue_at(cursor: u64) -> AwaitedReaders {
+    AwaitedReaders {
         queues: Some(Offset::new(cursor)),
-        ..Readers::default()
+        ..AwaitedReaders::default()
     }
 }
 
@@ -73,7 +73,7 @@ impl HeldUp {
         self.shard.apply(self.shard.applied().next(), &entry);
     }
 
-    fn trimmed(&mut self, readers: Readers, at: u64) -> Option<u64> {
+    fn trimmed(&mut self, readers: AwaitedReaders, at: u64) -> Option<u64> {
         let partition = self.shard.partition(LOG).unwrap();
         self.backlog.observe(partition, &readers, second(at));
         (self.backlog.trim_to(partition, &readers, second(at))).map(Offset::get)
@@ -90,9 +90,9 @@ fn a_stalled_queue_has_twice_the_age_from_the_end_of_the_transaction() {
 
 #[test]
 fn a_queue_or_link_that_catches_up_is_never_overtaken() {
-    let link_at = |cursor| Readers {
+    let link_at = |cursor| AwaitedReaders {
         link: Some(Offset::new(cursor)),
-        ..Readers::default()
+        ..AwaitedReaders::default()
     };
     for reader in [queue_at, link_at] {
         let mut held =
@@ -131,7 +131,7 @@ fn a_full_disk_keeps_the_last_messages_for_their_queue_and_frees_older_ones() {
     let mut held = HeldUp::new(|spec| spec.age_ms_max = Some(100_000));
     held.backlog = ReaderBacklog::new(held.partition());
     held.publish(5, 150);
-    let full = Readers {
+    let full = AwaitedReaders {
         is_disk_full: true,
         ..queue_at(0)
     };

@@ -7,7 +7,7 @@ use millrace_engine::command::Command;
 use millrace_types::{Elapsed, ErrorCode, LogId, Offset, Stamp};
 
 use super::DataShard;
-use crate::model::backlog::{ReaderBacklog, Readers};
+use crate::model::backlog::{AwaitedReaders, ReaderBacklog};
 use crate::model::retention;
 use crate::shards::peers::neighbours::{Hold, Neighbours};
 use crate::shards::worker::input::Proposal;
@@ -128,7 +128,7 @@ impl DataShard {
             let log = partition.log();
             left = left.saturating_sub(1 + self.core.catalogue.logs.bound_len(log));
             last = Some(log).filter(|_| left == 0);
-            let readers = Readers {
+            let readers = AwaitedReaders {
                 queues: self.lowest_cursor(log),
                 link: self.core.catalogue.link_cursors.get(log, now),
                 is_disk_full,
