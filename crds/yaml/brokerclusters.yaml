@@ -590,6 +590,8 @@ spec:
                             - NodePort
                             - LoadBalancer
                             type: string
+                        required:
+                        - type
                         type: object
                         x-kubernetes-validations:
                         - fieldPath: .loadBalancerSourceRanges
@@ -765,6 +767,8 @@ spec:
                             - NodePort
                             - LoadBalancer
                             type: string
+                        required:
+                        - type
                         type: object
                         x-kubernetes-validations:
                         - fieldPath: .loadBalancerSourceRanges
@@ -1145,6 +1149,8 @@ spec:
                             - NodePort
                             - LoadBalancer
                             type: string
+                        required:
+                        - type
                         type: object
                         x-kubernetes-validations:
                         - fieldPath: .loadBalancerSourceRanges
@@ -1370,6 +1376,8 @@ spec:
                             - NodePort
                             - LoadBalancer
                             type: string
+                        required:
+                        - type
                         type: object
                         x-kubernetes-validations:
                         - fieldPath: .loadBalancerSourceRanges
@@ -1555,6 +1563,8 @@ spec:
                             - NodePort
                             - LoadBalancer
                             type: string
+                        required:
+                        - type
                         type: object
                         x-kubernetes-validations:
                         - fieldPath: .loadBalancerSourceRanges
@@ -1732,6 +1742,8 @@ spec:
                             - NodePort
                             - LoadBalancer
                             type: string
+                        required:
+                        - type
                         type: object
                         x-kubernetes-validations:
                         - fieldPath: .loadBalancerSourceRanges
@@ -1938,6 +1950,8 @@ spec:
                             - NodePort
                             - LoadBalancer
                             type: string
+                        required:
+                        - type
                         type: object
                         x-kubernetes-validations:
                         - fieldPath: .loadBalancerSourceRanges

@@ -596,6 +596,8 @@ spec:
                             - NodePort
                             - LoadBalancer
                             type: string
+                        required:
+                        - type
                         type: object
                         x-kubernetes-validations:
                         - fieldPath: .loadBalancerSourceRanges
@@ -771,6 +773,8 @@ spec:
                             - NodePort
                             - LoadBalancer
                             type: string
+                        required:
+                        - type
                         type: object
                         x-kubernetes-validations:
                         - fieldPath: .loadBalancerSourceRanges
@@ -1151,6 +1155,8 @@ spec:
                             - NodePort
                             - LoadBalancer
                             type: string
+                        required:
+                        - type
                         type: object
                         x-kubernetes-validations:
                         - fieldPath: .loadBalancerSourceRanges
@@ -1376,6 +1382,8 @@ spec:
                             - NodePort
                             - LoadBalancer
                             type: string
+                        required:
+                        - type
                         type: object
                         x-kubernetes-validations:
                         - fieldPath: .loadBalancerSourceRanges
@@ -1561,6 +1569,8 @@ spec:
                             - NodePort
                             - LoadBalancer
                             type: string
+                        required:
+                        - type
                         type: object
                         x-kubernetes-validations:
                         - fieldPath: .loadBalancerSourceRanges
@@ -1738,6 +1748,8 @@ spec:
                             - NodePort
                             - LoadBalancer
                             type: string
+                        required:
+                        - type
                         type: object
                         x-kubernetes-validations:
                         - fieldPath: .loadBalancerSourceRanges
@@ -1944,6 +1956,8 @@ spec:
                             - NodePort
                             - LoadBalancer
                             type: string
+                        required:
+                        - type
                         type: object
                         x-kubernetes-validations:
                         - fieldPath: .loadBalancerSourceRanges
