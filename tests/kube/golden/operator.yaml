@@ -177,6 +177,9 @@ rules:
     verbs: [create]
   - apiGroups: [""]
     resources: [nodes]
+    verbs: [get, list]
+  - apiGroups: [""]
+    resources: [persistentvolumes]
     verbs: [get]
 ---
 # Source: millrace/templates/rbac.yaml
