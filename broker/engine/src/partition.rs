@@ -451,7 +451,7 @@ impl Partition {
         self.trim_point_below(self.stable_end(), factor, wall)
     }
 
-    /// The same as `trim_point`, for a partition whose messages nobody waits for: it passes open
+    /// The same as `trim_point`, for a partition without a bound queue or a link: it passes open
     /// transactions if the topic allows that.
     #[must_use]
     pub fn trim_point_unread(&self, wall: Wall) -> Option<Offset> {

@@ -15309,7 +15309,7 @@ pub struct BalanceItem {
     pub first: ::core::option::Option<::prost_types::Timestamp>,
     #[prost(message, optional, tag = "5")]
     pub last: ::core::option::Option<::prost_types::Timestamp>,
-    /// Somebody has not got these messages, and nobody has asked for their removal.
+    /// True if a consumer has missed these messages, and they were not removed on purpose.
     #[prost(bool, tag = "6")]
     pub lost: bool,
     /// In `objects`: an address, or `group/NAMESPACE/NAME`. The object may have been deleted since.

@@ -32,7 +32,7 @@ pub enum IfUnroutable {
     Drop,
     /// The publisher gets it back.
     Return,
-    /// Nobody misses it, because the protocol expects subscribers to come and go.
+    /// The message is no loss, because its protocol expects subscribers to come and go.
     Ignore,
 }
 

@@ -111,9 +111,9 @@ table! {
 pub enum FateClass {
     /// The message has gone the way that its object or protocol is made for.
     Normal,
-    /// Somebody has asked for its removal.
+    /// A client or an administrator has removed the message on purpose.
     Requested,
-    /// Nobody has got it.
+    /// The message was dropped before a consumer had handled it.
     Lost,
     /// A reader has not got it. It has another fate too, so this one is no part of the sum.
     Missed,

@@ -63,7 +63,7 @@ impl Broker {
         self.core.ask(shard, question).await
     }
 
-    /// Notes who has got the messages for an exchange, or for a missing queue.
+    /// Counts the messages for an exchange or a missing queue, by the kind of their receivers.
     pub fn note_reach(&self, address: &Address, intake: Intake, counts: &ReachCounts) {
         self.core.note_reach(address, intake, counts);
     }

@@ -24,7 +24,7 @@ pub enum Reach {
     Subscribers,
     /// No binding has matched.
     Nobody,
-    /// Nobody, but its protocol expects subscribers to come and go.
+    /// No receiver, which is no loss: the protocol expects subscribers to come and go.
     NoSubscriber,
     /// It has no route, and goes back to its publisher.
     Returned,
@@ -36,7 +36,7 @@ pub enum Reach {
     DeletedTarget,
 }
 
-/// Numbers of messages, by who has got them.
+/// Numbers of messages, by the kind of their receivers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReachCounts([u64; Reach::DeletedTarget as usize + 1]);
 

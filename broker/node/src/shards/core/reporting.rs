@@ -48,7 +48,7 @@ struct ReportSender {
 }
 
 impl Core {
-    /// Notes who has got the messages for an exchange, or for a missing queue.
+    /// Counts the messages for an exchange or a missing queue, by the kind of their receivers.
     pub(crate) fn note_reach(self: &Arc<Self>, to: &Address, intake: Intake, more: &ReachCounts) {
         let mut sums = self.figures.unreported.sums.lock();
         let is_full = sums.reached.len() >= WAITING_MAX;

@@ -578,7 +578,7 @@ type BalanceItem struct {
 	// Unset for messages that are held.
 	First *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=first,proto3" json:"first,omitempty"`
 	Last  *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=last,proto3" json:"last,omitempty"`
-	// Somebody has not got these messages, and nobody has asked for their removal.
+	// True if a consumer has missed these messages, and they were not removed on purpose.
 	Lost bool `protobuf:"varint,6,opt,name=lost,proto3" json:"lost,omitempty"`
 	// In `objects`: an address, or `group/NAMESPACE/NAME`. The object may have been deleted since.
 	Object        string `protobuf:"bytes,7,opt,name=object,proto3" json:"object,omitempty"`

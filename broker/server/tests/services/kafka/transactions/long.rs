@@ -1,4 +1,4 @@
-//! Long transactions: their time limit, their size, and what those can do who wait for one.
+//! Long transactions: their time limit, their size, and how a topic's manager aborts one.
 
 use std::time::Duration;
 
