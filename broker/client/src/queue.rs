@@ -161,6 +161,8 @@ impl Client {
             bytes_max: options.bytes_max,
             wait: Some(wire_duration(options.wait)),
             lease: options.lease.map(wire_duration),
+            // Another server is tried if a connection breaks, and finds what the first has leased.
+            receive_id: getrandom::u64().unwrap_or(0),
             ..ReceiveRequest::default()
         };
         let ask = |route: Route| {

@@ -19,12 +19,13 @@ mod source;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::num::NonZeroU64;
 
 use millrace_types::{
     Address, BACKUP_LEVEL, BALANCE_LEVEL, COMPACTION_LEVEL, Count, DELETED_OUTBOX_LEVEL,
     EXCHANGES_LEVEL, Expression, GROUPS_LEVEL, LIVE_LEVEL, LogId, Offset, PATTERNS_LEVEL,
-    RESTORE_LEVEL, RULES_LEVEL, SELECTORS_LEVEL, SESSION_LEASE_LEVEL, SessionId, Stamp,
-    TRANSACTIONS_LEVEL, Wall,
+    RECEIVE_ID_LEVEL, RESTORE_LEVEL, RULES_LEVEL, SELECTORS_LEVEL, SESSION_LEASE_LEVEL, SessionId,
+    Stamp, TRANSACTIONS_LEVEL, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -277,6 +278,9 @@ pub enum Command {
         /// consumers, which only matters while the queue has suspects; 0 otherwise.
         #[serde(skip)]
         waiting: Count,
+        /// The same in all tries of a call. A try takes over the leases of earlier ones.
+        #[serde(skip)]
+        call: Option<NonZeroU64>,
     },
     /// Settles or extends leases.
     Settle {
@@ -511,7 +515,10 @@ numbered! { enum Command {
         400: selector since SELECTORS_LEVEL,
     },
     DetachSession { 30: gone since RULES_LEVEL },
-    Acquire { 30: policy since RULES_LEVEL, 31: waiting since RULES_LEVEL },
+    Acquire {
+        30: policy since RULES_LEVEL, 31: waiting since RULES_LEVEL,
+        870: call since RECEIVE_ID_LEVEL,
+    },
     Settle { 1: settlements },
     NoteSent { 1: sent },
     Manage { 1: change since PATTERNS_LEVEL },

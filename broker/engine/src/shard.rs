@@ -310,6 +310,7 @@ impl Shard {
             lease_ms,
             policy,
             waiting,
+            call,
         } = *command
         else {
             return Outcome::Done;
@@ -321,6 +322,7 @@ impl Shard {
             lease_ms,
             policy,
             waiting,
+            call,
         };
         let stamp = self.stamp;
         self.on_queue(queue, changes, |q, _| q.acquire(&wish, stamp))

@@ -283,6 +283,7 @@ fn receive(from: &str, messages_max: u32, wait: Duration) -> Receive {
         bytes_max: 1 << 20,
         wait,
         lease: None,
+        id: None,
         policy: millrace_engine::FailurePolicy::Suspect,
     }
 }

@@ -11673,6 +11673,11 @@ pub struct ReceiveRequest {
     /// Asks for `ReceiveResponse.ready`. Needs feature level 4.
     #[prost(bool, tag = "7")]
     pub count_ready: bool,
+    /// A random number that is the same for all tries of one call, and new for each call. A try gets the
+    /// messages that earlier ones still hold, with new tags and restarted leases, so a lost response
+    /// hides nothing. Ignored below feature level 6.
+    #[prost(fixed64, tag = "870")]
+    pub receive_id: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReceiveResponse {
@@ -11804,7 +11809,8 @@ pub enum FailurePolicy {
     Suspect = 1,
     /// Each message has failed, as in Amazon SQS. From feature level 4 on, a message dies only when it
     /// would be delivered next. Until then its last holder can still accept, reject, retry or extend it.
-    /// One call gets up to ten messages of a key; if one fails, those behind it return too.
+    /// One call gets up to ten messages of a key. If one comes back, the call keeps those behind it;
+    /// below feature level 6 they return too.
     Count = 2,
     /// Each message has failed and is ready again at once, as in RabbitMQ. A session ends with its
     /// connection, and nothing can be settled late. Needs feature level 4.

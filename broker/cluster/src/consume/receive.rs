@@ -1,5 +1,6 @@
 //! Receives messages of a queue in single calls, and shows messages without taking them.
 
+use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
 use millrace_access::Verb;
@@ -7,10 +8,13 @@ use millrace_node::{
     Broker, ConsumerClient, Delivered, Handover, Peek, PeekAnswer, Receive, WAIT_MAX,
 };
 use millrace_proto::v1;
-use millrace_types::{RULES_LEVEL, Refusal};
+use millrace_types::{RECEIVE_ID_LEVEL, RULES_LEVEL, Refusal};
 
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
+use crate::base::retry::RetryPolicy;
+use crate::base::system::random;
+use crate::base::tasks::Stop;
 use crate::base::wire;
 use crate::consume::ConsumeLayer;
 use crate::forward::leader::AtLeader;
@@ -96,7 +100,7 @@ impl ConsumeLayer {
     async fn take_messages(
         &self,
         caller: &Caller,
-        receive: Receive,
+        mut receive: Receive,
         room: impl FnMut(u64) -> u64 + Send,
         remaining: Remaining,
     ) -> Result<Received, Refusal> {
@@ -112,7 +116,15 @@ impl ConsumeLayer {
             let on_its_way = ON_ITS_WAY_MAX.min(left / ON_ITS_WAY_PARTS);
             Instant::now() + left - on_its_way
         });
-        let (caller, client) = self.introduced(caller);
+        let (mut caller, client) = self.introduced(caller);
+        if self.broker().feature_level() >= RECEIVE_ID_LEVEL {
+            if receive.id.is_none() {
+                receive.id = NonZeroU64::new(u64::from_le_bytes(random()?));
+            }
+            // A repetition finds the leases that a lost leader has granted.
+            let policy = caller.retry_policy().unwrap_or(RetryPolicy::ELECTION);
+            caller = caller.awaiting_leader(policy.at_least_once());
+        }
         let call = Receiving {
             receive,
             client,
@@ -120,6 +132,7 @@ impl ConsumeLayer {
             until,
             room,
             remaining,
+            stop: self.tasks().stop(),
         };
         tokio::select! {
             biased;
@@ -150,7 +163,7 @@ impl ConsumeLayer {
     }
 }
 
-struct Receiving<F> {
+struct Receiving<'a, F> {
     receive: Receive,
     client: ConsumerClient,
     began: Instant,
@@ -158,9 +171,10 @@ struct Receiving<F> {
     until: Option<Instant>,
     room: F,
     remaining: Remaining,
+    stop: &'a Stop,
 }
 
-impl<F> Receiving<F> {
+impl<F> Receiving<'_, F> {
     /// The rest of the wait, so that it does not begin anew at the next leader.
     fn wait_left(&self) -> Duration {
         let wait = self.receive.wait.min(WAIT_MAX);
@@ -168,7 +182,7 @@ impl<F> Receiving<F> {
     }
 }
 
-impl<F: FnMut(u64) -> u64 + Send> AtLeader for Receiving<F> {
+impl<F: FnMut(u64) -> u64 + Send> AtLeader for Receiving<'_, F> {
     type Answer = Received;
 
     async fn here(&mut self, broker: &Broker) -> Result<Received, Refusal> {
@@ -194,9 +208,10 @@ impl<F: FnMut(u64) -> u64 + Send> AtLeader for Receiving<F> {
             bytes_max,
             lease,
             policy,
+            id,
             ..
         } = &self.receive;
-        let request = v1::ReceiveRequest {
+        let mut request = v1::ReceiveRequest {
             address: address.to_string(),
             messages_max: *messages_max,
             bytes_max: (*bytes_max).clamp(1, ANSWER_BYTES_MAX),
@@ -204,10 +219,24 @@ impl<F: FnMut(u64) -> u64 + Send> AtLeader for Receiving<F> {
             lease: lease.map(wire::duration),
             failure_policy: wire::failure_policy(*policy).into(),
             count_ready: self.remaining == Remaining::Counted,
+            receive_id: id.map_or(0, NonZeroU64::get),
         };
         let mut consumer = remote.consumer();
-        let call = consumer.receive(remote.request(caller, request));
-        let answer = remote.ask(call).await?;
+        let call = consumer.receive(remote.request(caller, request.clone()));
+        let answer = tokio::select! {
+            biased;
+            () = self.stop.draining() => None,
+            answer = remote.ask(call) => Some(answer?),
+        };
+        let answer = if let Some(answer) = answer {
+            answer
+        } else {
+            // This node stops, and cannot wait any longer. The leader may just have answered, so
+            // a last try fetches these messages.
+            request.wait = Some(wire::duration(Duration::ZERO));
+            let last = consumer.receive(remote.request(caller, request));
+            remote.ask(last).await?
+        };
         Ok(Received {
             messages: answer.deliveries.into_iter().map(wire::delivered).collect(),
             ready: answer.ready,

@@ -1,12 +1,13 @@
 //! `Receive` calls, which lease messages without a session.
 
 use alloc::vec::Vec;
+use core::num::NonZeroU64;
 
 use millrace_types::{Count, Offset, SessionId, Stamp};
 
 use super::Queue;
 use super::consume::Taker;
-use super::ledger::Sent;
+use super::ledger::{Exception, Lease, Sent};
 use crate::limits::{ACQUIRE_MESSAGES_MAX, DELIVERIES_MAX, KEY_BATCH_MAX};
 use crate::outcome::{Delivery, Outcome};
 use crate::policy::FailurePolicy;
@@ -21,10 +22,12 @@ pub(crate) struct AcquireLimits {
     pub(crate) lease_ms: Option<u64>,
     pub(crate) policy: FailurePolicy,
     pub(crate) waiting: Count,
+    pub(crate) call: Option<NonZeroU64>,
 }
 
 /// A call that is being answered.
 struct Call {
+    id: Option<NonZeroU64>,
     owner: SessionId,
     policy: FailurePolicy,
     lease_ms: u64,
@@ -55,6 +58,7 @@ impl Queue {
             self.sessions.waiting_calls = wish.waiting;
         }
         let mut call = Call {
+            id: wish.call,
             owner: wish.owner,
             policy: self.policy(wish.policy),
             lease_ms: self.lease_ms(wish.lease_ms),
@@ -63,13 +67,36 @@ impl Queue {
             bytes: 0,
             taken: Vec::new(),
         };
-        if !self.take_suspect(&mut call, stamp) {
+        self.take_over(&mut call, stamp);
+        if call.taken.is_empty() && !self.take_suspect(&mut call, stamp) {
             self.take_together(&mut call, stamp);
         }
         if self.starved && !call.taken.is_empty() {
             self.note_delivered();
         }
         Outcome::Acquired(call.taken)
+    }
+
+    /// Gives the call what its earlier tries hold. That is no new delivery, but the leases start
+    /// anew and get the owner of this try, so that an abandoned try cannot release them any more.
+    fn take_over(&mut self, call: &mut Call, stamp: Stamp) {
+        let Some(id) = call.id.filter(|_| !self.is_stopped) else {
+            return;
+        };
+        let held = self.ledger.leased_to(id);
+        let held = held.filter_map(|offset| Some((offset, self.lease_of(offset)?)));
+        let mut held: Vec<_> = held.filter(|(_, (_, it))| !it.is_pinned()).collect();
+        held.sort_by_key(|(_, (exception, _))| exception.place);
+        for (offset, (exception, lease)) in held.into_iter().take(call.messages_max) {
+            let lease = Lease {
+                owner: call.owner,
+                lease_ms: call.lease_ms,
+                ..lease
+            };
+            self.extend(offset, exception, lease, stamp.elapsed);
+            call.taken
+                .push(self.delivery_again(offset, &exception, lease));
+        }
     }
 
     /// Gives the call a suspect, if one is to be delivered alone now. Returns true if it did.
@@ -153,6 +180,12 @@ impl Queue {
         // These leases count as sent: the outcome is the answer to the call, and nothing could
         // report later whether the client got it.
         let delivery = self.hand_out(&taker, call.lease_ms, Sent::Yes, stamp);
+        if call.id.is_some()
+            && let Some(leased) = self.ledger.exception(offset).copied()
+        {
+            let call = call.id;
+            self.ledger.put(offset, Exception { call, ..leased });
+        }
         call.taken.push(delivery);
         true
     }

@@ -10,7 +10,7 @@ use millrace_types::{
 };
 
 use super::Queue;
-use super::ledger::{DeliveryState, Lease, Sent};
+use super::ledger::{DeliveryState, Exception, Lease, Sent};
 use crate::command::{Blame, LEASE_UNTIMED, LeaseId, SentLeases, Sharing, Window};
 use crate::limits::{DELIVERIES_MAX, SESSION_TTL_MS_MAX, SESSIONS_MAX};
 use crate::outcome::{DeathCause, Delivery, Effect, Outcome};
@@ -333,7 +333,7 @@ impl Queue {
             let DeliveryState::Leased(lease) = exception.state else {
                 continue;
             };
-            let (acquired, attempts) = (exception.acquired, exception.attempts);
+            let acquired = exception.acquired;
             if claimed.remove(&LeaseId { offset, acquired }) {
                 // The leader decides anew what the end of this lease means.
                 self.mark(offset, exception, lease, Sent::Yes, Blame::default());
@@ -341,15 +341,7 @@ impl Queue {
             }
             // A lease that an earlier connection has sent still counts as sent.
             self.extend(offset, exception, lease, now);
-            again.push(Delivery {
-                offset,
-                acquired,
-                attempts,
-                lease_ms: lease.lease_ms,
-                first_delivered: exception.first_delivered(),
-                expires: self.expiry_of(offset, &exception),
-                is_last_attempt: self.is_last_attempt(&exception),
-            });
+            again.push(self.delivery_again(offset, &exception, lease));
         }
         if !again.is_empty() {
             let queue = self.log;
@@ -362,6 +354,19 @@ impl Queue {
         Outcome::Session {
             epoch,
             lost: claimed.into_iter().collect(),
+        }
+    }
+
+    /// A delivery that is sent once more under the same lease.
+    pub(super) fn delivery_again(&self, offset: Offset, of: &Exception, lease: Lease) -> Delivery {
+        Delivery {
+            offset,
+            acquired: of.acquired,
+            attempts: of.attempts,
+            lease_ms: lease.lease_ms,
+            first_delivered: of.first_delivered(),
+            expires: self.expiry_of(offset, of),
+            is_last_attempt: self.is_last_attempt(of),
         }
     }
 

@@ -146,6 +146,7 @@ impl Queue {
 
     /// Ends the leases of the messages that were delivered behind one that has come back, so that
     /// its key keeps its order. They share its `blame`, because their consumer has had them, too.
+    /// A call with an id keeps them instead, because its client may be at work on them.
     pub(super) fn return_followers(&mut self, offset: Offset, blame: Blame, stamp: Stamp) {
         let exception = self.ledger.exception(offset);
         if exception.is_none_or(|it| matches!(it.state, DeliveryState::Dying)) {
@@ -153,7 +154,8 @@ impl Queue {
         }
         for follower in self.ledger.followers_of(offset).to_vec() {
             // A lease that is due has a verdict of its own.
-            let leased = self.lease_of(follower).filter(|(_, it)| !it.is_pinned());
+            let leased = self.lease_of(follower);
+            let leased = leased.filter(|(it, lease)| it.call.is_none() && !lease.is_pinned());
             let Some((exception, lease)) = leased.filter(|(_, it)| it.deadline > stamp.elapsed)
             else {
                 continue;

@@ -156,6 +156,7 @@ impl Leader {
                     lease_ms: None,
                     policy: millrace_engine::FailurePolicy::Suspect,
                     waiting: 0,
+                    call: None,
                 });
                 let settlements = std::mem::take(&mut self.held);
                 let queue = QUEUE;

@@ -117,6 +117,7 @@ fn a_full_target_refuses_and_says_when_it_has_room() {
         lease_ms: None,
         policy: millrace_engine::FailurePolicy::Suspect,
         waiting: 0,
+        call: None,
     });
     assert!(matches!(got.outcome, Outcome::Acquired(ref got) if got.len() == 1));
     let applied = bench.apply(Command::Settle {

@@ -102,6 +102,7 @@ fn a_retry_is_known_when_the_message_is_gone_or_the_queue_takes_nothing() {
         lease_ms: None,
         policy: millrace_engine::FailurePolicy::Suspect,
         waiting: 0,
+        call: None,
     });
     let settlement = Settlement {
         owner,

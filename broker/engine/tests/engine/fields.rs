@@ -194,6 +194,7 @@ fn failure_policies_stay_what_they_are() {
         lease_ms: None,
         policy,
         waiting,
+        call: None,
     };
     check_after(
         upgraded(),
@@ -207,6 +208,12 @@ fn failure_policies_stay_what_they_are() {
         4,
         &acquire(FailurePolicy::Suspect, 3),
     );
+    let (mut repeatable, mut ready) = (acquire(FailurePolicy::Suspect, 0), upgraded());
+    if let Command::Acquire { call, .. } = &mut repeatable {
+        *call = std::num::NonZeroU64::new(7);
+    }
+    ready.publish(1);
+    check_after(ready, "call", 6, &repeatable);
 }
 
 #[test]

@@ -143,6 +143,7 @@ fn lease_commands() -> Vec<Command> {
             lease_ms: Some(2000),
             policy: millrace_engine::FailurePolicy::Suspect,
             waiting: 0,
+            call: None,
         },
         Command::Settle {
             queue: QUEUE,

@@ -206,6 +206,7 @@ impl Pair {
             lease_ms: None,
             policy: millrace_engine::FailurePolicy::Suspect,
             waiting: 0,
+            call: None,
         });
         let Outcome::Acquired(got) = &applied.outcome else {
             assert!(self.naive.frozen, "{:?}", applied.outcome);

@@ -36,6 +36,7 @@ fn an_orphan_takes_and_gives_nothing() {
         lease_ms: None,
         policy: millrace_engine::FailurePolicy::Suspect,
         waiting: 0,
+        call: None,
     });
     assert_eq!(refused(&applied), ErrorCode::Orphaned);
     assert_eq!(bench.queue().stats().ready, 2);

@@ -107,6 +107,7 @@ impl Machine {
             lease_ms: None,
             policy: Default::default(),
             waiting: 0,
+            call: None,
         };
         match self.apply(acquire) {
             Outcome::Acquired(deliveries) => deliveries,
@@ -235,6 +236,7 @@ fn overdue_messages_keep_their_order_after_one_call_had_several_of_them() {
         lease_ms: None,
         policy: millrace_engine::FailurePolicy::Count,
         waiting: 0,
+        call: None,
     });
     machine.settle(0, 1, Settle::Release { delay_ms: 0 });
     machine.start_a_day_ahead();

@@ -2,6 +2,7 @@
 //! state after every command.
 
 mod keys;
+mod repeats;
 mod single;
 mod suspects;
 
@@ -80,6 +81,7 @@ impl Story {
             lease_ms: None,
             policy,
             waiting,
+            call: None,
         });
         match applied.outcome {
             Outcome::Acquired(deliveries) => deliveries,

@@ -354,6 +354,7 @@ fn the_next_consumer_takes_over_at_once_with_what_the_last_one_held() {
         lease_ms: None,
         policy: millrace_engine::FailurePolicy::Suspect,
         waiting: 0,
+        call: None,
     };
     assert_eq!(refused(&bench.apply(call)), ErrorCode::InvalidArgument);
 }

@@ -298,6 +298,7 @@ fn receive_takes_what_fits_but_at_least_one() {
             lease_ms,
             policy: millrace_engine::FailurePolicy::Suspect,
             waiting: 0,
+            call: None,
         });
         match applied.outcome {
             Outcome::Acquired(got) => (got.len(), got[0].lease_ms),

@@ -283,6 +283,7 @@ impl Bench {
             lease_ms: None,
             policy: millrace_engine::FailurePolicy::Suspect,
             waiting: 0,
+            call: None,
         });
         match applied.outcome {
             Outcome::Acquired(deliveries) => deliveries,

@@ -51,6 +51,8 @@ pub(crate) struct Call {
     pub(crate) wants_account_id: bool,
     /// The header `X-Amzn-Trace-Id`, which tracing libraries set.
     pub(crate) trace: Option<String>,
+    /// The header `amz-sdk-invocation-id`, which SDKs keep for all tries of a request.
+    pub(crate) invocation: Option<String>,
 }
 
 /// Answers one request.
@@ -149,6 +151,7 @@ impl Call {
             wants_account_id: header(USER_AGENT.as_str())
                 .is_some_and(|it| it.contains("terraform-provider-aws")),
             trace: header("x-amzn-trace-id"),
+            invocation: header("amz-sdk-invocation-id"),
             front,
             caller: caller.awaiting_leader(LEADER_WAIT),
         })

@@ -9,8 +9,8 @@ use millrace_engine::command::{Command, LeaseId, Sharing, Window};
 use millrace_engine::outcome::Delivery;
 use millrace_storage::ReadError;
 use millrace_types::{
-    Address, Count, ErrorCode, Expression, IN_FLIGHT_MAX, LogId, Offset, RULES_LEVEL, Refusal,
-    SessionId, ShardId,
+    Address, Count, ErrorCode, Expression, IN_FLIGHT_MAX, LogId, Offset, RECEIVE_ID_LEVEL,
+    RULES_LEVEL, Refusal, SessionId, ShardId,
 };
 use tokio::sync::oneshot;
 
@@ -66,6 +66,7 @@ impl Broker {
         let lease_ms = receive.lease.map(millis);
         let waiter = Waiter {
             owner,
+            call: receive.id.filter(|_| self.core.has_level(RECEIVE_ID_LEVEL)),
             messages_max: receive.messages_max,
             bytes_max: receive.bytes_max,
             lease_ms,

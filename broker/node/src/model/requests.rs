@@ -132,6 +132,9 @@ pub struct Receive {
     pub lease: Option<Duration>,
     /// The meaning of leases that end without a settlement.
     pub policy: millrace_engine::FailurePolicy,
+    /// The same for all tries of one call, so that a try gets the messages whose answer was lost.
+    /// The cluster chooses one if the front does not.
+    pub id: Option<std::num::NonZeroU64>,
 }
 
 /// A message under lease.

@@ -404,7 +404,12 @@ impl DataShard {
             Ok(_) => Vec::new(),
             Err(refusal) => return Caller::Receiver(waiter).refuse(refusal),
         };
-        if !deliveries.is_empty() || waiter.until <= now {
+        let waiters = &mut self.work.waiters;
+        if let Some(earlier) = waiter.call.and_then(|call| waiters.withdraw(queue, call)) {
+            // Its caller has most likely gone away.
+            earlier.reply.send(Ok(Vec::new())).ok();
+        }
+        if !deliveries.is_empty() || waiter.until <= now || self.core.check_serving().is_err() {
             let owner = waiter.owner;
             if let Err(Ok(unwanted)) = waiter.reply.send(Ok(deliveries)) {
                 self.give_back(queue, owner, &unwanted, now);

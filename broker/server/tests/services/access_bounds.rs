@@ -125,6 +125,7 @@ async fn a_call_that_waits_for_messages_ends_when_its_user_is_denied() {
         bytes_max: 1 << 20,
         wait: Duration::from_secs(60),
         lease: None,
+        id: None,
         policy: FailurePolicy::Count,
     };
     let (cluster, caller) = (node.running().cluster(), team());

@@ -51,6 +51,7 @@ mod rabbithttp;
 mod readiness;
 mod receive;
 mod redrive;
+mod repeated_receives;
 mod repeating;
 mod requests;
 mod restoring;

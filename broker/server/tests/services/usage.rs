@@ -185,6 +185,7 @@ async fn a_consumer_changes_its_window_and_is_cancelled_at_any_node() {
             bytes_max: 1,
             wait: Duration::ZERO,
             lease: Some(Duration::from_secs(600)),
+            id: None,
             policy: FailurePolicy::Requeue,
         };
         let got = cluster(node)

@@ -82,6 +82,7 @@ fn continue_work(mut shard: Shard) {
             lease_ms: None,
             policy: millrace_engine::FailurePolicy::Suspect,
             waiting: 0,
+            call: None,
         });
         commands.push(Command::OpenSession {
             session: millrace_types::SessionId::new(queue.get() ^ 77),

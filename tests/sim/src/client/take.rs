@@ -105,6 +105,7 @@ impl Client {
             bytes_max: RECEIVE_BYTES_MAX,
             wait: Duration::from_millis(options.wait_ms),
             lease: options.lease_ms.map(Duration::from_millis),
+            id: None,
             policy: match counts {
                 false => millrace_node::FailurePolicy::Suspect,
                 true => millrace_node::FailurePolicy::Count,

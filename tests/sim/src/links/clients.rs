@@ -158,6 +158,7 @@ impl LinkClient {
             bytes_max: 1 << 20,
             wait: Duration::from_secs(2),
             lease: None,
+            id: None,
             policy: FailurePolicy::Requeue,
         };
         let taken = self

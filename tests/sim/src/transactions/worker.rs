@@ -94,6 +94,7 @@ impl Script {
             bytes_max: 1 << 20,
             wait: Duration::ZERO,
             lease: None,
+            id: None,
             policy: FailurePolicy::Requeue,
         };
         self.call(move |broker, _| async move { broker.receive(receive).await })

@@ -210,6 +210,7 @@ impl MemoryState {
             lease_ms: receive.lease.map(millis),
             policy: receive.policy,
             waiting: 0,
+            call: None,
         });
         let Ok(Outcome::Acquired(deliveries)) = acquired else {
             return Vec::new();

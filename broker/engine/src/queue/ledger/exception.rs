@@ -1,6 +1,10 @@
 //! The entry of a touched message: one that was delivered and is not settled.
 
-use millrace_types::{Elapsed, PATTERNS_LEVEL, RULES_LEVEL, SUSPECTS_LEVEL, SessionId, Wall};
+use core::num::NonZeroU64;
+
+use millrace_types::{
+    Elapsed, PATTERNS_LEVEL, RECEIVE_ID_LEVEL, RULES_LEVEL, SUSPECTS_LEVEL, SessionId, Wall,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::fields::numbered;
@@ -53,6 +57,9 @@ pub(crate) struct Exception {
     /// before all others.
     #[serde(skip)]
     pub(crate) goes_first: bool,
+    /// Id of the `Receive` call that got the latest lease, if it had one.
+    #[serde(skip)]
+    pub(crate) call: Option<NonZeroU64>,
 }
 
 numbered! { struct Exception {
@@ -68,6 +75,7 @@ numbered! { struct Exception {
     32: first_delivered since RULES_LEVEL,
     33: place since RULES_LEVEL,
     34: goes_first since RULES_LEVEL,
+    870: call since RECEIVE_ID_LEVEL,
 } }
 
 impl Exception {
@@ -89,6 +97,7 @@ impl Exception {
             first_delivered: Wall::from_millis(0),
             place: 0,
             goes_first: false,
+            call: None,
         }
     }
 

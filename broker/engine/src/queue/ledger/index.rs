@@ -1,6 +1,7 @@
 //! What a ledger computes from the entries of its touched messages, to find them by state.
 
 use alloc::vec::Vec;
+use core::num::NonZeroU64;
 
 use millrace_types::{Elapsed, Offset};
 
@@ -36,6 +37,8 @@ pub(super) struct LedgerIndex {
     pub(super) suspects_leased: u64,
     /// When each lease and each delay ends.
     pub(super) timers: ChunkSet<(Elapsed, Offset)>,
+    /// The leases of `Receive` calls, by the id of the call.
+    pub(super) calls: ChunkSet<(NonZeroU64, Offset)>,
     pub(super) leased: u64,
     pub(super) leased_bytes: u64,
     /// Messages that wait for their next delivery until a time.
@@ -89,6 +92,9 @@ impl LedgerIndex {
                 if lease.deadline != NEVER {
                     self.timers.add((lease.deadline, offset));
                 }
+                if let Some(call) = exception.call {
+                    self.calls.add((call, offset));
+                }
                 self.leased = self.leased.saturating_add(1);
                 self.leased_bytes = self.leased_bytes.wrapping_add(lease.weight);
                 self.suspects_leased += u64::from(exception.is_isolated());
@@ -110,6 +116,7 @@ impl LedgerIndex {
                 lease.weight,
                 it.is_suspect,
                 it.is_isolated(),
+                it.call,
             )),
             DeliveryState::Returned | DeliveryState::Delayed { .. } | DeliveryState::Dying => None,
         };
@@ -142,6 +149,9 @@ impl LedgerIndex {
             }
             DeliveryState::Leased(lease) => {
                 self.timers.remove(&(lease.deadline, offset));
+                if let Some(call) = exception.call {
+                    self.calls.remove(&(call, offset));
+                }
                 self.leased = self.leased.minus(1);
                 self.leased_bytes = self.leased_bytes.wrapping_sub(lease.weight);
                 let isolated = u64::from(exception.is_isolated());

@@ -1,5 +1,7 @@
 //! Changes the entries of touched messages, and with them the index and the state of their keys.
 
+use core::num::NonZeroU64;
+
 use millrace_types::{Offset, Wall};
 
 use super::{DeliveryState, Exception, Lease, Ledger};
@@ -35,10 +37,17 @@ impl Ledger {
             lapsed: None,
             policy,
             goes_first: false,
+            call: None,
             ..old
         };
         self.put(offset, leased);
         leased
+    }
+
+    /// The messages that a `Receive` call holds.
+    pub(crate) fn leased_to(&self, call: NonZeroU64) -> impl Iterator<Item = Offset> {
+        let from = self.index.calls.from((call, Offset::default()));
+        from.map_while(move |((of, offset), ())| (*of == call).then_some(*offset))
     }
 
     /// Sets the entry of a message.

@@ -10,7 +10,7 @@ use super::*;
 use crate::support::batch;
 
 /// An ordered queue with one message for each byte, which is its key.
-fn with_keys(keys: &[u8], change: impl FnOnce(&mut QueueSpec)) -> Story {
+pub(super) fn with_keys(keys: &[u8], change: impl FnOnce(&mut QueueSpec)) -> Story {
     let rules = QueueRules {
         ordering: Ordering::Key,
         ..QueueRules::default()

@@ -54,6 +54,7 @@ impl World {
             lease_ms: None,
             policy,
             waiting: 0,
+            call: None,
         });
         let (model, engine) = (
             self.models.get_mut(&queue).unwrap(),

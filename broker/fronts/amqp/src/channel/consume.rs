@@ -181,6 +181,7 @@ impl Channel {
             bytes_max: ANSWER_BYTES_MAX,
             wait: Duration::ZERO,
             lease: Some(leases::LEASE),
+            id: None,
             policy: FailurePolicy::Requeue,
         };
         let received = client.cluster.receive_own(&caller, receive);

@@ -212,6 +212,7 @@ fn receive(request: &v1::ReceiveRequest) -> Result<Receive, Refusal> {
         wait: Duration::from_millis(wait_ms.transpose()?.unwrap_or(0)),
         lease: request.lease.as_ref().map(time::lease).transpose()?,
         policy: failure_policy(request.failure_policy)?,
+        id: std::num::NonZeroU64::new(request.receive_id),
     })
 }
 

@@ -1,5 +1,6 @@
 //! `ReceiveMessage`.
 
+use std::num::NonZeroU64;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use millrace_cluster::{
@@ -42,10 +43,8 @@ pub(super) struct Request {
     max_number_of_messages: Option<Number>,
     visibility_timeout: Option<Number>,
     wait_time_seconds: Option<Number>,
-    /// SQS uses this id to repeat an answer that was lost. It is not needed here, because messages
-    /// return to the queue at once if their answer is not sent.
-    #[serde(rename = "ReceiveRequestAttemptId")]
-    _attempt: Option<String>,
+    /// Like Amazon SQS, only FIFO queues use it.
+    receive_request_attempt_id: Option<String>,
 }
 
 pub(super) async fn receive(call: &Call, request: Request) -> Result<Answer, Fault> {
@@ -57,7 +56,11 @@ pub(super) async fn receive(call: &Call, request: Request) -> Result<Answer, Fau
     let visibility = within("VisibilityTimeout", visibility, (0, VISIBILITY_SECONDS_MAX))?;
     let queue = call.queue(request.queue_url.as_deref()).await?;
     let visibility = visibility.or(extras::is_never_hidden(&queue.spec).then_some(0));
+    let is_fifo = is_fifo(&queue);
+    let attempt = request.receive_request_attempt_id.as_deref();
+    let attempt = attempt.filter(|it| is_fifo && !it.is_empty());
     let receive = Receive {
+        id: attempt.or(call.invocation.as_deref()).and_then(receive_id),
         address: queue.address.clone(),
         messages_max: count.unwrap_or(1),
         bytes_max: ANSWER_BYTES_MAX,
@@ -75,12 +78,7 @@ pub(super) async fn receive(call: &Call, request: Request) -> Result<Answer, Fau
         portion.bytes() / GROWTH
     };
     let cluster = &call.front.cluster;
-    let stop = cluster.tasks().stop();
-    let delivered = tokio::select! {
-        delivered = cluster.receive(&call.caller, receive, &mut room) => delivered?,
-        // The node stops, so the answer is empty, and the client asks again at another node.
-        () = stop.draining() => Vec::new(),
-    };
+    let delivered = cluster.receive(&call.caller, receive, &mut room).await?;
     call.link.count_delivered(delivered.len());
     call.link.count_waits(&queue.address, &delivered);
     let handover = cluster.handover(&call.caller, &delivered);
@@ -90,7 +88,6 @@ pub(super) async fn receive(call: &Call, request: Request) -> Result<Answer, Fau
     let mut wanted = request.attribute_names.unwrap_or_default();
     wanted.extend(request.message_system_attribute_names.unwrap_or_default());
     let names = request.message_attribute_names.unwrap_or_default();
-    let is_fifo = is_fifo(&queue);
     let mut messages = Vec::with_capacity(delivered.len());
     for one in delivered {
         let message = v1::Message::decode(one.message.clone()).map_err(|error| {
@@ -117,6 +114,10 @@ pub(super) async fn receive(call: &Call, request: Request) -> Result<Answer, Fau
         handover: Some(handover),
         memory,
     })
+}
+
+fn receive_id(text: &str) -> Option<NonZeroU64> {
+    NonZeroU64::new(u64::from_le_bytes(*Sha256::digest(text).first_chunk()?))
 }
 
 /// Makes messages visible again at once, for a client that receives with a visibility timeout of 0.

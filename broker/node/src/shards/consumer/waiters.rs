@@ -2,6 +2,7 @@
 //! answers the calls, in the order in which they came.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::num::NonZeroU64;
 use std::time::Instant;
 
 use millrace_engine::FailurePolicy;
@@ -17,6 +18,8 @@ use crate::base::options::WAITING_RECEIVES_MAX;
 pub(crate) struct Waiter {
     /// Owner of the leases that the call will get.
     pub(crate) owner: SessionId,
+    /// The same for all tries of the call.
+    pub(crate) call: Option<NonZeroU64>,
     /// Upper bound of the messages.
     pub(crate) messages_max: Count,
     /// Approximate upper bound of the bytes.
@@ -41,6 +44,7 @@ impl Waiter {
             lease_ms: self.lease_ms,
             policy: self.policy,
             waiting: 0,
+            call: self.call,
         }
     }
 }
@@ -97,6 +101,18 @@ impl Waiters {
             }
         }
         taken
+    }
+
+    /// Removes an earlier try of a call. It would take the leases of the later one away.
+    pub(crate) fn withdraw(&mut self, queue: LogId, call: NonZeroU64) -> Option<Waiter> {
+        let waiting = self.queues.get_mut(&queue)?;
+        let at = waiting.iter().position(|(_, it)| it.call == Some(call))?;
+        let (number, waiter) = waiting.remove(at)?;
+        self.deadlines.remove(&(waiter.until, number, queue));
+        if waiting.is_empty() {
+            self.queues.remove(&queue);
+        }
+        Some(waiter)
     }
 
     /// Like `take`, among the calls that take suspects like any message.
@@ -188,6 +204,7 @@ mod tests {
         let (reply, answer) = oneshot::channel();
         let waiter = Waiter {
             owner: SessionId::new(owner),
+            call: NonZeroU64::new(owner),
             messages_max: 1,
             bytes_max: 1,
             lease_ms: None,

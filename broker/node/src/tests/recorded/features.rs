@@ -203,7 +203,8 @@ fn data_command(kinds: &mut Kinds, command: &Command) {
             Command::Renumber { .. }, Command::ExpireRestored, Command::Transaction { .. },
             Command::Pick { .. }, Command::Mirror { .. },
         ],
-        6: [Command::Remove { outbox: Some(_), .. }, Command::Balance { .. }],
+        6: [Command::Remove { outbox: Some(_), .. }, Command::Balance { .. },
+            Command::Acquire { call: Some(_), .. }],
         3: [
             Command::OpenSession { lease_ms: Some(LEASE_UNTIMED), .. },
             Command::OpenSession { lease_ms: Some(_), .. },

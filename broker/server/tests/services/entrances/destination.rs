@@ -193,6 +193,7 @@ impl Destination {
                 bytes_max: 4 << 20,
                 wait: Duration::ZERO,
                 lease: Some(100 * LIMIT),
+                id: None,
                 policy: FailurePolicy::default(),
             };
             let received = self.cluster.receive_own(&self.caller, receive).await?;

@@ -34,7 +34,8 @@ const (
 	FailurePolicy_FAILURE_POLICY_SUSPECT FailurePolicy = 1
 	// Each message has failed, as in Amazon SQS. From feature level 4 on, a message dies only when it
 	// would be delivered next. Until then its last holder can still accept, reject, retry or extend it.
-	// One call gets up to ten messages of a key; if one fails, those behind it return too.
+	// One call gets up to ten messages of a key. If one comes back, the call keeps those behind it;
+	// below feature level 6 they return too.
 	FailurePolicy_FAILURE_POLICY_COUNT FailurePolicy = 2
 	// Each message has failed and is ready again at once, as in RabbitMQ. A session ends with its
 	// connection, and nothing can be settled late. Needs feature level 4.
@@ -1906,7 +1907,11 @@ type ReceiveRequest struct {
 	// What it means that the leases end without a settlement. Brokers before version 0.3.0 ignore it.
 	FailurePolicy FailurePolicy `protobuf:"varint,6,opt,name=failure_policy,json=failurePolicy,proto3,enum=millrace_go_client.v1.FailurePolicy" json:"failure_policy,omitempty"`
 	// Asks for `ReceiveResponse.ready`. Needs feature level 4.
-	CountReady    bool `protobuf:"varint,7,opt,name=count_ready,json=countReady,proto3" json:"count_ready,omitempty"`
+	CountReady bool `protobuf:"varint,7,opt,name=count_ready,json=countReady,proto3" json:"count_ready,omitempty"`
+	// A random number that is the same for all tries of one call, and new for each call. A try gets the
+	// messages that earlier ones still hold, with new tags and restarted leases, so a lost response
+	// hides nothing. Ignored below feature level 6.
+	ReceiveId     uint64 `protobuf:"fixed64,870,opt,name=receive_id,json=receiveId,proto3" json:"receive_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1988,6 +1993,13 @@ func (x *ReceiveRequest) GetCountReady() bool {
 		return x.CountReady
 	}
 	return false
+}
+
+func (x *ReceiveRequest) GetReceiveId() uint64 {
+	if x != nil {
+		return x.ReceiveId
+	}
+	return 0
 }
 
 type ReceiveResponse struct {
@@ -2492,7 +2504,7 @@ const file_millrace_go_client_v1_consumer_proto_rawDesc = "" +
 	"\x04Ping\" \n" +
 	"\n" +
 	"LeasesLost\x12\x12\n" +
-	"\x04tags\x18\x01 \x03(\fR\x04tags\"\xb8\x02\n" +
+	"\x04tags\x18\x01 \x03(\fR\x04tags\"\xd8\x02\n" +
 	"\x0eReceiveRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12!\n" +
 	"\fmessages_max\x18\x02 \x01(\rR\vmessagesMax\x12\x1b\n" +
@@ -2501,7 +2513,9 @@ const file_millrace_go_client_v1_consumer_proto_rawDesc = "" +
 	"\x05lease\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12K\n" +
 	"\x0efailure_policy\x18\x06 \x01(\x0e2$.millrace_go_client.v1.FailurePolicyR\rfailurePolicy\x12\x1f\n" +
 	"\vcount_ready\x18\a \x01(\bR\n" +
-	"countReady\"h\n" +
+	"countReady\x12\x1e\n" +
+	"\n" +
+	"receive_id\x18\xe6\x06 \x01(\x06R\treceiveId\"h\n" +
 	"\x0fReceiveResponse\x12?\n" +
 	"\n" +
 	"deliveries\x18\x01 \x03(\v2\x1f.millrace_go_client.v1.DeliveryR\n" +
