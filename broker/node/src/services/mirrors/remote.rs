@@ -16,8 +16,8 @@ use serde::de::DeserializeOwned;
 
 use super::book::LogPair;
 use super::wire::{
-    LogPosition, NAMES_MAX, NamedLogs, ObjectPage, ShardCall, SourceCall, SourceRequest, decode,
-    encode, encoded_bytes,
+    LogPosition, NAMES_MAX, NamedLogs, ObjectPage, ShardCall, SourceCall, SourceRequest,
+    UNREADABLE, decode, encode, encoded_bytes,
 };
 use super::{LinkEndpoint, LinkFrames, LinkTransport, Mirrors, invalid};
 use crate::base::refusals::not_yet;
@@ -49,6 +49,20 @@ impl RemoteSource {
         reply
             .and_then(|it| decode(&it))
             .map_err(|it| self.blame(&it))
+    }
+
+    /// As `call`; `None` if the source does not know the call, or is below its feature level.
+    pub(super) async fn call_if_known<T: DeserializeOwned>(
+        &self,
+        call: SourceCall,
+    ) -> Result<Option<T>, Refusal> {
+        let called = self.transport()?.call(self.endpoint(), self.request(call));
+        match self.mirrors.limited(CALL_WITHIN, SILENT, called).await {
+            Err(refusal) if refusal.message.contains(UNREADABLE) => Ok(None),
+            reply => reply
+                .and_then(|it| decode(&it).map(Some))
+                .map_err(|it| self.blame(&it)),
+        }
     }
 
     pub(super) async fn pull(&self, logs: NamedLogs) -> Result<LinkFrames, Refusal> {

@@ -22,6 +22,8 @@ const VERSION: u8 = 1;
 pub(super) const NAMES_MAX: usize = 1_000;
 /// A page ends with the item that passes this size.
 pub(super) const PAGE_BYTES: usize = 1 << 20;
+/// Every version refuses a call that it does not know with these words.
+pub(super) const UNREADABLE: &str = "a frame of a link cannot be read";
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct SourceRequest<T> {
@@ -200,5 +202,10 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Refusal> {
         )));
     };
     let value = postcard::from_bytes(rest);
-    value.map_err(|error| invalid(format!("a frame of a link cannot be read: {error}")))
+    value.map_err(|error| invalid(format!("{UNREADABLE}: {error}")))
+}
+
+/// Refuses a call whose feature level the source has not reached, as an older broker would.
+pub(super) fn unknown_call() -> Refusal {
+    invalid(format!("{UNREADABLE} at this feature level"))
 }
