@@ -214,6 +214,12 @@ impl Outbox {
         self.lanes.ends()
     }
 
+    /// The target of each lane.
+    pub fn lane_targets(&self) -> impl Iterator<Item = LaneTarget> {
+        let lanes = self.lanes.ends();
+        lanes.filter_map(|(lane, _)| Some(self.lanes.first(lane, 0)?.0))
+    }
+
     /// True if a target has all messages of its lane below a number.
     #[must_use]
     pub fn has_arrived(&self, log: LogId, end: u64) -> bool {

@@ -165,11 +165,14 @@ pub enum Mutant {
     MissedTombstoneIgnored,
     /// A mirror goes on although its source was restored.
     RestoredSourceFollowed,
+    /// The balance counts an acknowledged message as cancelled.
+    AckMiscounted,
 }
 
 impl Mutant {
     /// Bugs that the simulation of a single node finds.
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 26] = [
+        Self::AckMiscounted,
         Self::TombstoneRemovedEarly,
         Self::KeyIgnored,
         Self::ParkedYields,

@@ -1,6 +1,7 @@
 //! The content of `Command::Balance`: what a shard cannot count by itself.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use millrace_types::{Address, LogId, NodeId, Offset, ShardId};
@@ -15,8 +16,9 @@ pub const REPORT_SHARD: ShardId = ShardId::new(1);
 /// A change of a shard's balances. Each can be repeated. Variants keep their positions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BalanceChange {
-    /// Begins to count. What the shard holds enters as `Intake::Opening`.
-    Open,
+    /// Begins to count. What the shard holds enters as `Intake::Opening`. The messages of a lane
+    /// count for its target, whose address is given here by log id.
+    Open(BTreeMap<LogId, Address>),
     /// Counts what a node has seen.
     Report(BalanceReport),
     /// Counts messages that retention has removed before their reader came to them.
@@ -78,6 +80,7 @@ impl Command {
     /// True for `BalanceChange::Open`.
     #[must_use]
     pub fn opens_balance(&self) -> bool {
-        matches!(self, Self::Balance { balance: Some(it) } if matches!(**it, BalanceChange::Open))
+        let opens = |it: &BalanceChange| matches!(it, BalanceChange::Open(_));
+        matches!(self, Self::Balance { balance: Some(it) } if opens(it))
     }
 }

@@ -276,6 +276,17 @@ impl Topology {
         found
     }
 
+    /// The address of the object that has each of these logs. Searches all objects.
+    #[must_use]
+    pub fn owners_of(&self, logs: &BTreeSet<LogId>) -> BTreeMap<LogId, Address> {
+        let mut found = BTreeMap::new();
+        for placed in self.objects.iter() {
+            let lanes = placed.lanes().filter(|it| logs.contains(&it.log));
+            found.extend(lanes.map(|it| (it.log, Address::clone(&placed.address))));
+        }
+        found
+    }
+
     /// The topics that queues are bound to, each with the shard of the queue. Includes those of
     /// removed bindings, which may still have messages to copy. Searches all objects.
     pub fn bound(&self) -> impl Iterator<Item = (ShardId, &Address)> {

@@ -4,7 +4,7 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use millrace_types::{Offset, Refusal, Stamp};
+use millrace_types::{Offset, Refusal, Stamp, mutant};
 
 use super::Queue;
 use super::ledger::DeliveryState;
@@ -35,6 +35,8 @@ impl Queue {
         if self.semantics == Semantics::Current {
             self.removed.add(fate.exit(), messages);
         }
+        let is_miscounted = mutant!(AckMiscounted) && fate == Fate::Acknowledged;
+        let fate = if is_miscounted { Fate::Cancelled } else { fate };
         let left = &mut self.notes().left;
         match left.iter_mut().find(|it| it.0 == fate) {
             Some((_, sum)) => *sum += messages,

@@ -112,16 +112,16 @@ impl Shard {
     ) -> Outcome {
         let now = changes.now;
         match (change, changes.book.as_mut().map(Arc::make_mut)) {
-            (Some(BalanceChange::Open), None) => {
+            (Some(BalanceChange::Open(targets)), None) => {
                 self.balances.since = Some(now);
-                changes.book = Some(Arc::new(self.opening_book()));
+                changes.book = Some(Arc::new(self.opening_book(targets)));
             }
             (Some(BalanceChange::Report(report)), Some(book)) => book.report(report, now),
             (Some(BalanceChange::Missed(missed)), Some(book)) => book.miss(missed, now),
             (Some(_), None) => {
                 return Outcome::Refused(refusal::invalid("the shard keeps no balance yet"));
             }
-            (Some(BalanceChange::Open) | None, _) => {}
+            (Some(BalanceChange::Open(_)) | None, _) => {}
         }
         Outcome::Done
     }
@@ -189,12 +189,13 @@ impl Shard {
         passing + self.clients.inbox_messages()
     }
 
-    fn opening_book(&self) -> Book {
+    fn opening_book(&self, targets: &BTreeMap<LogId, Address>) -> Book {
         let mut book = Book::default();
-        for (lane, _) in self.outbox.lane_ends() {
-            let target = self.outbox.lane(lane, 0).map(|(target, _)| target.log);
-            let local = target.and_then(|log| Some(self.log(log)?.seen().0.clone()));
-            let owner = local.unwrap_or_else(|| Address::Queue {
+        for target in self.outbox.lane_targets() {
+            let lane = target.lane();
+            // A target that was deleted a moment ago has no address.
+            let known = targets.get(&target.log).cloned();
+            let owner = known.unwrap_or_else(|| Address::Queue {
                 namespace: self.commits.lanes.get(&lane).cloned().unwrap_or_default(),
                 name: String::new(),
             });

@@ -15,7 +15,7 @@ use crate::support::{
 
 fn opened() -> Bench {
     let mut bench = Bench::new(queue_spec());
-    bench.apply(BalanceChange::Open.into());
+    bench.apply(BalanceChange::Open([].into()).into());
     bench
 }
 
@@ -58,6 +58,15 @@ fn report(number: u64, unstored: UnstoredMessages) -> Command {
 }
 
 #[test]
+fn the_field_of_the_balance_stays_what_it_is() {
+    let mut bench = opened();
+    bench.publish(2);
+    bench.kill_one();
+    let command = report(1, strays("topic/test/x"));
+    crate::fields::check_after(bench, "balance", 6, &command);
+}
+
+#[test]
 fn messages_from_before_the_balance_are_its_opening_figure() {
     let mut bench = Bench::new(queue_spec());
     bench.publish(3);
@@ -66,7 +75,7 @@ fn messages_from_before_the_balance_are_its_opening_figure() {
     assert_eq!(refused(&early), ErrorCode::InvalidArgument);
 
     for _repetition in 0..2 {
-        bench.apply(BalanceChange::Open.into());
+        bench.apply(BalanceChange::Open([].into()).into());
         bench.publish(1);
     }
     let balance = balance(&bench);

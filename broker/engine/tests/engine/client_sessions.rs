@@ -102,7 +102,7 @@ impl Fleet {
 
     fn with_balance() -> Self {
         let mut fleet = Self::new();
-        fleet.apply(BalanceChange::Open.into());
+        fleet.apply(BalanceChange::Open([].into()).into());
         fleet
     }
 

@@ -136,6 +136,18 @@ fn counts(bench: &Bench) -> (u64, u64, u64) {
 }
 
 #[test]
+fn a_lane_from_before_the_balance_counts_for_its_target_in_another_shard() {
+    let mut bench = working();
+    assert!(!is_duplicate(&mut bench, commit(1, &[0])));
+
+    let targets = [(TARGET, address("queue/billing/out"))].into();
+    bench.apply(millrace_engine::balance::BalanceChange::Open(targets).into());
+    let held = bench.shard.balance().into_iter();
+    let held = Vec::from_iter(held.map(|(name, it)| (name, it.held.values().sum::<u64>())));
+    assert_eq!(held, [("billing".into(), 1), ("test".into(), 2)]);
+}
+
+#[test]
 fn a_commit_is_applied_once_and_leaves_nothing_behind() {
     let mut bench = working();
 

@@ -44,7 +44,7 @@ fn with_letters() -> Bench {
 #[test]
 fn the_letters_of_a_deleted_queue_stay_in_the_balance_until_they_leave() {
     let mut bench = with_letters();
-    bench.apply(BalanceChange::Open.into());
+    bench.apply(BalanceChange::Open([].into()).into());
     bench.apply(remove());
     assert_eq!(bench.shard.balance()["test"].held[&HeldIn::Outboxes], 2);
 

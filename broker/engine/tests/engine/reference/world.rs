@@ -85,7 +85,7 @@ impl World {
         };
         if semantics != Semantics::Legacy {
             world.propose(Command::Upgrade { semantics });
-            world.propose(millrace_engine::balance::BalanceChange::Open.into());
+            world.propose(millrace_engine::balance::BalanceChange::Open([].into()).into());
         }
         for (partition, log) in (0..).zip(PARTITIONS) {
             let (address, spec) = (address("topic/test/events"), partition_spec());

@@ -46,7 +46,11 @@ impl DataShard {
         }
         if !self.has_balance() && (shown >= BALANCE_LEVEL || self.core.has_level(BALANCE_LEVEL)) {
             self.work.opening_balance = true;
-            self.put_on_its_way(Proposal::silent(self.id, BalanceChange::Open.into()), now);
+            let targets = self.state.shard.outbox().lane_targets().map(|it| it.log);
+            let view = self.core.view();
+            let owners = view.topology().map(|it| it.owners_of(&targets.collect()));
+            let open = BalanceChange::Open(owners.unwrap_or_default());
+            self.put_on_its_way(Proposal::silent(self.id, open.into()), now);
         }
     }
 
