@@ -36,6 +36,46 @@ pub(crate) enum ListFormat {
     Json,
 }
 
+/// A reply that lists the oldest of some things, as far as the caller may browse them.
+pub(crate) struct OldestFirst<T> {
+    pub(crate) items: Vec<T>,
+    pub(crate) truncated: bool,
+    /// What the list is limited to, in the plural, if the caller may not browse everything.
+    pub(crate) filtered: Option<&'static str>,
+    /// What is said of an empty list.
+    pub(crate) none: &'static str,
+}
+
+impl<T> OldestFirst<T> {
+    pub(crate) fn print(
+        &self,
+        format: ListFormat,
+        head: &[&str],
+        row: fn(&T) -> Vec<String>,
+        as_json: fn(&T) -> Value,
+    ) -> Result<(), Failure> {
+        let all = &self.items;
+        if self.truncated {
+            tell::line(format_args!("only the oldest {} are listed", all.len()));
+        }
+        if let Some(things) = self.filtered {
+            tell::line(format_args!(
+                "only the {things} that you may browse are listed"
+            ));
+        } else if all.is_empty() {
+            tell::line(self.none);
+        }
+        match format {
+            ListFormat::Json => {
+                let all: Value = all.iter().map(as_json).collect();
+                output::text(&format!("{all:#}"))
+            }
+            ListFormat::Table if all.is_empty() => Ok(()),
+            ListFormat::Table => output::text(&table(head, &Vec::from_iter(all.iter().map(row)))),
+        }
+    }
+}
+
 /// Options of `millrace list`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use crate::connection::Connection;
 use crate::exit::Failure;
-use crate::list::ListFormat;
-use crate::table::{age, bytes, table};
+use crate::list::{ListFormat, OldestFirst};
+use crate::table::{age, bytes};
 use crate::{activity, output, target, tell};
 
 /// What `millrace outboxes` does.
@@ -67,26 +67,14 @@ async fn list(client: &Client, namespace: String, format: ListFormat) -> Result<
     let failed = |error| Failure::call("cannot list outboxes", client.url(), &error);
     let listed = client.outboxes(ListOutboxesRequest { namespace });
     let listed = listed.await.map_err(failed)?;
-    let all = listed.outboxes;
-    if listed.truncated {
-        tell::line(format_args!("only the oldest {} are listed", all.len()));
-    }
-    if listed.filtered {
-        tell::line("only the queues that you may browse are listed");
-    } else if all.is_empty() {
-        tell::line("no deleted queue has dead letters left");
-    }
-    match format {
-        ListFormat::Json => {
-            let all: Value = all.iter().map(as_json).collect();
-            output::text(&format!("{all:#}"))
-        }
-        ListFormat::Table if all.is_empty() => Ok(()),
-        ListFormat::Table => {
-            let head = ["QUEUE", "DELETED", "LETTERS", "SIZE", "TARGET", "STATE"];
-            output::text(&table(&head, &all.iter().map(row).collect::<Vec<_>>()))
-        }
-    }
+    let listed = OldestFirst {
+        items: listed.outboxes,
+        truncated: listed.truncated,
+        filtered: listed.filtered.then_some("queues"),
+        none: "no deleted queue has dead letters left",
+    };
+    let head = ["QUEUE", "DELETED", "LETTERS", "SIZE", "TARGET", "STATE"];
+    listed.print(format, &head, row, as_json)
 }
 
 async fn discard(client: &Client, address: String, format: ListFormat) -> Result<(), Failure> {

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use crate::connection::Connection;
 use crate::exit::Failure;
-use crate::list::ListFormat;
-use crate::table::{age, span, table};
+use crate::list::{ListFormat, OldestFirst};
+use crate::table::{age, span};
 use crate::{activity, output, tell, terminal};
 
 /// What `millrace transactions` does.
@@ -72,26 +72,14 @@ async fn list(client: &Client, namespace: String, format: ListFormat) -> Result<
     let failed = |error| Failure::call("cannot list transactions", client.url(), &error);
     let listed = client.transactions(ListTransactionsRequest { namespace });
     let listed = listed.await.map_err(failed)?;
-    let all = listed.transactions;
-    if listed.truncated {
-        tell::line(format_args!("only the oldest {} are listed", all.len()));
-    }
-    if listed.filtered {
-        tell::line("only the transactions that you may browse are listed");
-    } else if all.is_empty() {
-        tell::line("there are no open transactions");
-    }
-    match format {
-        ListFormat::Json => {
-            let all: Value = all.iter().map(as_json).collect();
-            output::text(&format!("{all:#}"))
-        }
-        ListFormat::Table if all.is_empty() => Ok(()),
-        ListFormat::Table => {
-            let head = ["NAMESPACE", "ID", "STATE", "AGE", "TIMEOUT", "HOLDS UP"];
-            output::text(&table(&head, &all.iter().map(row).collect::<Vec<_>>()))
-        }
-    }
+    let listed = OldestFirst {
+        items: listed.transactions,
+        truncated: listed.truncated,
+        filtered: listed.filtered.then_some("transactions"),
+        none: "there are no open transactions",
+    };
+    let head = ["NAMESPACE", "ID", "STATE", "AGE", "TIMEOUT", "HOLDS UP"];
+    listed.print(format, &head, row, as_json)
 }
 
 /// The namespace of the only producer with this id that the list of a namespace has.

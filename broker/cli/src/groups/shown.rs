@@ -1,5 +1,7 @@
 //! Consumer groups as tables and as JSON. A table without rows is empty.
 
+use std::collections::BTreeMap;
+
 use millrace_proto::v1::group_summary::State;
 use millrace_proto::v1::{
     AssignedPartitions, CursorReset, DescribeGroupResponse, GroupCursor, GroupMember, GroupSummary,
@@ -63,6 +65,29 @@ pub(super) fn group_text(found: &DescribeGroupResponse) -> String {
             ]
         },
     );
+    let (summary, mut fields) = (
+        groups_table(found.summary.as_slice()),
+        FieldTable::default(),
+    );
+    fields.add_activity(found.summary.as_ref().and_then(|it| it.activity.as_ref()));
+    let mut tables = vec![summary, fields.0, members, partitions_table(found)];
+    tables.retain(|table| !table.is_empty());
+    tables.join("\n")
+}
+
+/// A row for each partition in which the group has a cursor or a member.
+fn partitions_table(found: &DescribeGroupResponse) -> String {
+    let mut partitions = BTreeMap::<(&str, u32), (Option<&GroupCursor>, Option<&String>)>::new();
+    let cursors = found.cursors.iter();
+    partitions.extend(cursors.map(|it| ((it.topic.as_str(), it.partition), (Some(it), None))));
+    for member in &found.members {
+        for assigned in &member.assigned {
+            for number in &assigned.partitions {
+                let key = (assigned.topic.as_str(), *number);
+                partitions.entry(key).or_insert((None, None)).1 = Some(&member.id);
+            }
+        }
+    }
     let head = [
         "TOPIC",
         "PARTITION",
@@ -72,25 +97,22 @@ pub(super) fn group_text(found: &DescribeGroupResponse) -> String {
         "COMMITTED",
         "MEMBER",
     ];
-    let cursors = rows(&head, &found.cursors, |cursor| {
-        vec![
-            cursor.topic.clone(),
-            cursor.partition.to_string(),
-            cursor.offset.to_string(),
-            cell(cursor.end),
-            cell(cursor.lag),
-            age(cursor.committed_at),
-            cell(reader(found, cursor)),
-        ]
-    });
-    let (summary, mut fields) = (
-        groups_table(found.summary.as_slice()),
-        FieldTable::default(),
-    );
-    fields.add_activity(found.summary.as_ref().and_then(|it| it.activity.as_ref()));
-    let mut tables = vec![summary, fields.0, members, cursors];
-    tables.retain(|table| !table.is_empty());
-    tables.join("\n")
+    let partitions = Vec::from_iter(partitions);
+    rows(
+        &head,
+        &partitions,
+        |&((topic, number), (cursor, member))| {
+            vec![
+                topic.to_owned(),
+                number.to_string(),
+                cell(cursor.map(|it| it.offset)),
+                cell(cursor.and_then(|it| it.end)),
+                cell(cursor.and_then(|it| it.lag)),
+                cursor.map_or_else(|| "never".to_owned(), |it| age(it.committed_at)),
+                cell(member),
+            ]
+        },
+    )
 }
 
 pub(super) fn resets_table(moved: &[CursorReset]) -> String {
@@ -203,5 +225,34 @@ mod tests {
         let row = table.lines().nth(1).unwrap();
         let cells: Vec<&str> = row.split_whitespace().collect();
         assert_eq!(cells[5..7], ["0", "-"], "{table}");
+    }
+
+    #[test]
+    fn a_partition_without_a_commit_has_a_row() {
+        let member = GroupMember {
+            id: "m".to_owned(),
+            assigned: vec![AssignedPartitions {
+                topic: "t".to_owned(),
+                partitions: vec![0, 1],
+            }],
+            ..GroupMember::default()
+        };
+        let cursor = GroupCursor {
+            topic: "t".to_owned(),
+            partition: 1,
+            offset: 7,
+            ..GroupCursor::default()
+        };
+        let table = partitions_table(&DescribeGroupResponse {
+            members: vec![member],
+            cursors: vec![cursor],
+            ..DescribeGroupResponse::default()
+        });
+        let cells = table
+            .lines()
+            .map(|it| Vec::from_iter(it.split_whitespace()));
+        let cells = Vec::from_iter(cells);
+        assert_eq!(cells[1], ["t", "0", "-", "-", "-", "never", "m"]);
+        assert_eq!((cells.len(), cells[2][2], cells[2][6]), (3, "7", "m"));
     }
 }
