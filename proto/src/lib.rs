@@ -35,3 +35,6 @@ pub const DESCRIPTOR_SET: &[u8] = include_bytes!("generated/descriptor.bin");
 /// The value of `QueueSpec.Delivery.max_deliveries` for a queue whose messages may fail any number
 /// of times. YAML and the command line say 0.
 pub const DELIVERIES_UNLIMITED: u32 = u32::MAX;
+
+/// The `client_data` of an exchange that was declared as not durable. It is kept all the same.
+pub const TRANSIENT_EXCHANGE: &[u8] = b"transient";

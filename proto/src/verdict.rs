@@ -160,6 +160,7 @@ impl OverviewResponse {
                 "queue_expired" => "waited in a queue that was unused for too long",
                 "no_such_queue" => "were sent to a queue that did not exist",
                 "target_deleted" => "were on their way to a queue or topic that was deleted",
+                "dead_letter_unroutable" => "were dead letters without a route",
                 "no_exchange" => "were dead letters for a missing exchange",
                 _ => "for another cause",
             };

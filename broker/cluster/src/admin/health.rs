@@ -26,6 +26,7 @@ mod timing;
 mod tracker;
 mod transactions;
 mod trend;
+mod unrouted;
 mod unstored;
 mod verdict;
 mod words;

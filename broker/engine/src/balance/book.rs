@@ -59,7 +59,6 @@ impl Book {
         }
         (self.reports).insert(report.node, (report.start, report.number));
         report.unstored.iter().for_each(|it| self.pass(it, now));
-        report.missed.iter().for_each(|it| self.miss(it, now));
     }
 
     pub(crate) fn miss(&mut self, missed: &MissedRange, now: Wall) {
@@ -100,7 +99,7 @@ impl Book {
         let is_awaited = unstored.is_bound || unstored.has_matched || had_matched;
         for &(intake, fate, messages) in unstored.counts.iter().filter(|it| it.2 > 0) {
             let fate = match fate {
-                Fate::Unroutable if !is_awaited => Fate::NoListener,
+                Fate::Unroutable if !is_awaited && !unstored.is_addressed => Fate::NoListener,
                 Fate::OnlyTemporary if !is_awaited => continue,
                 fate => fate,
             };

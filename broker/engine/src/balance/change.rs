@@ -21,8 +21,8 @@ pub enum BalanceChange {
     Open(BTreeMap<LogId, Address>),
     /// Counts what a node has seen.
     Report(BalanceReport),
-    /// Counts messages that retention has removed before their reader came to them.
-    Missed(MissedRange),
+    /// Counts messages that retention has removed before readers in this shard came to them.
+    Missed(Vec<MissedRange>),
 }
 
 /// What a node has seen since its last report. It sends the next one when this one is applied.
@@ -36,8 +36,6 @@ pub struct BalanceReport {
     pub number: u64,
     /// By exchange, or by missing queue.
     pub unstored: Vec<UnstoredMessages>,
-    /// What groups have missed.
-    pub missed: Vec<MissedRange>,
 }
 
 /// The messages for one address that no lasting queue or topic has taken.
@@ -49,6 +47,8 @@ pub struct UnstoredMessages {
     pub born: u64,
     /// True if the exchange has lasting bindings.
     pub is_bound: bool,
+    /// True if it is meant to have some, so that `Unroutable` counts even before the first one.
+    pub is_addressed: bool,
     /// True if other messages have matched a lasting binding.
     pub has_matched: bool,
     /// The messages enter and leave at once. Unless the exchange is bound or has ever matched,

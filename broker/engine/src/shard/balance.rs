@@ -117,7 +117,11 @@ impl Shard {
                 changes.book = Some(Arc::new(self.opening_book(targets)));
             }
             (Some(BalanceChange::Report(report)), Some(book)) => book.report(report, now),
-            (Some(BalanceChange::Missed(missed)), Some(book)) => book.miss(missed, now),
+            (Some(BalanceChange::Missed(missed)), Some(book)) => {
+                for range in missed {
+                    book.miss(range, now);
+                }
+            }
             (Some(_), None) => {
                 return Outcome::Refused(refusal::invalid("the shard keeps no balance yet"));
             }

@@ -38,6 +38,7 @@ fn strays(exchange: &str) -> UnstoredMessages {
         address: address(exchange),
         born: 4,
         is_bound: false,
+        is_addressed: false,
         has_matched: false,
         counts: vec![
             (Intake::Confirmed, Fate::Unroutable, 5),
@@ -52,7 +53,6 @@ fn report(number: u64, unstored: UnstoredMessages) -> Command {
         start: 77,
         number,
         unstored: vec![unstored],
-        missed: Vec::new(),
     };
     BalanceChange::Report(report).into()
 }
@@ -139,7 +139,7 @@ fn what_retention_takes_from_a_binding_counts_once_and_beside_the_sum() {
             end: first,
             messages: end - 1,
         };
-        bench.apply(BalanceChange::Missed(missed).into());
+        bench.apply(BalanceChange::Missed(vec![missed]).into());
     }
     assert_eq!(
         fates(&bench),
@@ -178,6 +178,17 @@ fn an_exchange_whose_lasting_bindings_have_matched_loses_messages_until_it_is_re
     };
     bench.apply(report(3, replaced));
     assert_eq!(balance(&bench).left_by(Fate::NoListener), 5);
+}
+
+#[test]
+fn an_addressed_exchange_loses_messages_before_its_first_binding() {
+    let mut bench = opened();
+    let addressed = UnstoredMessages {
+        is_addressed: true,
+        ..strays("topic/test/x")
+    };
+    bench.apply(report(1, addressed));
+    assert_eq!(fates(&bench), [(Fate::Unroutable, 5)]);
 }
 
 #[test]

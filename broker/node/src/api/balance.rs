@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::join_all;
 use millrace_engine::Shard;
-use millrace_engine::balance::{Balance, BalanceObject, Intake, MissedRange, ObjectBalances};
-use millrace_engine::group::GroupName;
-use millrace_types::{Address, LogId, Offset, Refusal, ShardId, Wall};
+use millrace_engine::balance::{Balance, BalanceChange, Intake, MissedRange, ObjectBalances};
+use millrace_types::{Address, Refusal, ShardId, Wall};
 
 use super::Broker;
 use crate::model::reach::ReachCounts;
@@ -68,14 +68,19 @@ impl Broker {
         self.core.note_reach(address, intake, counts);
     }
 
-    /// Notes that retention has removed the last `messages` before `end` in a partition, and that a
-    /// group had not read them. No offset counts twice.
-    pub fn note_missed_by_group(&self, group: &GroupName, log: LogId, end: Offset, messages: u64) {
-        self.core.note_missed(MissedRange {
-            reader: BalanceObject::Group(group.clone()),
-            partition: log,
-            end,
-            messages,
-        });
+    /// Counts what the groups of a shard have missed. No offset counts twice, so the call can be
+    /// repeated.
+    ///
+    /// # Errors
+    /// `NOT_LEADER`, `SHARD_UNAVAILABLE`; `INVALID_ARGUMENT` while the shard keeps no balance.
+    #[crate::boxed]
+    pub async fn count_missed(
+        &self,
+        shard: ShardId,
+        missed: Vec<MissedRange>,
+    ) -> Result<(), Refusal> {
+        let command = BalanceChange::Missed(missed).into();
+        self.core.order(shard, command, Bytes::new()).await?;
+        Ok(())
     }
 }

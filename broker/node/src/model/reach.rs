@@ -4,7 +4,11 @@
 use millrace_engine::balance::{Fate, Intake, UnstoredMessages};
 use millrace_engine::catalogue::Topology;
 use millrace_engine::exchange::ExchangeType;
+use millrace_proto::TRANSIENT_EXCHANGE;
+use millrace_proto::v1::TopologyObject;
+use millrace_proto::v1::topology_object::Spec;
 use millrace_types::Address;
+use prost::Message as _;
 
 /// Upper bound of the bindings that are looked at to find a lasting one.
 const BINDINGS_MAX: usize = 256;
@@ -113,10 +117,27 @@ pub(crate) fn unstored(
     }
     UnstoredMessages {
         born: topology.born(&address).unwrap_or(0),
+        is_addressed: !is_bound && is_durable_direct(topology, &address),
         address,
         is_bound,
         has_matched: all.iter().any(|it| it.1.0[Reach::Lasting as usize] > 0),
         counts,
+    }
+}
+
+/// True for a durable exchange whose keys name queues. Its publishes are no broadcast, even if no
+/// consumer has ever bound a queue.
+fn is_durable_direct(topology: &Topology, address: &Address) -> bool {
+    let is_direct = topology.exchange(address).is_some_and(|it| {
+        matches!(it.kind, ExchangeType::Direct | ExchangeType::ConsistentHash) && !it.auto_delete
+    });
+    let object = topology.lookup(address).filter(|_| is_direct);
+    let declared = object.and_then(|it| TopologyObject::decode(it.wire.clone()).ok());
+    match declared.and_then(|it| it.spec) {
+        Some(Spec::Topic(spec)) => {
+            (spec.exchange).is_some_and(|it| it.client_data != TRANSIENT_EXCHANGE)
+        }
+        _ => false,
     }
 }
 

@@ -226,6 +226,29 @@ async fn an_outbox_is_listed_and_discarded_with_the_rights_to_its_former_address
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_letters_of_a_deleted_queue_that_find_no_route_are_a_finding() {
+    let node = Node::with(crate::verdicts::hurried).await;
+    node.has_every_feature().await;
+    let deleted = queue_with("a", |spec| {
+        spec.dead_letter = Some(to_exchange(None));
+        spec.set_deletion_policy(v1::DeletionPolicy::Delete);
+    });
+    node.declare(vec![deleted]).await;
+    node.publish(A, ["1", "2"].map(message).into()).await;
+    reject(&node, &node.receive(A, 2).await).await;
+    remove(&node, A).await;
+    eventually("the queue is deleted", || is_gone(&node, A)).await;
+
+    node.declare(vec![exchange("x", Type::Fanout)]).await;
+
+    eventually("the letters are a finding", || async {
+        let evidence = overview(&node, "", "").await.unwrap().deletion_evidence();
+        evidence.is_some_and(|it| it.contains("2 were dead letters without a route"))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn at_level_5_letters_that_cannot_leave_do_not_keep_a_queue_from_a_hurried_caller() {
     let cycle = queue_with("b", |spec| {
         spec.dead_letter.get_or_insert_default().queue = A.to_owned();

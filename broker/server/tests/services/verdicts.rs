@@ -289,6 +289,24 @@ async fn the_loss_of_an_exchange_outlasts_a_restart_and_ends_with_the_policy_tha
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_built_in_exchange_and_a_direct_one_without_bindings_keep_their_losses() {
+    const BUILT_IN: &str = "topic/test/amq.direct";
+    let taker = queue_with("a", |spec| spec.bindings.push(binding(BUILT_IN, "a")));
+    let mut node = declaring(vec![exchange("x", v1::exchange::Type::Direct), taker]).await;
+    let has_lost = |it: &v1::Activity| is(it, Kind::Dropping, "3 matched no binding");
+    for address in [BUILT_IN, X] {
+        node.publish(address, vec![about("b"); 3]).await;
+        shown(&node, &named(address), has_lost).await;
+    }
+
+    node.restart().await;
+
+    for address in [BUILT_IN, X] {
+        shown(&node, &named(address), has_lost).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_loss_outlasts_the_leader_that_has_seen_it() {
     let nodes = elsewhere::declared(elsewhere::founders(hurried).await).await;
     for node in &nodes {
@@ -312,36 +330,56 @@ async fn a_loss_outlasts_the_leader_that_has_seen_it() {
     shown(&nodes[1], &named(QUEUE), has_kept).await;
 }
 
+async fn commit(node: &Node, group: &GroupName, offset: u64) {
+    eventually("the cursor is stored", || async {
+        let cursor = NewCursor {
+            topic: TOPIC.parse().unwrap(),
+            partition: 0,
+            offset: Some(Offset::new(offset)),
+            text: String::new(),
+        };
+        let (cluster, caller) = (node.running().cluster(), Caller::anyone());
+        let committed = cluster.commit_cursors(&caller, group, None, vec![cursor]);
+        committed.await.is_ok()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_group_has_missed_outlasts_its_catching_up_and_a_restart() {
+    let mut events = topic("events", 1);
+    let mut node = declaring(vec![events.clone()]).await;
+    node.publish(TOPIC, vec![message("m"); 10]).await;
+    let group = GroupName::new("test", "g").unwrap();
+    let name = WatchedName::Group(group.clone());
+    commit(&node, &group, 3).await;
+    if let Some(Spec::Topic(spec)) = &mut events.spec {
+        spec.retention.get_or_insert_default().messages = 1;
+    }
+    events.generation += 1;
+    node.declare(vec![events]).await;
+    let has_missed = |it: &v1::Activity| is(it, Kind::Missed, "6 messages that the group had not");
+    shown(&node, &name, has_missed).await;
+    commit(&node, &group, 10).await;
+
+    node.restart().await;
+
+    shown(&node, &name, has_missed).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_without_members_shows_its_lag_until_it_has_read_all() {
     let node = declaring(vec![topic("events", 1)]).await;
     node.publish(TOPIC, vec![message("m"); 10]).await;
-    let (cluster, group) = (
-        node.running().cluster(),
-        GroupName::new("test", "g").unwrap(),
-    );
-    let commit = async |offset| {
-        eventually("the cursor is stored", || async {
-            let cursor = NewCursor {
-                topic: TOPIC.parse().unwrap(),
-                partition: 0,
-                offset: Some(Offset::new(offset)),
-                text: String::new(),
-            };
-            let caller = Caller::anyone();
-            let committed = cluster.commit_cursors(&caller, &group, None, vec![cursor]);
-            committed.await.is_ok()
-        })
-        .await;
-    };
+    let group = GroupName::new("test", "g").unwrap();
     let name = WatchedName::Group(group.clone());
 
-    commit(3).await;
+    commit(&node, &group, 3).await;
     let unread = |it: &v1::Activity| is(it, Kind::NobodyConsumes, "7 messages are unread");
     let behind = shown(&node, &name, unread).await;
     assert!(behind.late_by.is_some() && behind.inflows[0].lag == Some(7));
 
-    commit(10).await;
+    commit(&node, &group, 10).await;
     let done = shown(&node, &name, |it| is(it, Kind::Idle, "")).await;
     assert_eq!(done.counters.unwrap().read, 7);
     assert_eq!(done.late_by, Some(seconds(0)));

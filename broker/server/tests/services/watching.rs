@@ -17,6 +17,7 @@ use millrace_types::{Address, ErrorCode, Qos, SubjectFilter};
 
 use crate::access::{accepting, using};
 use crate::exchanges::{A, X, about, bind, binding, exchange, node};
+use crate::overview::overview;
 use crate::support::*;
 
 const BUILT_IN: &str = "topic/test/amq.topic";
@@ -89,6 +90,23 @@ async fn a_native_publish_counts_as_routed_if_a_watcher_takes_it() {
     assert_eq!(first.qos, Qos::AtLeastOnce);
     assert_eq!(first.message.message().unwrap().published_to, BUILT_IN);
     assert_eq!(waiting(&mut watch), ["seen.x"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_for_a_connected_device_is_not_missed_by_the_queue_for_its_readings() {
+    let node = node(vec![bound_queue("*.temp")]).await;
+    let mut device = watch(&node, "7.cmd").await;
+
+    node.publish(BUILT_IN, vec![about("7.cmd")]).await;
+
+    within(device.next()).await.unwrap();
+    eventually("it is a broadcast, and nothing else", || async {
+        let balances = overview(&node, "", "test").await.unwrap().balances;
+        let fates = balances.iter().flat_map(|it| [&it.left, &it.missed]);
+        let fates = Vec::from_iter(fates.flatten().map(|it| (it.name.as_str(), it.messages)));
+        fates == [("broadcast", 1)]
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

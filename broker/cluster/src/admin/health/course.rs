@@ -166,7 +166,7 @@ impl Course {
             false => seen.losses.clone(),
         };
         if time.step_ms == 0 {
-            self.missed = seen.losses.missed().or(self.missed);
+            self.missed = seen.losses.missed().max(self.missed);
         }
     }
 

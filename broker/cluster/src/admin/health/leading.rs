@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use millrace_engine::balance::{BalanceObject, MissedRange};
 use millrace_engine::group::GroupName;
 use millrace_node::{
     BlockedBinding, Broker, CatalogueView, Counted, CursorLag, CursorMove, DropTotals, EventCounts,
@@ -32,6 +33,9 @@ use crate::admin::{AdminLayer, outboxes};
 const MEASURE_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Upper bound of the stalled outboxes that a shard reports.
 const STALLED_MAX: usize = 100;
+/// Upper bounds of the missed ranges in one command, and of those that wait for a shard.
+const MISSED_AT_ONCE: usize = 1_000;
+const MISSED_WAITING_MAX: usize = 20_000;
 /// Number of objects after which other tasks get a turn.
 const OBJECTS_AT_ONCE: usize = 500;
 
@@ -57,6 +61,8 @@ pub(super) struct LedShard {
     /// The events that no sample has counted yet.
     tallies: BTreeMap<LogId, LogTally>,
     marks: BTreeMap<GroupName, GroupMarks>,
+    /// What its groups have missed, until its balance has that.
+    missed: Vec<MissedRange>,
     transactions: OpenTransactions,
     pub(super) losses: LossLedger,
     /// The outboxes of deleted queues from which no letter has left of late.
@@ -68,6 +74,11 @@ impl SampleRound<'_> {
     /// False while this node has no catalogue.
     pub(super) fn is_removed(&self, address: &Address) -> bool {
         self.view.topology().is_ok() && self.view.require(address).is_err()
+    }
+
+    /// Also true for those that need no declaration, such as `amq.topic`.
+    pub(super) fn is_exchange(&self, address: &Address) -> bool {
+        self.view.require(address).is_ok_and(|it| it.is_exchange())
     }
 
     pub(super) fn has_balance(&self) -> bool {
@@ -150,6 +161,7 @@ impl LedShard {
             trackers: ShardTrackers::of_shard(wall_now()),
             tallies: BTreeMap::new(),
             marks: BTreeMap::new(),
+            missed: Vec::new(),
             transactions: OpenTransactions::default(),
             losses: LossLedger::default(),
             stalled: Vec::new(),
@@ -212,6 +224,7 @@ impl LedShard {
         let found: Vec<(GroupName, FoundGroup)> = found.collect();
         self.observe_groups(round, found, &time).await;
         self.tallies.clear();
+        self.store_missed(round).await;
         self.transactions.finish(broker, time.now).await;
         Ok(self.trackers.publish(&time, round.parts))
     }
@@ -236,6 +249,22 @@ impl LedShard {
             all.retain(|it| timing.has_passed(timing.recent, it.moved_at, now));
             self.stalled = all.iter().take(STALLED_MAX).map(outboxes::shown).collect();
             self.stalled.iter_mut().for_each(|it| it.target.clear());
+        }
+    }
+
+    /// Stores what groups have missed in their own shard, where its next leader finds it.
+    async fn store_missed(&mut self, round: &SampleRound<'_>) {
+        if !round.has_balance() {
+            self.missed.clear();
+        }
+        while !self.missed.is_empty() {
+            let count = self.missed.len().min(MISSED_AT_ONCE);
+            let stored = (round.broker).count_missed(self.id, self.missed[..count].to_vec());
+            if !matches!(timeout(MEASURE_WAIT_MAX, stored).await, Ok(Ok(()))) {
+                self.missed.truncate(MISSED_WAITING_MAX);
+                return;
+            }
+            self.missed.drain(..count);
         }
     }
 
@@ -367,8 +396,17 @@ impl LedShard {
                 group.observation(&lags[own], &mut self.transactions, time.now);
             seen.alerts =
                 (round.cluster).policy_alerts(Target::Groups, name.namespace(), name.name());
-            for (log, end, messages) in marks.missed.drain(..) {
-                (round.broker).note_missed_by_group(&name, log, end, messages);
+            let reader = BalanceObject::Group(name.clone());
+            if time.step_ms == 0 {
+                seen.losses = self.losses.stored_of(&reader, time);
+            }
+            for (partition, end, messages) in marks.missed.drain(..) {
+                self.missed.push(MissedRange {
+                    reader: reader.clone(),
+                    partition,
+                    end,
+                    messages,
+                });
             }
             seen.is_on_hold = round.view.is_held();
             self.marks.insert(name.clone(), marks);

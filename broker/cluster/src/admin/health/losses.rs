@@ -8,8 +8,12 @@ use millrace_engine::balance::{BalanceObject, Fate, ObjectBalances};
 use millrace_proto::v1;
 use millrace_types::{Address, Wall};
 
+use super::observation::SampleTime;
 use super::timing::Timing;
 use super::words::{counted, number};
+
+/// The causes of the verdict `Missed`. An object can have only one of them.
+const MISSED: [Fate; 2] = [Fate::MissedByBinding, Fate::MissedByGroup];
 
 /// For each cause of one object: the messages with less than an hour between them, and the time of
 /// the last one.
@@ -27,7 +31,7 @@ pub(super) struct LossLedger {
 impl RecentLosses {
     /// The causes of the verdict `Dropping`, each with its number of messages.
     pub(super) fn drops(&self) -> impl Iterator<Item = (Fate, u64)> {
-        let drops = self.0.iter().filter(|it| *it.0 != Fate::MissedByBinding);
+        let drops = self.0.iter().filter(|it| !MISSED.contains(it.0));
         drops.map(|(fate, it)| (*fate, it.0))
     }
 
@@ -36,9 +40,9 @@ impl RecentLosses {
         self.drops().map(|(fate, _)| self.0[&fate].1).max()
     }
 
-    /// What retention has taken from the bindings of a queue, and when it did so last.
+    /// What retention has taken from a group or the bindings of a queue, and when it did so last.
     pub(super) fn missed(&self) -> Option<(u64, Wall)> {
-        self.0.get(&Fate::MissedByBinding).copied()
+        MISSED.iter().find_map(|it| self.0.get(it)).copied()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -105,6 +109,20 @@ impl LossLedger {
             }
             !losses.is_empty()
         });
+    }
+
+    /// The stored totals of an object that have grown within the last hour.
+    pub(super) fn stored_of(&self, object: &BalanceObject, time: &SampleTime) -> RecentLosses {
+        let (timing, mut recent) = (time.timing, RecentLosses::default());
+        let objects = self.stored.get(object.namespace());
+        if let Some(stored) = objects.and_then(|it| it.get(object)) {
+            for (fate, total) in &stored.fates {
+                if timing.is_within(timing.missed, Some(total.last), time.now) {
+                    recent.0.insert(*fate, (total.messages, total.last));
+                }
+            }
+        }
+        recent
     }
 
     pub(super) fn of(&self, object: &Address) -> RecentLosses {

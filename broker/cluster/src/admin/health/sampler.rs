@@ -20,7 +20,8 @@ use super::object::WatchedName;
 use super::observation::Observation;
 use super::shard::ShardTrackers;
 use super::timing::Timing;
-use super::{Watched, WatchedShard, earlier, unstored, wall_now};
+use super::unrouted::RouteHistories;
+use super::{Watched, WatchedShard, earlier, wall_now};
 use crate::admin::AdminLayer;
 
 /// Upper bound of the time until a new leader takes its first sample.
@@ -31,7 +32,8 @@ const CLOCK_STEP_MS_MAX: u64 = 10_000;
 const DELETED_MAX: usize = 1_000;
 /// The losses that are a finding even if their queue is gone. The others are part of its verdict,
 /// and go with it.
-const WITHOUT_QUEUE: [Fate; 5] = [
+const WITHOUT_QUEUE: [Fate; 6] = [
+    Fate::DeadLetterUnroutable,
     Fate::DeadLetterDeleted,
     Fate::QueueExpired,
     Fate::NoSuchQueue,
@@ -46,6 +48,7 @@ struct NodeSampler {
     exchanges: ShardTrackers,
     /// What this node has counted outside of its shards, below the feature level of the balance.
     unstored: LossLedger,
+    routes: RouteHistories,
     watched: Watched,
     /// The last sample of all shards, by both clocks.
     sampled: Option<(Instant, Wall)>,
@@ -64,6 +67,7 @@ pub(super) async fn run(cluster: AdminLayer, timing: Timing) -> Result<(), Infal
         shards: BTreeMap::new(),
         exchanges: ShardTrackers::of_exchanges(wall_now()),
         unstored: LossLedger::default(),
+        routes: RouteHistories::default(),
         watched: Watched::default(),
         sampled: None,
         tidied: wall_now(),
@@ -193,7 +197,7 @@ impl NodeSampler {
         let trackers = &mut self.exchanges;
         let time = trackers.time(self.timing, now);
         let losing = round.losses.recent.keys();
-        let losing = losing.filter(|it| round.view.is_exchange(it)).cloned();
+        let losing = losing.filter(|it| round.is_exchange(it)).cloned();
         for exchange in trackers.due(now).1.into_iter().chain(losing) {
             routed.entry(exchange).or_default();
         }
@@ -202,8 +206,8 @@ impl NodeSampler {
             let is_removed = round.is_removed(&exchange);
             let mut seen = Observation::of_topic(counts);
             round.add_losses(&exchange, &mut seen);
-            if !round.has_balance() {
-                let lost = unstored::unroutable(&exchange, &counts, &round.view);
+            if let Some(topology) = round.view.topology().ok().filter(|_| !round.has_balance()) {
+                let lost = self.routes.lost(&exchange, &counts, topology, &time);
                 self.unstored.add(&exchange, Fate::Unroutable, lost, now);
             }
             let name = WatchedName::Address(exchange);
@@ -212,6 +216,7 @@ impl NodeSampler {
                 false => trackers.observe(name, seen, &time),
             }
         }
+        self.routes.forget_old(&time);
         trackers.remove(|name, _| removed.contains(name));
         trackers.publish(&time, round.parts)
     }
@@ -226,7 +231,7 @@ fn losses_without_queue(
     let mut found = BTreeMap::new();
     for (address, losses) in &round.losses.recent {
         let home = round.view.lookup(address).and_then(|it| it.queue());
-        if round.view.is_exchange(address) || home.is_some_and(|it| led.contains(&it.0)) {
+        if round.is_exchange(address) || home.is_some_and(|it| led.contains(&it.0)) {
             continue;
         }
         let (namespace, name) = (address.namespace(), address.name());

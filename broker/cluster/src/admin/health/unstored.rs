@@ -1,13 +1,10 @@
-//! Finds losses below the feature level of the balance, from counters that begin anew with each
-//! leader. These do not tell a returned message from a dropped one, and no policy for exchanges can
-//! be stored yet. So of the messages without a route, only those of direct and delayed exchanges
-//! count.
+//! Finds the losses of queues and inboxes below the feature level of the balance, from counters
+//! that begin anew with each leader.
 
 use std::collections::BTreeMap;
 
 use millrace_engine::balance::Fate;
-use millrace_engine::exchange::ExchangeType;
-use millrace_node::{CatalogueView, Counted, DropTotals, EventCounts, has_lasting_bindings};
+use millrace_node::DropTotals;
 use millrace_types::{Address, LogId};
 
 /// The counters of one shard, as of the last sample of each object.
@@ -79,17 +76,6 @@ impl DropCounters {
         }
         lost
     }
-}
-
-/// The messages that an exchange has lost for want of a route.
-pub(super) fn unroutable(exchange: &Address, counts: &EventCounts, view: &CatalogueView) -> u64 {
-    let dropped = counts[Counted::Unroutable].saturating_sub(counts[Counted::Refused]);
-    let is_direct = dropped > 0
-        && view.topology().is_ok_and(|topology| {
-            let kind = topology.exchange(exchange).map(|it| it.kind);
-            kind == Some(ExchangeType::Direct) && has_lasting_bindings(topology, exchange)
-        });
-    counts[Counted::DueUnroutable] + if is_direct { dropped } else { 0 }
 }
 
 /// Notes the totals of an object, and returns by how much they have grown. Totals of 0 have no

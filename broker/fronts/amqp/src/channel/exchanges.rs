@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use millrace_cluster::{ExchangeBind, ExchangeDeclaration, ExchangeDeletion, ExchangeOwner};
+use millrace_proto::TRANSIENT_EXCHANGE;
 use millrace_proto::v1;
 use millrace_proto::v1::exchange::Type;
 use millrace_types::Address;
@@ -25,8 +26,6 @@ const TYPES: [(&str, Type); 5] = [
 /// The type of an exchange that delays messages, and routes like its `x-delayed-type`.
 const DELAYED: &str = "x-delayed-message";
 const ALTERNATE: &str = "alternate-exchange";
-/// The `client_data` of an exchange that was declared as not durable. It is kept all the same.
-const TRANSIENT: &[u8] = b"transient";
 
 impl Channel {
     pub(super) async fn declare_exchange(&mut self, declare: DeclareExchange) -> Result<(), Fault> {
@@ -191,7 +190,11 @@ fn exchange(
         internal: declare.internal,
         auto_delete: declare.auto_delete,
         delayed,
-        client_data: Bytes::from_static(if declare.durable { &[] } else { TRANSIENT }),
+        client_data: Bytes::from_static(if declare.durable {
+            &[]
+        } else {
+            TRANSIENT_EXCHANGE
+        }),
         subjects: Vec::new(),
     })
 }
@@ -216,7 +219,7 @@ fn compare(
         let alternate = Some(&it.alternate).filter(|it| !it.is_empty());
         [
             ("type", quoted(if it.delayed { DELAYED } else { routing })),
-            ("durable", quoted(it.client_data != TRANSIENT)),
+            ("durable", quoted(it.client_data != TRANSIENT_EXCHANGE)),
             ("auto_delete", quoted(it.auto_delete)),
             ("internal", quoted(it.internal)),
             (

@@ -7,17 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_engine::balance::{
-    BalanceChange, BalanceObject, BalanceReport, Intake, MissedRange, REPORT_SHARD,
-};
-use millrace_types::{Address, BALANCE_LEVEL, LogId, Refusal};
+use millrace_engine::balance::{BalanceChange, BalanceReport, Intake, REPORT_SHARD};
+use millrace_types::{Address, BALANCE_LEVEL, Refusal};
 use parking_lot::Mutex;
 
 use super::Core;
 use crate::model::reach::{ReachCounts, unstored};
 
 const REPORT_EVERY: Duration = Duration::from_secs(1);
-/// Upper bound of the addresses, and of the ranges, in one report.
+/// Upper bound of the addresses in one report.
 const REPORTED_MAX: usize = 1_000;
 /// Beyond this many addresses that wait for a report, messages count for their namespace only.
 const WAITING_MAX: usize = 20_000;
@@ -33,7 +31,6 @@ pub(crate) struct Unreported {
 #[derive(Debug, Default)]
 struct UnreportedSums {
     reached: BTreeMap<Address, Vec<(Intake, ReachCounts)>>,
-    missed: BTreeMap<(BalanceObject, LogId), MissedRange>,
     has_task: bool,
 }
 
@@ -64,18 +61,6 @@ impl Core {
             Some((_, counts)) => counts.add(more),
             None => all.push((intake, *more)),
         }
-        self.report_soon(&mut sums);
-    }
-
-    /// Notes messages that a group has missed.
-    pub(crate) fn note_missed(self: &Arc<Self>, mut missed: MissedRange) {
-        let mut sums = self.figures.unreported.sums.lock();
-        let key = (missed.reader.clone(), missed.partition);
-        if let Some(earlier) = sums.missed.remove(&key) {
-            let later = missed.messages.min(earlier.end.until(missed.end));
-            (missed.end, missed.messages) = (missed.end.max(earlier.end), earlier.messages + later);
-        }
-        sums.missed.insert(key, missed);
         self.report_soon(&mut sums);
     }
 
@@ -111,7 +96,7 @@ impl Core {
                 core.host.sleep(REPORT_EVERY).await;
                 let reported = core.in_time(Duration::ZERO, core.report()).await;
                 let mut sums = core.figures.unreported.sums.lock();
-                if reported.is_ok() && sums.reached.is_empty() && sums.missed.is_empty() {
+                if reported.is_ok() && sums.reached.is_empty() {
                     sums.has_task = false;
                     return;
                 }
@@ -130,9 +115,7 @@ impl Core {
         let mut sums = self.figures.unreported.sums.lock();
         let reached = std::iter::from_fn(|| sums.reached.pop_first());
         let reached = Vec::from_iter(reached.take(REPORTED_MAX));
-        let missed = std::iter::from_fn(|| sums.missed.pop_first());
-        let missed = Vec::from_iter(missed.take(REPORTED_MAX).map(|it| it.1));
-        let is_last = sums.reached.is_empty() && sums.missed.is_empty();
+        let is_last = sums.reached.is_empty();
         drop(sums);
         if !self.has_level(BALANCE_LEVEL) {
             return Ok(is_last);
@@ -149,14 +132,13 @@ impl Core {
                 all.push(one);
             }
         }
-        if !all.is_empty() || !missed.is_empty() {
+        if !all.is_empty() {
             sender.last = Some((start, number));
             sender.unconfirmed = Some(BalanceReport {
                 node: self.id(),
                 start,
                 number,
                 unstored: all,
-                missed,
             });
         }
         Ok(is_last)

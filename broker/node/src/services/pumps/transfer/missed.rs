@@ -54,12 +54,12 @@ impl Lane<'_> {
                 .missed
                 .add(self.address, &self.bound.topic, missed, now);
             if self.pumps.has_level(BALANCE_LEVEL) {
-                let change = BalanceChange::Missed(MissedRange {
+                let change = BalanceChange::Missed(vec![MissedRange {
                     reader: BalanceObject::Address(self.address.clone()),
                     partition: self.partition,
                     end: first,
                     messages: missed,
-                });
+                }]);
                 // A shard that refuses this refuses the step too, so the pump comes here again.
                 let counted = self.pumps.start(self.shard, change.into(), Bytes::new());
                 counted.answer().await.ok();
