@@ -6,6 +6,7 @@ pub(crate) mod deadline;
 pub(crate) mod death_counts;
 pub(crate) mod gate;
 pub(crate) mod inbox;
+pub(crate) mod json_body;
 pub(crate) mod marks;
 pub(crate) mod message;
 pub(crate) mod network;

@@ -49,6 +49,7 @@ pub use api::tag_queues::TagGroup;
 pub use api::topology::TopologyDelta;
 pub use api::work::{GroupProbe, PartitionProbe, WorkCursors, WorkFound, WorkProbe, WorkSubject};
 pub use api::{Broker, Failure};
+pub use base::json_body::WithBody;
 pub use base::marks::produced_time;
 pub use base::message::has_header;
 pub use base::network::{Alone, Network, Unreachable};

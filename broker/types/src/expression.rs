@@ -31,6 +31,11 @@ pub use value::{FieldName, FieldValue, JmsField, MessageFields};
 pub const SELECTORS_LEVEL: u32 = 5;
 /// Upper bound of a selector's text. Every node has the selectors of all bindings in memory.
 pub const SELECTOR_BYTES_MAX: usize = 4 << 10;
+/// In the selectors of exchanges' bindings, this name is `true` if the payload is a JSON object.
+/// With a JSON Pointer behind it, it is the list of the values there.
+pub const BODY_FIELD: &str = "$body";
+/// Feature level from which on all nodes know [`BODY_FIELD`].
+pub const BODY_FIELD_LEVEL: u32 = 6;
 /// The header that is `true` in a message whose `JMSDeliveryMode` is `NON_PERSISTENT`.
 pub const NON_DURABLE_HEADER: &str = "x-non-durable";
 

@@ -21,8 +21,8 @@ mod time;
 pub use address::{Address, AddressError, FILE_UID_PREFIX, percent_decoded};
 pub use error::{Applied, ErrorCode, Refusal};
 pub use expression::{
-    EqualityTerm, Expression, ExpressionError, FieldName, FieldValue, JmsField, MessageFields,
-    NON_DURABLE_HEADER, SELECTOR_BYTES_MAX, SELECTORS_LEVEL,
+    BODY_FIELD, BODY_FIELD_LEVEL, EqualityTerm, Expression, ExpressionError, FieldName, FieldValue,
+    JmsField, MessageFields, NON_DURABLE_HEADER, SELECTOR_BYTES_MAX, SELECTORS_LEVEL,
 };
 pub use filter::{FilterError, FilterIndex, FilterWord, SubjectFilter, swap_separators};
 pub use founding::{Founder, Founding, FoundingDraft, FoundingError};

@@ -75,6 +75,8 @@ def each_subscription_gets_its_form() -> None:
     assert "MessageAttributes" not in wrapped, wrapped
     envelope = json.loads(wrapped["Body"])
     assert re.fullmatch(r"[\d-]{10}T[\d:]{8}\.\d{3}Z", envelope.pop("Timestamp"))
+    unsubscribe = f"/?Action=Unsubscribe&Version=2010-03-31&SubscriptionArn={topic}:"
+    assert envelope.pop("UnsubscribeURL") == sys.argv[1] + unsubscribe
     shown = {
         name: {"Type": it["DataType"], "Value": it["StringValue"]}
         for name, it in attributes.items()
@@ -131,14 +133,33 @@ def filters_select() -> None:
         "FilterPolicy",
         '{"a": [{"cidr": "x"}]}',
     )
-    refused(
-        "UnsupportedOperation",
-        "MessageBody",
-        change,
-        subscription,
-        "FilterPolicyScope",
-        "MessageBody",
-    )
+
+
+def filters_read_the_body() -> None:
+    topic = sns.create_topic(Name="bodies")["TopicArn"]
+    nested = '{"order": {"kind": ["paid"]}}'
+    refused("InvalidParameter", "nested", subscribe, topic, "bodies", FilterPolicy=nested)
+    redrive = json.dumps({"deadLetterTargetArn": QUEUES + "undelivered"})
+    wanted = {"FilterPolicy": nested, "FilterPolicyScope": "MessageBody", "RedrivePolicy": redrive}
+    subscription = subscribe(topic, "bodies", **wanted, **RAW)
+    found = sns.get_subscription_attributes(SubscriptionArn=subscription)["Attributes"]
+    assert wanted.items() <= found.items(), found
+    refused("InvalidParameter", "RedrivePolicy", change, subscription, "RedrivePolicy", "{}")
+    refused("InvalidParameter", "nested", change, subscription, "FilterPolicyScope", "")
+    # A policy, bodies that do not match, and one that does.
+    table: list[tuple[object, list[object], object]] = [
+        ({"a": {"b": ["x"]}}, [{"b": "x"}, {"a": "x"}, {"a/b": "x"}], {"a": {"b": "x"}}),
+        ({"a/~": ["x"]}, [{"a": {"~": "x"}}], {"a/~": ["y", "x"]}),
+        ({"a": {"b": [{"numeric": [">", 1]}]}}, [{"a": [{"b": 1}]}], {"a": [{"b": 0}, {"b": 1.5}]}),
+        ({"a": [{"exists": False}]}, ["text", [1], {"a": None}], {"b": 1}),
+        ({"a": [None]}, [{}, {"a": False}], {"a": None}),
+        ({"a": {"$or": [{"b": [1]}, {"c": [True]}]}}, [{"c": True}], {"a": {"c": True}}),
+    ]
+    for policy, others, match in table:
+        change(subscription, "FilterPolicy", json.dumps(policy))
+        for body in [*others, match]:
+            sns.publish(TopicArn=topic, Message=json.dumps(body))
+        assert json.loads(take("bodies")["Body"]) == match, policy
 
 
 def fifo_topics_deduplicate_separately() -> None:
@@ -250,6 +271,7 @@ def a_publisher_may_only_publish() -> None:
 
 each_subscription_gets_its_form()
 filters_select()
+filters_read_the_body()
 fifo_topics_deduplicate_separately()
 a_full_queue_holds_up_no_other()
 settings_read_back()

@@ -13,7 +13,7 @@ use millrace_engine::exchange::{
     Envelope, ExchangeBinding, ExchangeType, HeaderValue, Passage, Selector,
 };
 use millrace_engine::routing::Matcher;
-use millrace_node::{Selectable, has_header, header_value};
+use millrace_node::{Selectable, WithBody, has_header, header_value};
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Refusal};
 
@@ -124,7 +124,7 @@ fn through_exchanges<'a>(
     let envelope = Envelope {
         keys: &[message.subject.as_str()],
         headers: &values,
-        fields: &Selectable(message),
+        fields: &WithBody::new(message),
     };
     let (targets, passed) = topology.trace(start, envelope, Passage::Direct);
     let (index, mut steps) = (topology.exchange_bindings(), Vec::new());

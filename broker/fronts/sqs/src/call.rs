@@ -45,7 +45,7 @@ pub(crate) struct Call {
     /// Namespace of queues that are named without one.
     pub(crate) namespace: String,
     /// Beginning of queue URLs, by which the client reaches this cluster.
-    base: String,
+    pub(crate) base: String,
     pub(crate) region: String,
     /// True for Terraform's provider, which refuses a topic's ARN without an account id.
     pub(crate) wants_account_id: bool,

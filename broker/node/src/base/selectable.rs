@@ -21,7 +21,12 @@ pub fn selects(selector: &Expression, message: &Message) -> bool {
 
 impl MessageFields for Selectable<'_> {
     fn value(&self, name: &FieldName) -> FieldValue<'_> {
-        let message = self.0;
+        Self::field(self.0, name)
+    }
+}
+
+impl Selectable<'_> {
+    pub(super) fn field<'a>(message: &'a Message, name: &FieldName) -> FieldValue<'a> {
         let field = match name {
             FieldName::Header(name) => return header(message, name),
             FieldName::Jms(field) => field,

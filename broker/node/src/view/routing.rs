@@ -10,6 +10,7 @@ use millrace_types::{Address, Refusal, Wall};
 use prost::Message as _;
 
 use super::catalogue_view::CatalogueView;
+use crate::base::json_body::WithBody;
 use crate::base::message::has_header;
 use crate::base::selectable::Selectable;
 use crate::model::reach::{Reach, is_lasting};
@@ -123,7 +124,7 @@ impl CatalogueView {
         let envelope = Envelope {
             keys,
             headers: &values,
-            fields: &Selectable(message),
+            fields: &WithBody::new(message),
         };
         let topology = self.topology()?;
         let (targets, passed) = topology.trace(exchange, envelope, passage);

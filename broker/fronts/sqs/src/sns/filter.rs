@@ -1,7 +1,7 @@
-//! Compiles a filter policy on message attributes to a selector. All keys have to match, each with
-//! one of its conditions. An array matches if one of its elements does.
+//! Compiles a filter policy to a selector. All keys have to match, each with one of its conditions.
+//! An array matches if one of its elements does.
 
-use millrace_types::{Expression, SELECTOR_BYTES_MAX};
+use millrace_types::{BODY_FIELD, Expression, SELECTOR_BYTES_MAX};
 use serde_json::{Map, Value};
 
 use super::invalid;
@@ -13,8 +13,25 @@ const COMBINATIONS_MAX: usize = 150;
 /// A binding has 4 KiB for its arguments, which are the policy and the ARN of the queue.
 const POLICY_BYTES_MAX: usize = 3584;
 
+/// The part of a message that a policy looks at.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum FilterScope {
+    #[default]
+    Attributes,
+    Body,
+}
+
+impl FilterScope {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Attributes => "MessageAttributes",
+            Self::Body => "MessageBody",
+        }
+    }
+}
+
 /// The selector for a policy; empty if the policy is.
-pub(super) fn selector(policy: &str) -> Result<String, Fault> {
+pub(super) fn selector(policy: &str, scope: FilterScope) -> Result<String, Fault> {
     if policy.len() > POLICY_BYTES_MAX {
         return Err(wrong(&format!("Want at most {POLICY_BYTES_MAX} bytes")));
     }
@@ -22,7 +39,13 @@ pub(super) fn selector(policy: &str) -> Result<String, Fault> {
         return Ok(String::new());
     }
     let policy = serde_json::from_str(policy);
-    let compiled = all(&policy.map_err(|error| wrong(&format!("failed to parse JSON: {error}")))?)?;
+    let policy = policy.map_err(|error| wrong(&format!("failed to parse JSON: {error}")))?;
+    let root = (scope == FilterScope::Body).then_some(BODY_FIELD);
+    let mut compiled = all(&policy, root)?;
+    if root.is_some() && !compiled.text.is_empty() {
+        // A body that is no JSON object does not even match `exists: false`.
+        compiled.text = format!("{} AND \"{BODY_FIELD}\" IS NOT NULL", compiled.text);
+    }
     if compiled.keys > KEYS_MAX {
         return Err(wrong(&format!(
             "Filter policy can not have more than {KEYS_MAX} keys"
@@ -46,11 +69,18 @@ struct Compiled {
     combinations: usize,
 }
 
-fn all(policy: &Map<String, Value>) -> Result<Compiled, Fault> {
+/// `path` names the object of the body that the policy is about; `None` stands for the attributes.
+fn all(policy: &Map<String, Value>, path: Option<&str>) -> Result<Compiled, Fault> {
+    let field = |name: &str| match path {
+        Some(path) => format!("{path}/{}", name.replace('~', "~0").replace('/', "~1")),
+        None => name.to_owned(),
+    };
     let each = policy.iter().map(|(name, value)| match value {
         Value::Array(list) if list.is_empty() => Err(wrong("Empty arrays are not allowed")),
-        Value::Array(policies) if name == "$or" => either(policies),
-        Value::Array(conditions) => key(name, conditions),
+        Value::Array(policies) if name == "$or" => either(policies, path),
+        Value::Array(conditions) => key(&field(name), conditions),
+        Value::Object(inner) if inner.is_empty() => Err(wrong("Empty objects are not allowed")),
+        Value::Object(inner) if path.is_some() => all(inner, Some(&field(name))),
         Value::Object(_) => Err(invalid(
             "Filter policy scope MessageAttributes does not support nested filter policy",
         )),
@@ -68,9 +98,9 @@ fn all(policy: &Map<String, Value>) -> Result<Compiled, Fault> {
     })
 }
 
-fn either(policies: &[Value]) -> Result<Compiled, Fault> {
+fn either(policies: &[Value], path: Option<&str>) -> Result<Compiled, Fault> {
     let each = policies.iter().map(|policy| match policy {
-        Value::Object(policy) if policies.len() > 1 && !policy.is_empty() => all(policy),
+        Value::Object(policy) if policies.len() > 1 && !policy.is_empty() => all(policy, path),
         _ => Err(wrong("$or must have at least two policies")),
     });
     let parts = each.collect::<Result<Vec<_>, _>>()?;

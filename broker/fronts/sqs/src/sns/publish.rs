@@ -56,7 +56,7 @@ pub(super) struct Batch {
 
 pub(super) async fn one(call: &Call, entry: PublishEntry) -> Result<Value, Fault> {
     let (topic, settings) = topics::find(call, &entry.topic_arn).await?;
-    let prepared = prepare(&topic, &settings, entry, send::trace(call).await)?;
+    let prepared = prepare(call, &topic, &settings, entry, send::trace(call).await)?;
     let answer = json!({"MessageId": prepared.message.id});
     commit(call, &topic, vec![prepared]).await?;
     Ok(answer)
@@ -71,7 +71,7 @@ pub(super) async fn batch(call: &Call, request: Batch) -> Result<Value, Fault> {
     let (mut publishes, mut results, trace) = (Vec::new(), Vec::new(), send::trace(call).await);
     for entry in request.entries {
         let id = entry.id.clone();
-        match prepare(&topic, &settings, entry, trace) {
+        match prepare(call, &topic, &settings, entry, trace) {
             Ok(prepared) => {
                 results.push((id, Ok(json!({"MessageId": prepared.message.id}))));
                 publishes.push(prepared);
@@ -111,6 +111,7 @@ async fn commit(call: &Call, topic: &TopicArn, publishes: Vec<CommitMessage>) ->
 }
 
 fn prepare(
+    call: &Call,
     topic: &TopicArn,
     settings: &Settings,
     mut entry: PublishEntry,
@@ -152,6 +153,7 @@ fn prepare(
     }
     envelope["Message"] = body.as_str().into();
     envelope["Timestamp"] = timestamp(SystemTime::now()).into();
+    envelope["UnsubscribeURL"] = unsubscribe_url(call, topic).into();
     for (name, attribute) in &attributes {
         let value = match &attribute.content {
             Content::Text(text) => text.clone(),
@@ -177,6 +179,12 @@ fn prepare(
         unroutable: IfUnroutable::Ignore,
         ..CommitMessage::new(topic.address.clone(), raw)
     })
+}
+
+/// Lacks the name of the queue at its end, because all queues share one stored envelope.
+fn unsubscribe_url(call: &Call, topic: &TopicArn) -> String {
+    let (base, arn) = (&call.base, topic.text.replace('%', "%25"));
+    format!("{base}/?Action=Unsubscribe&Version=2010-03-31&SubscriptionArn={arn}:")
 }
 
 fn check(entry: &PublishEntry, attributes: &Attributes, bytes_max: usize) -> Result<(), Fault> {

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use millrace_cluster::QueueDeclaration;
 use millrace_proto::v1;
-use millrace_types::{Address, ErrorCode};
+use millrace_types::{Address, BODY_FIELD_LEVEL, ErrorCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::arn::TopicArn;
-use super::subscription::Subscription;
+use super::filter::FilterScope;
+use super::subscription::{FILTER_SCOPE, REDRIVE_POLICY, Subscription};
 use super::topics::{self, PageRequest};
 use super::{FaultSlot, PAGE_ENTRIES, invalid, not_found};
 use crate::call::Call;
@@ -58,9 +59,9 @@ pub(super) async fn subscribe(call: &Call, request: Subscribe) -> Result<Value, 
         return Err(Fault::unsupported(text));
     }
     let (topic, _) = topics::find(call, &request.topic_arn).await?;
+    check_level(call, &request.attributes).await?;
     let with_attributes = |mut subscription: Subscription| {
-        let mut attributes = request.attributes.iter();
-        attributes.try_for_each(|(name, value)| subscription.set(name, value))?;
+        subscription.set(&request.attributes)?;
         Ok::<_, Fault>(subscription)
     };
     let new = with_attributes(Subscription::new(&request.endpoint))?;
@@ -74,6 +75,17 @@ pub(super) async fn subscribe(call: &Call, request: Subscribe) -> Result<Value, 
     };
     change(call, &topic, &queue, &edit).await?;
     Ok(json!({"SubscriptionArn": topic.subscription(&queue)}))
+}
+
+/// An older broker would find no message with a filter on the body.
+async fn check_level(call: &Call, attributes: &BTreeMap<String, String>) -> Result<(), Fault> {
+    let scope = attributes.get(FILTER_SCOPE).map(String::as_str);
+    let cluster = &call.front.cluster;
+    if scope == Some(FilterScope::Body.name()) && !cluster.has_level(BODY_FIELD_LEVEL).await {
+        let text = format!("The scope MessageBody needs feature level {BODY_FIELD_LEVEL}.");
+        return Err(Fault::unsupported(text));
+    }
+    Ok(())
 }
 
 async fn endpoint(call: &Call, topic: &TopicArn, arn: &str) -> Result<QueueDeclaration, Fault> {
@@ -102,9 +114,11 @@ pub(super) async fn unsubscribe(call: &Call, request: NamedSubscription) -> Resu
 
 pub(super) async fn set(call: &Call, request: SetAttribute) -> Result<Value, Fault> {
     let (topic, queue) = TopicArn::of_subscription(call, &request.subscription_arn)?;
+    let attributes = BTreeMap::from([(request.attribute_name, request.attribute_value)]);
+    check_level(call, &attributes).await?;
     let edit = |present: Option<Subscription>| {
         let mut subscription = present.ok_or_else(|| not_found("Subscription"))?;
-        subscription.set(&request.attribute_name, &request.attribute_value)?;
+        subscription.set(&attributes)?;
         Ok(Some(subscription))
     };
     change(call, &topic, &queue, &edit).await?;
@@ -119,9 +133,14 @@ pub(super) async fn attributes(call: &Call, request: NamedSubscription) -> Resul
     shown["PendingConfirmation"] = false.into();
     shown["ConfirmationWasAuthenticated"] = true.into();
     shown["RawMessageDelivery"] = subscription.is_raw.into();
+    if subscription.filter_policy.is_some() || subscription.scope == FilterScope::Body {
+        shown[FILTER_SCOPE] = subscription.scope.name().into();
+    }
     if let Some(policy) = subscription.filter_policy {
         shown["FilterPolicy"] = policy.into();
-        shown["FilterPolicyScope"] = "MessageAttributes".into();
+    }
+    if let Some(policy) = subscription.redrive_policy {
+        shown[REDRIVE_POLICY] = policy.into();
     }
     Ok(json!({"Attributes": shown}))
 }
