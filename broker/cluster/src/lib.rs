@@ -90,7 +90,7 @@ pub use publish::last_values::LastValues;
 pub use publish::live::{LiveOptions, LivePublisher, SubjectWatch};
 pub use publish::publisher::{Decided, Decision, Publisher};
 pub use publish::repeating::{
-    CommitMessage, Confirmation, CopyCount, RepeatingPublisher, Shortfall,
+    CommitMessage, Confirmation, CopyCount, LiveProgress, RepeatingPublisher, Shortfall,
 };
 pub use publish::replies::{AnswerEvent, AnswerStream, is_requester_behind};
 pub use publish::routed_counts::IfUnroutable;

@@ -32,6 +32,10 @@ pub(super) struct Prepared<P> {
 
 impl<P> Prepared<P> {
     /// The plan, and the catalogue by which it was made.
+    pub(super) const fn plan_mut(&mut self) -> &mut P {
+        &mut self.plan
+    }
+
     pub(super) fn into_parts(self) -> (P, Arc<CatalogueView>) {
         (self.plan, self.view)
     }

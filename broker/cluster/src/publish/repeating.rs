@@ -17,6 +17,7 @@ mod sending;
 mod shortfall;
 mod single;
 mod to_memory;
+mod waiting;
 
 use std::fmt;
 use std::hash::{BuildHasher as _, RandomState};
@@ -47,6 +48,8 @@ pub use confirmation::Confirmation;
 pub(crate) use round::PublishRound;
 pub use shortfall::{CopyCount, Shortfall};
 pub(super) use single::{Destinations, LiveTarget, Sending};
+pub(super) use waiting::FullQueues;
+pub use waiting::LiveProgress;
 
 /// Upper bound of the messages in one buffer of a publisher, in bytes. A larger one goes alone.
 const PUBLISHER_BYTES_MAX: u32 = 4 << 20;
@@ -237,10 +240,12 @@ impl RepeatingPublisher {
     }
 
     /// Sends a message to shards and subscribers. `view` says where the subscribers are.
-    async fn deliver(&self, view: &CatalogueView, all: Destinations) -> Confirmation {
+    async fn deliver(&self, view: &CatalogueView, mut all: Destinations) -> Confirmation {
         let (broker, mut confirmation) = (self.0.cluster.broker(), Confirmation::default());
         if !all.shards.copies.is_empty() || all.shards.refusal.is_some() {
-            self.enqueue(all.shards, confirmation.expect_stored()).await;
+            let result = all.shards.result.take();
+            let result = result.unwrap_or_else(|| confirmation.expect_stored());
+            self.enqueue(all.shards, result).await;
         }
         let mut taken = LiveConfirm::ready(Ok(false));
         if let Some(message) = all.message {

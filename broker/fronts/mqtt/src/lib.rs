@@ -6,6 +6,7 @@ mod fault;
 mod filter;
 mod message;
 pub mod packet;
+mod reserved;
 mod server;
 pub mod websocket;
 

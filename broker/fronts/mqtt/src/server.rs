@@ -1,12 +1,12 @@
 //! Mounts the front.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use futures::future::BoxFuture;
 use millrace_cluster::Cluster;
 use millrace_front::{Front, Listener, ListenerSettings, Mount};
 
-use crate::connection;
+use crate::{connection, reserved};
 
 /// Makes the front for the listeners of the protocol.
 pub const MOUNT: Mount = Mount {
@@ -26,6 +26,7 @@ pub(crate) struct Port {
 
 impl Front for MqttFront {
     fn serve(&self, listener: Listener) -> BoxFuture<'static, Result<(), String>> {
+        LazyLock::force(&reserved::STARTED);
         let port = Arc::new(Port {
             cluster: self.0.clone(),
             settings: Arc::clone(listener.settings()),

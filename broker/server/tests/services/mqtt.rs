@@ -226,7 +226,9 @@ async fn a_bridge_that_may_not_report_its_state_stays_connected_and_reports_noth
         Device::connect(address_of(&node), with_will(connect, STATE))
     };
     let mut monitor = login("ann", "monitor").await;
-    monitor.subscribe("$SYS/#", AtLeastOnce).await;
+    monitor
+        .subscribe("$SYS/broker/connection/#", AtLeastOnce)
+        .await;
     monitor.subscribe("site/#", AtLeastOnce).await;
 
     let mut bridge = login("eve", "site").await;

@@ -15,13 +15,16 @@ use crate::auth::quotas::Payment;
 use crate::base::caller::Caller;
 use crate::publish::PublishLayer;
 use crate::publish::prepare::Prepared;
-use crate::publish::repeating::{Destinations, LiveTarget, RepeatingPublisher, Sending};
+use crate::publish::repeating::{
+    Destinations, FullQueues, LiveProgress, LiveTarget, RepeatingPublisher, Sending,
+};
 
 /// Publishes single messages to the subscribers and bindings of an exchange.
 #[derive(Debug)]
 pub struct LivePublisher {
     publisher: RepeatingPublisher,
     target: LiveTarget,
+    full: Arc<FullQueues>,
 }
 
 impl PublishLayer {
@@ -36,6 +39,7 @@ impl PublishLayer {
                 barred: self.bar_last_values(caller, exchange).await.map(Box::new),
                 is_found: false,
             },
+            full: Arc::default(),
         }
     }
 }
@@ -60,6 +64,23 @@ impl LivePublisher {
     pub async fn send(&mut self, mut message: v1::Message, options: LiveOptions) -> LiveConfirm {
         let prepared = self.prepared(&mut message, options).await;
         self.publisher.dispatch(prepared).await.into_live()
+    }
+
+    /// Like `send`, for a client that cannot be told of a refusal: the message waits for queues
+    /// that are full or paused, and all other targets get it at once.
+    #[crate::boxed]
+    pub async fn send_waiting(
+        &mut self,
+        mut message: v1::Message,
+        options: LiveOptions,
+    ) -> LiveProgress {
+        let prepared = match self.prepared(&mut message, options).await {
+            Ok(prepared) => prepared,
+            Err(refusal) => return LiveProgress::Final(LiveConfirm::ready(Err(refusal))),
+        };
+        let (publisher, exchange) = (&self.publisher, self.target.exchange.address());
+        let sent = publisher.dispatch_waiting(prepared, exchange, message, &self.full);
+        sent.await
     }
 
     /// Checks a message and counts it against the quotas, for a client session that stores it first

@@ -10,6 +10,7 @@ use millrace_types::{Address, ErrorCode, NodeId, Refusal, ShardId};
 use prost::Message as _;
 
 use super::COPY_BYTES;
+use super::confirmation::StoredSender;
 use super::lane::TargetLog;
 use super::shortfall::Shortfall;
 use super::to_memory::MemoryCopy;
@@ -92,6 +93,8 @@ pub(super) struct ShardCopies {
     pub(super) is_routed: bool,
     /// The targets that get no copy.
     pub(super) refusal: Option<Box<Shortfall>>,
+    /// Gets the result of the copies instead of the message's confirmation.
+    pub(super) result: Option<StoredSender>,
 }
 
 pub(super) struct MessageCopy {

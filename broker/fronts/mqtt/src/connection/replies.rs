@@ -1,10 +1,14 @@
 //! Replies to PUBLISH and PUBREL in the order of these packets, each once its work is confirmed.
+//!
+//! Before version 5 there is no refusal. So a publish that a full queue lacks gets no reply until
+//! the queue has taken it, and the connection goes on meanwhile.
 
 use std::collections::{HashSet, VecDeque};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures::FutureExt as _;
-use millrace_cluster::{ClientConfirm, LiveConfirm};
+use millrace_cluster::{ClientConfirm, LiveConfirm, LiveProgress};
 use millrace_front::{Link, Reservation};
 use millrace_types::{Applied, Qos, Refusal};
 use tokio::time::Instant;
@@ -15,6 +19,9 @@ use crate::packet::{Ack, Packet, ReasonCode, Version};
 
 /// The broker's Receive Maximum. Clients of older versions are read more slowly instead.
 pub(super) const RECEIVE_MAX: u16 = 1_024;
+/// New publishes wait this long after a full queue has taken a withheld one. Withheld publishes go
+/// one by one, so a fast client would otherwise never catch up.
+const CATCH_UP: Duration = Duration::from_secs(1);
 
 /// The packet that a reply belongs to.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +39,7 @@ pub(super) enum Ticket {
 /// For a publish, true means that it has a receiver; for a release, that its id was open.
 pub(super) enum Confirm {
     Known(Result<bool, Refusal>),
-    Live(LiveConfirm),
+    Live(LiveProgress),
     /// Counts as true once it is committed, as a publish does whose subscribers are not known yet.
     Stored(ClientConfirm),
     Released(ClientConfirm),
@@ -41,6 +48,9 @@ pub(super) enum Confirm {
 #[derive(Default)]
 pub(super) struct Replies {
     pending: VecDeque<(Ticket, Confirm, Option<Reservation>)>,
+    /// Publishes that wait for a full queue, and those whose replies must not overtake theirs.
+    withheld: VecDeque<(Ticket, LiveConfirm, Option<Reservation>)>,
+    catching_up_until: Option<Instant>,
     /// Number of publishes with QoS 1 that have no PUBACK.
     unacknowledged: usize,
     /// The ids of publishes with QoS 2 that have no PUBREL.
@@ -50,12 +60,14 @@ pub(super) struct Replies {
 }
 
 impl Replies {
+    /// Withheld publishes do not count: all targets that have room have got them.
     pub(super) fn is_empty(&self) -> bool {
         self.pending.is_empty()
     }
 
     pub(super) fn has_room(&self) -> bool {
-        self.pending.len() < RECEIVE_MAX.into()
+        self.pending.len() + self.withheld.len() < RECEIVE_MAX.into()
+            && self.catching_up_until.is_none_or(|it| it <= Instant::now())
     }
 
     /// Records a PUBLISH as it is read. Returns false if it repeats an open one.
@@ -88,18 +100,50 @@ impl Replies {
         link: &Link,
         out: &mut Output,
     ) -> Result<(), Fault> {
-        while let Some((ticket, confirm, _)) = self.pending.front_mut() {
-            let (ticket, Poll::Ready(result)) = (*ticket, confirm.poll(context)) else {
-                break;
-            };
-            self.pending.pop_front();
+        while let Some((ticket, result)) = self.next_due(context, link) {
             // `reply` counts each refusal, also one that leaves the connection open.
-            let replied = self
-                .reply(ticket, result, link, out)
-                .map_err(Fault::uncounted);
-            replied.inspect_err(|_| self.pending.clear())?;
+            if let Err(fault) = self.reply(ticket, result, link, out) {
+                self.pending.clear();
+                self.withheld.clear();
+                return Err(fault.uncounted());
+            }
+        }
+        if self.pending.is_empty() && self.withheld.is_empty() {
+            self.catching_up_until = None;
         }
         Ok(())
+    }
+
+    fn next_due(
+        &mut self,
+        context: &mut Context<'_>,
+        link: &Link,
+    ) -> Option<(Ticket, Result<bool, Refusal>)> {
+        while let Some(Poll::Ready(result)) = self.pending.front_mut().map(|it| it.1.poll(context))
+        {
+            let (ticket, confirm, memory) = self.pending.pop_front()?;
+            let keeps_order = match ticket {
+                Ticket::Publish { qos, .. } => qos != Qos::AtMostOnce,
+                Ticket::Repeat(_) => true,
+                Ticket::Release(_) => false,
+            };
+            let withheld = match (confirm, result) {
+                (Confirm::Live(LiveProgress::Waiting(code, rest)), _) => {
+                    link.count_refusals(code, 1);
+                    rest
+                }
+                (_, Ok(taken)) if keeps_order && !self.withheld.is_empty() => {
+                    LiveConfirm::ready(Ok(taken))
+                }
+                (_, result) => return Some((ticket, result)),
+            };
+            self.withheld.push_back((ticket, withheld, memory));
+        }
+        let Poll::Ready(result) = self.withheld.front_mut()?.1.poll_unpin(context) else {
+            return None;
+        };
+        self.catching_up_until = Some(Instant::now() + CATCH_UP);
+        Some((self.withheld.pop_front()?.0, result))
     }
 
     pub(super) fn take_refused(&mut self) -> Option<u16> {
@@ -109,6 +153,9 @@ impl Replies {
     pub(super) fn shrink(&mut self) {
         if self.pending.is_empty() {
             self.pending.shrink_to_fit();
+        }
+        if self.withheld.is_empty() {
+            self.withheld.shrink_to_fit();
         }
     }
 
@@ -158,10 +205,16 @@ impl Replies {
 }
 
 impl Confirm {
+    /// Also ready if the message has begun to wait for a queue.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<bool, Refusal>> {
         match self {
             Self::Known(result) => Poll::Ready(result.clone()),
-            Self::Live(confirm) => confirm.poll_unpin(context),
+            Self::Live(LiveProgress::Final(confirm)) => confirm.poll_unpin(context),
+            Self::Live(LiveProgress::Routing(routing)) => {
+                *self = Self::Live(ready!(routing.poll_unpin(context)));
+                self.poll(context)
+            }
+            Self::Live(LiveProgress::Waiting(..)) => Poll::Ready(Ok(true)),
             Self::Stored(confirm) => confirm.poll_unpin(context).map_ok(|_| true),
             Self::Released(confirm) => confirm.poll_unpin(context),
         }

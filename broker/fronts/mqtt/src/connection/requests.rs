@@ -11,7 +11,8 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_cluster::argument::invalid;
 use millrace_cluster::{
-    AnswerAddress, ClientConfirm, Entries, LiveMessage, LiveOptions, LivePublisher,
+    AnswerAddress, ClientConfirm, Entries, LiveConfirm, LiveMessage, LiveOptions, LiveProgress,
+    LivePublisher,
 };
 use millrace_front::{Purpose, Reservation};
 use millrace_proto::v1;
@@ -23,8 +24,8 @@ use super::client::Client;
 use super::output::Output;
 use super::replies::{Confirm, RECEIVE_MAX, Replies, Ticket};
 use crate::fault::{Fault, is_denied};
-use crate::message;
 use crate::packet::{Publish, ReasonCode, Subscribe, Unsubscribe, Version};
+use crate::{message, reserved};
 
 /// The client is not read while this many requests or bytes wait. A client of version 5 can fill
 /// its window with publishes and releases, and is still heard.
@@ -185,6 +186,7 @@ impl Requests {
                         client: Arc::clone(client),
                         publisher: self.publisher.take(),
                         ids: self.ids,
+                        version: out.dialect.version,
                         epoch: self.epoch,
                         bytes,
                         read_at,
@@ -259,6 +261,7 @@ struct Admission {
     client: Arc<Client>,
     publisher: Publisher,
     ids: IdStore,
+    version: Version,
     epoch: u64,
     bytes: usize,
     read_at: Instant,
@@ -296,6 +299,7 @@ impl Admission {
             sender: Some(id.clone()),
         };
         let is_notification = is_bridge_state(&publish.topic);
+        let misuse = reserved::misuse(&publish.topic);
         let message = message::native(publish, exchange);
         if is_notification {
             let checked = cluster.prepare_live(caller, exchange, message.clone(), options.clone());
@@ -319,9 +323,25 @@ impl Admission {
             let call = SessionCall::PublishOnce(packet_id, ticket, Box::new(checked), memory);
             return Ok(Admitted::Checked(call));
         }
-        let confirm = publisher.send(message, options).await;
-        Ok(Admitted::Sent(ticket, Confirm::Live(confirm), memory))
+        let progress = if let Some(why) = misuse {
+            LiveProgress::Final(unless_taken(publisher.send(message, options).await, why))
+        } else if self.version == Version::V5 || options.qos == Qos::AtMostOnce {
+            LiveProgress::Final(publisher.send(message, options).await)
+        } else {
+            publisher.send_waiting(message, options).await
+        };
+        Ok(Admitted::Sent(ticket, Confirm::Live(progress), memory))
     }
+}
+
+/// Refuses the topic of a publish that nothing has taken.
+fn unless_taken(confirm: LiveConfirm, why: &'static str) -> LiveConfirm {
+    LiveConfirm::after(async move {
+        match confirm.await? {
+            true => Ok(true),
+            false => Err(invalid("subject", why)),
+        }
+    })
 }
 
 pub(super) fn check_topic(topic: &str) -> Result<(), Refusal> {

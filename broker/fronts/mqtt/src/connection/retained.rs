@@ -11,6 +11,7 @@ use millrace_cluster::{LiveDelivery, LiveMessage};
 use millrace_types::{Refusal, SubjectFilter, SubjectSubscription};
 
 use super::client::Client;
+use crate::reserved;
 
 type Values = BoxStream<'static, Result<Arc<LiveMessage>, Refusal>>;
 
@@ -78,6 +79,7 @@ impl Retained {
 }
 
 fn values(client: Arc<Client>, filter: SubjectFilter) -> Values {
+    let own = stream::iter(reserved::values(&filter, client.cluster.live_time()));
     let opening = async move {
         let (cluster, exchange) = (&client.cluster, &client.exchange);
         let values = cluster
@@ -89,5 +91,6 @@ fn values(client: Arc<Client>, filter: SubjectFilter) -> Values {
             Ok::<_, Refusal>(page.map(|page| (page, values)))
         }))
     };
-    stream::once(opening).try_flatten().try_flatten().boxed()
+    let stored = stream::once(opening).try_flatten().try_flatten();
+    own.map(Ok::<_, Refusal>).chain(stored).boxed()
 }

@@ -14,6 +14,7 @@ use super::retained::Retained;
 use crate::fault::{Fault, lasting_reason};
 use crate::filter::Filter;
 use crate::packet::{Diagnostics, ReasonCode, RetainHandling, SubAck, Subscribe, Unsubscribe};
+use crate::reserved;
 
 /// Upper bound for the shared subscriptions of a connection.
 const MEMBERS_MAX: usize = 100;
@@ -47,7 +48,8 @@ impl Subscriptions<'_> {
                 retain_as_published: asked.retain_as_published || is_bridge,
                 id: request.subscription_id,
             };
-            outcomes.push(match Filter::parse(&asked.filter) {
+            let served = |it: Filter| reserved::check_filter(&it.subjects()).map(|()| it);
+            outcomes.push(match Filter::parse(&asked.filter).and_then(served) {
                 Ok(filter @ Filter::Plain(_)) => {
                     plain.push((at, asked.retain_handling, subscription(&filter, asked.qos)));
                     Ok(ReasonCode::granted(asked.qos))

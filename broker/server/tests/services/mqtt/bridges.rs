@@ -1,6 +1,6 @@
 //! Tests messages, requests and replies between MQTT and the other protocols.
 
-use millrace_mqtt::packet::Ack;
+use millrace_mqtt::packet::{Ack, SubscribeFilter};
 use millrace_proto::v1;
 
 use super::*;
@@ -40,6 +40,69 @@ async fn a_bound_queue_has_what_is_acknowledged_and_refuses_when_it_is_full() {
         stored[0].message.as_ref().unwrap().subject,
         "devices.7.temp"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_client_stays_connected_while_its_messages_wait_for_a_full_queue() {
+    let (node, address) = node().await;
+    let small = work(|spec| spec.limits.get_or_insert_default().max_messages = 1);
+    node.declare(vec![small]).await;
+    let older = Connect {
+        version: Version::V311,
+        ..clean("7")
+    };
+    let mut device = Device::connect(address, older).await;
+    let mut display = Device::connect(address, clean("display")).await;
+    display.subscribe("devices/#", AtLeastOnce).await;
+    for (packet_id, payload) in (1..).zip(["1", "2", "3"]) {
+        let reading = Publish {
+            packet_id,
+            retain: packet_id == 2,
+            ..message_at("devices/7/temp", payload, AtLeastOnce)
+        };
+        device.send([Packet::Publish(reading)]).await;
+        assert_eq!(display.receive().await.payload, payload);
+    }
+    device.expect(Packet::PubAck(ack(1))).await;
+    // The reply to a subscription comes when the queue has answered for all earlier publishes.
+    device.subscribe("commands", AtLeastOnce).await;
+    device
+        .publish(message_at("devices/7", "4", AtMostOnce))
+        .await;
+    assert_eq!(display.receive().await.payload, "4");
+    device.ping().await;
+
+    node.declare(vec![work(|_| {})]).await;
+    for packet_id in [2, 3] {
+        device.expect(Packet::PubAck(ack(packet_id))).await;
+    }
+    assert_eq!(payloads(&node.receive(WORK, 9).await), ["1", "2", "3"]);
+    display.ping().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_brokers_reserve_is_served_or_refused() {
+    let (_node, address) = node().await;
+    let mut device = Device::connect(address, clean("7")).await;
+    device.subscribe("$SYS/#", AtLeastOnce).await;
+    for (topic, part) in [("version", "millrace version "), ("uptime", " seconds")] {
+        let got = device.receive().await;
+        assert_eq!(got.topic, format!("$SYS/broker/{topic}"));
+        assert!(String::from_utf8_lossy(&got.payload).contains(part));
+    }
+    let silent = [
+        "$SYS/broker/clients/connected",
+        "$SYS/brokers/+/clients/#",
+        "$share/a/$SYS/broker/load/#",
+        "$exclusive/a",
+    ];
+    let filters = silent.map(|it| SubscribeFilter::new(it, AtLeastOnce));
+    let reasons = device.subscribe_to(filters.into(), None).await;
+    assert_eq!(reasons, [ReasonCode::TopicFilterInvalid; 4]);
+    for topic in ["$queue/work", "$share/a/b", "$delayed/5/a", "$CONTROL/a"] {
+        let reason = device.publish(message_at(topic, "", AtLeastOnce)).await;
+        assert_eq!(reason, ReasonCode::TopicNameInvalid, "{topic}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
