@@ -300,6 +300,11 @@ pub struct Delivery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 31))]
     pub priorities: Option<u32>,
+    /// The priority of messages without one. JMS and AMQP 1.0 expect 4. A change holds for new
+    /// messages. 0 to 31, default 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 31))]
+    pub default_priority: Option<u32>,
     /// What happens to a message that was rejected or that failed `maxDeliveries` times.
     /// `Continue`: it becomes a dead letter, and later messages go on. `Park`, only with `ordering:
     /// Key`: it stays in the queue and holds back its key until `millrace retry` or `millrace
@@ -520,6 +525,7 @@ impl Default for Delivery {
             single_consumer: false,
             oldest_percent: 0,
             priorities: None,
+            default_priority: None,
             on_failure: OnFailure::default(),
         }
     }

@@ -44,6 +44,7 @@ pub fn queue(wire: &v1::QueueSpec) -> QueueSpec {
             single_consumer: rules.single_consumer,
             oldest_percent: rules.oldest_percent,
             priorities: rules.priorities,
+            default_priority: Some(rules.default_priority).filter(|it| *it > 0),
             on_failure: match rules.park_failed {
                 true => OnFailure::Park,
                 false => OnFailure::Continue,
@@ -121,6 +122,7 @@ pub fn topic(wire: &v1::TopicSpec) -> TopicSpec {
     TopicSpec {
         cluster_ref: None,
         name: None,
+        jms_topic: wire.jms_topic,
         amqp_stream: wire
             .labels
             .iter()

@@ -149,6 +149,10 @@ pub struct TopicSpec {
     /// false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub amqp_stream: Option<bool>,
+    /// Whether JMS clients reach this topic by its name. Otherwise that name is only a routing key
+    /// of `amq.topic` to them. Default: true, but false for a topic from before feature level 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub jms_topic: Option<bool>,
     /// How long each partition keeps messages. When a limit is exceeded, the oldest messages are
     /// deleted. Default: messages are kept for ever.
     #[serde(default)]

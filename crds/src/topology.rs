@@ -107,6 +107,7 @@ pub fn compile_topic(topic: &Topic) -> Result<v1::TopologyObject, CompileError> 
         exchange,
         bindings: bindings.collect::<Result<_, _>>()?,
         subscriber_namespaces: spec.subscriber_namespaces.clone(),
+        jms_topic: spec.jms_topic,
         partitions: spec.partitions,
         retention: Some(retention(&spec.retention)?),
         compaction: spec.compaction.as_ref().map(compaction).transpose()?,
@@ -134,6 +135,7 @@ pub fn compile_topic(topic: &Topic) -> Result<v1::TopologyObject, CompileError> 
         Some(_) => v1::TopicSpec {
             exchange: spec.exchange,
             bindings: spec.bindings,
+            jms_topic: spec.jms_topic,
             max_message_bytes: spec.max_message_bytes,
             deletion_policy: spec.deletion_policy,
             orphan_ttl: spec.orphan_ttl,
@@ -313,6 +315,7 @@ fn rules(spec: &QueueSpec) -> Result<Option<v1::QueueRules>, CompileError> {
         .into(),
         oldest_percent: delivery.oldest_percent,
         priorities: delivery.priorities,
+        default_priority: delivery.default_priority.unwrap_or_default(),
         exclude_in_flight: spec.limits.exclude_in_flight.unwrap_or_default(),
         single_consumer: delivery.single_consumer,
         park_failed: delivery.on_failure == OnFailure::Park,

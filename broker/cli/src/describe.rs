@@ -249,6 +249,9 @@ fn rules(fields: &mut FieldTable, spec: &QueueSpec) {
         Some(0) => fields.add("Priorities", "ignored"),
         Some(highest) => fields.add("Priorities", format_args!("0 to {highest}")),
     }
+    if let Some(priority) = spec.delivery.default_priority {
+        fields.add("Default priority", format_args!("{priority}"));
+    }
     if spec.delivery.oldest_percent > 0 {
         fields.add(
             "Oldest first",

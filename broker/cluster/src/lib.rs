@@ -62,6 +62,7 @@ pub use catalogue::declare::queue::DeclareQueue;
 pub use catalogue::declare::{BindReport, ClientQuotas, QuotasError};
 pub use catalogue::exchanges::{
     ExchangeBind, ExchangeBindings, ExchangeDeclaration, ExchangeDeletion, ExchangeOwner,
+    JmsTopicResource,
 };
 pub use catalogue::hiding::check_hides_nothing;
 pub use catalogue::layout::{Layout, NodeDirectory};

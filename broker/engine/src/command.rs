@@ -23,9 +23,9 @@ use core::num::NonZeroU64;
 
 use millrace_types::{
     Address, BACKUP_LEVEL, BALANCE_LEVEL, COMPACTION_LEVEL, Count, DELETED_OUTBOX_LEVEL,
-    EXCHANGES_LEVEL, Expression, GROUPS_LEVEL, LIVE_LEVEL, LogId, Offset, PATTERNS_LEVEL,
-    RECEIVE_ID_LEVEL, RESTORE_LEVEL, RULES_LEVEL, SELECTORS_LEVEL, SESSION_LEASE_LEVEL, SessionId,
-    Stamp, TRANSACTIONS_LEVEL, Wall,
+    EXCHANGES_LEVEL, Expression, GROUPS_LEVEL, JMS_LEVEL, LIVE_LEVEL, LogId, Offset,
+    PATTERNS_LEVEL, RECEIVE_ID_LEVEL, RESTORE_LEVEL, RULES_LEVEL, SELECTOR_BYTES_MAX,
+    SELECTORS_LEVEL, SESSION_LEASE_LEVEL, SessionId, Stamp, TRANSACTIONS_LEVEL, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -221,6 +221,9 @@ pub enum Command {
         /// With a selector, the session gets messages only by `Pick`.
         #[serde(skip)]
         selector: Option<Expression>,
+        /// The client buffers messages without saying which it has begun; see `queue/prefetch.rs`.
+        #[serde(skip)]
+        prefetches: bool,
     },
     /// Attaches a new connection to a session: a new epoch begins, and the client's tags stay
     /// valid.
@@ -513,6 +516,7 @@ numbered! { enum Command {
         60: user since RULES_LEVEL,
         100: sharing since RULES_LEVEL,
         400: selector since SELECTORS_LEVEL,
+        830: prefetches since JMS_LEVEL,
     },
     DetachSession { 30: gone since RULES_LEVEL },
     Acquire {
@@ -560,6 +564,12 @@ impl Command {
             Self::Outbox {
                 outbox_change: Some(change),
             } => needs.max(change.needs()),
+            Self::OpenSession {
+                selector: Some(it), ..
+            } if it.as_str().len() > SELECTOR_BYTES_MAX => Some(Needs {
+                level: JMS_LEVEL,
+                field: "a selector above 4096 bytes",
+            }),
             Self::Pick { .. } => Some(Needs::SELECTOR),
             Self::Group {
                 group_change: Some(change),

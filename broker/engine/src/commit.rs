@@ -32,7 +32,7 @@ pub const NEEDS: Needs = Needs {
     level: TRANSACTIONS_LEVEL,
     field: "Commit",
 };
-/// Upper bound of the copies that one commit makes.
+/// Upper bound of the messages of one commit, and so of the copies that one target gets.
 pub const COMMIT_COPIES_MAX: usize = 10_000;
 /// Upper bound of the queues and partitions that get these copies.
 pub const COMMIT_TARGETS_MAX: usize = 1_024;

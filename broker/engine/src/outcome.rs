@@ -125,6 +125,9 @@ pub struct Delivery {
     /// True if one more failure brings the message to the queue's limit of deliveries.
     #[serde(skip)]
     pub is_last_attempt: bool,
+    /// True if a client that prefetches may have handled the message, also without a failure.
+    #[serde(skip)]
+    pub may_be_seen: bool,
 }
 
 /// A lease that is about to end.

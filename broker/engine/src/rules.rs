@@ -1,7 +1,7 @@
 //! Rules of a queue: optional behaviour beyond the delivery of messages in order of arrival.
 
 use millrace_types::{
-    DELETED_OUTBOX_LEVEL, NodeId, PATTERNS_LEVEL, PRIORITY_MAX, RULES_LEVEL, Wall,
+    DELETED_OUTBOX_LEVEL, JMS_LEVEL, NodeId, PATTERNS_LEVEL, PRIORITY_MAX, RULES_LEVEL, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +44,8 @@ pub struct QueueRules {
     pub drops_dead: bool,
     /// The highest priority that the queue tells apart; `None` stands for `PRIORITY_MAX`.
     pub priorities: Option<u8>,
+    /// The priority of messages without one. The leader puts it into their marks.
+    pub default_priority: u8,
     /// Whether the limits of the queue leave out the messages in flight.
     pub excludes_in_flight: bool,
     /// Whether the queue is abandoned when its last consumer goes.
@@ -116,6 +118,7 @@ numbered! { struct QueueRules {
     105: excludes_in_flight since RULES_LEVEL,
     200: alerts since RULES_LEVEL,
     201: observability since RULES_LEVEL,
+    830: default_priority since JMS_LEVEL,
     860: drops_if_missing since DELETED_OUTBOX_LEVEL,
     861: sheds_dead since DELETED_OUTBOX_LEVEL,
 } }

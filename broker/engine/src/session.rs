@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 
 use millrace_types::{
-    Count, Elapsed, Expression, IN_FLIGHT_MAX, Offset, PATTERNS_LEVEL, RULES_LEVEL,
+    Count, Elapsed, Expression, IN_FLIGHT_MAX, JMS_LEVEL, Offset, PATTERNS_LEVEL, RULES_LEVEL,
     SELECTORS_LEVEL, SESSION_LEASE_LEVEL, SUSPECTS_LEVEL, SessionId,
 };
 use serde::{Deserialize, Serialize};
@@ -18,6 +18,7 @@ use crate::command::{Sharing, Window};
 use crate::counter::Counter as _;
 use crate::outcome::SessionView;
 use crate::policy::FailurePolicy;
+use crate::spec::IN_FLIGHT_SHARES;
 
 /// The session of one consumer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -47,6 +48,8 @@ pub(crate) struct Session {
     pub(crate) sharing: Sharing,
     #[serde(skip)]
     pub(crate) selector: Option<Expression>,
+    #[serde(skip)]
+    pub(crate) prefetches: bool,
     /// The session gets no more messages, and does not count as a consumer.
     #[serde(skip)]
     pub(crate) is_cancelled: bool,
@@ -63,6 +66,7 @@ numbered! { struct Session {
     100: sharing since RULES_LEVEL,
     101: is_cancelled since RULES_LEVEL,
     400: selector since SELECTORS_LEVEL,
+    830: prefetches since JMS_LEVEL,
 } }
 
 /// Whether a client is connected to the session.
@@ -97,6 +101,7 @@ impl Session {
             user: None,
             sharing: Sharing::default(),
             selector: None,
+            prefetches: false,
             is_cancelled: false,
             has_suspect: false,
         }
@@ -114,6 +119,11 @@ impl Session {
     /// Whether the session takes its turn for any message of `weight` bytes now.
     fn takes(&self, weight: u64) -> bool {
         self.selector.is_none() && self.has_room(weight)
+    }
+
+    /// False if the session has to leave the queue's `free` places in flight to others.
+    pub(crate) fn is_within_share(&self, free: u64) -> bool {
+        !self.prefetches || self.held() < free * u64::from(IN_FLIGHT_SHARES - 1)
     }
 
     pub(crate) fn has_room(&self, weight: u64) -> bool {
@@ -255,8 +265,18 @@ impl Sessions {
 
     /// The session that gets the next message, which has `weight` bytes. Sessions take turns in
     /// order of their ids; a session whose window has too few bytes left is skipped.
-    pub(crate) fn pick(&self, weight: u64) -> Option<(SessionId, &Session)> {
-        self.first_in_turn(|id, session| session.takes(weight) && self.reserved != Some(id))
+    /// `free` is the number of further messages that the queue may have in flight.
+    pub(crate) fn pick(&self, weight: u64, free: u64) -> Option<(SessionId, &Session)> {
+        self.first_in_turn(|id, session| {
+            session.takes(weight) && session.is_within_share(free) && self.reserved != Some(id)
+        })
+    }
+
+    /// Like `pick`, for a message that only one session may get. Its size does not count, because
+    /// a smaller message of its group would overtake it.
+    pub(crate) fn pick_only(&self, id: SessionId, free: u64) -> Option<(SessionId, &Session)> {
+        let session = self.all.get(&id).filter(|_| self.reserved != Some(id))?;
+        (session.takes(0) && session.is_within_share(free)).then_some((id, session))
     }
 
     /// The first of the sessions with the highest priority among those that fit.

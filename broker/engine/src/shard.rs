@@ -433,6 +433,7 @@ impl Shard {
             user,
             sharing,
             selector,
+            prefetches,
             ..
         } = command
         {
@@ -446,7 +447,9 @@ impl Shard {
                     user,
                     sharing: *sharing,
                     selector: selector.as_ref(),
+                    prefetches: *prefetches,
                 };
+                q.take_over(&owner, stamp);
                 q.open_session(id, owner, *window, *ttl_ms, *lease_ms, *policy)
             });
             if matches!(outcome, Outcome::Session { .. }) {

@@ -59,7 +59,7 @@ impl QueueSpec {
 }
 
 /// One consumer leaves one part in this many of a queue's `in_flight_max` to other consumers.
-const IN_FLIGHT_SHARES: u32 = 8;
+pub(crate) const IN_FLIGHT_SHARES: u32 = 8;
 
 /// Upper bound of the messages that one consumer of a queue may have in flight, so that one that
 /// hangs does not stop the queue. It leaves at least one message to others, unless the queue allows

@@ -29,13 +29,15 @@ pub use value::{FieldName, FieldValue, JmsField, MessageFields};
 
 /// Feature level from which on bindings and consumers can have selectors, and consumers can drain.
 pub const SELECTORS_LEVEL: u32 = 5;
-/// Upper bound of a selector's text. Every node has the selectors of all bindings in memory.
+/// Upper bound of a binding's selector. Every node has the selectors of all bindings in memory.
 pub const SELECTOR_BYTES_MAX: usize = 4 << 10;
 /// In the selectors of exchanges' bindings, this name is `true` if the payload is a JSON object.
 /// With a JSON Pointer behind it, it is the list of the values there.
 pub const BODY_FIELD: &str = "$body";
 /// Feature level from which on all nodes know [`BODY_FIELD`].
 pub const BODY_FIELD_LEVEL: u32 = 6;
+/// Upper bound of a consumer's selector. Camel names each open request in one, at 60 bytes each.
+const CONSUMER_SELECTOR_BYTES_MAX: usize = 128 << 10;
 /// The header that is `true` in a message whose `JMSDeliveryMode` is `NON_PERSISTENT`.
 pub const NON_DURABLE_HEADER: &str = "x-non-durable";
 
@@ -82,9 +84,22 @@ impl Expression {
     /// # Errors
     /// If the text is blank, is no condition, or exceeds a limit.
     pub fn parse(text: &str) -> Result<Self, ExpressionError> {
-        if text.len() > SELECTOR_BYTES_MAX {
-            let reason = format!("{} bytes are more than {SELECTOR_BYTES_MAX}", text.len());
-            return Err(ExpressionError::new(text, SELECTOR_BYTES_MAX, reason));
+        Self::parse_within(text, SELECTOR_BYTES_MAX)
+    }
+
+    /// As [`Self::parse_optional`], with the higher limit of consumers.
+    ///
+    /// # Errors
+    /// As [`Self::parse`].
+    pub fn parse_for_consumer(text: &str) -> Result<Option<Self>, ExpressionError> {
+        let parse = || Self::parse_within(text, CONSUMER_SELECTOR_BYTES_MAX);
+        (!text.trim().is_empty()).then(parse).transpose()
+    }
+
+    fn parse_within(text: &str, bytes_max: usize) -> Result<Self, ExpressionError> {
+        if text.len() > bytes_max {
+            let reason = format!("{} bytes are more than {bytes_max}", text.len());
+            return Err(ExpressionError::new(text, bytes_max, reason));
         }
         let tree = parser::parse(text)?;
         Ok(Self(Arc::new(ParsedExpression {
@@ -175,6 +190,7 @@ impl Serialize for Expression {
 
 impl<'de> Deserialize<'de> for Expression {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        Self::parse(&String::deserialize(from)?).map_err(serde::de::Error::custom)
+        Self::parse_within(&String::deserialize(from)?, CONSUMER_SELECTOR_BYTES_MAX)
+            .map_err(serde::de::Error::custom)
     }
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use millrace_types::{Address, Expression, Refusal, Wall};
+use millrace_types::{Address, Expression, ExpressionError, Refusal, Wall};
 
 use crate::base::reply_address::AnswerAddress;
 
@@ -117,9 +117,19 @@ pub fn wall(field: &str, time: prost_types::Timestamp) -> Result<Wall, Refusal> 
 /// # Errors
 /// `INVALID_ARGUMENT` with the `position` of the mistake.
 pub fn selector(field: &str, text: &str) -> Result<Option<Expression>, Refusal> {
-    Expression::parse_optional(text).map_err(|error| {
-        invalid(field, format!("is wrong {error}")).with("position", error.position.to_string())
-    })
+    Expression::parse_optional(text).map_err(|error| wrong_selector(field, &error))
+}
+
+/// Parses the selector of a consumer, which may be longer than that of a binding.
+///
+/// # Errors
+/// As [`selector`].
+pub fn consumer_selector(text: &str) -> Result<Option<Expression>, Refusal> {
+    Expression::parse_for_consumer(text).map_err(|error| wrong_selector("selector", &error))
+}
+
+fn wrong_selector(field: &str, error: &ExpressionError) -> Refusal {
+    invalid(field, format!("is wrong {error}")).with("position", error.position.to_string())
 }
 
 /// The beginning of a text from a client, so that error texts have an upper bound.

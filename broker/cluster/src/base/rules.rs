@@ -228,6 +228,8 @@ fn queue_rules(field: &str, rules: Option<&v1::QueueRules>) -> Result<QueueRules
         parks_failed: rules.park_failed,
         excludes_in_flight: rules.exclude_in_flight,
         priorities: priorities(&part("priorities"), rules.priorities)?,
+        default_priority: priorities(&part("default_priority"), Some(rules.default_priority))?
+            .unwrap_or(PRIORITY_MAX),
         ..QueueRules::default()
     })
 }
@@ -285,6 +287,7 @@ mod tests {
             park_failed: false,
             exclude_in_flight: false,
             priorities: Some(31),
+            default_priority: 4,
         };
         let rules = QueueRules {
             paused: Paused::Delivery,
@@ -296,6 +299,7 @@ mod tests {
             single_consumer: true,
             ordering: Ordering::None,
             priorities: Some(31),
+            default_priority: 4,
             ..QueueRules::default()
         };
         assert_eq!(queue_rules("rules", Some(&wire)), Ok(rules));

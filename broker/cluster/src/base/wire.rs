@@ -58,6 +58,7 @@ pub(crate) fn delivered(delivery: encoded::Delivery) -> Delivered {
         stored_at: wall(delivery.enqueued_at),
         first_delivered_at: delivery.first_delivered_at.map(|at| wall(Some(at))),
         message: delivery.message.unwrap_or_default(),
+        may_be_seen: delivery.may_be_seen,
     }
 }
 

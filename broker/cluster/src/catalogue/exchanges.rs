@@ -3,6 +3,7 @@
 
 mod bindings;
 mod bound_queues;
+mod jms_topics;
 
 use bytes::Bytes;
 use millrace_engine::catalogue::{ExchangeCommand, Origin};
@@ -19,6 +20,7 @@ use crate::base::topology::exchanges::builtin_exchange;
 use crate::catalogue::CatalogueLayer;
 
 pub use bindings::{ExchangeBind, ExchangeBindings};
+pub use jms_topics::JmsTopicResource;
 
 /// A topic as it is declared, for a client that takes it for an exchange.
 #[derive(Clone, Debug, PartialEq)]

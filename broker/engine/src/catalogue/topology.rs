@@ -187,6 +187,12 @@ impl Topology {
         }
     }
 
+    /// True if an object was created at feature level 6 or later.
+    #[must_use]
+    pub fn has_level_6_defaults(&self, address: &Address) -> bool {
+        (self.objects.get(address)).is_some_and(|it| it.has_level_6_defaults())
+    }
+
     /// True if removing the resource of an object deletes its messages at once.
     #[must_use]
     pub fn is_deleted_with_resource(&self, address: &Address) -> bool {

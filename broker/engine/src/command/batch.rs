@@ -3,13 +3,13 @@
 use alloc::boxed::Box;
 
 use millrace_types::{
-    Count, DedupKey, PATTERNS_LEVEL, RULES_LEVEL, STREAMS_LEVEL, TRANSACTIONS_LEVEL,
+    Count, DedupKey, JMS_LEVEL, PATTERNS_LEVEL, RULES_LEVEL, STREAMS_LEVEL, TRANSACTIONS_LEVEL,
 };
 use serde::{Deserialize, Serialize};
 
 use super::ProducedTimes;
 use crate::codec::fields::numbered;
-use crate::marks::{Details, Marks};
+use crate::marks::{Details, Marks, OrderKey};
 
 /// What the engine knows of the records in a batch, without decoding them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +34,9 @@ pub struct BatchHeader {
     /// In `AcceptDead`: the messages with dedup ids, by their ascending index in the batch.
     #[serde(skip)]
     pub dedup_ids: Box<[(Count, DedupKey)]>,
+    /// For a queue: the messages that belong to a message group, by their index in the batch.
+    #[serde(skip)]
+    pub groups: Box<[(Count, OrderKey)]>,
 }
 
 numbered! { struct BatchHeader {
@@ -42,4 +45,5 @@ numbered! { struct BatchHeader {
     90: produced since STREAMS_LEVEL,
     140: is_packed since STREAMS_LEVEL,
     420: dedup_ids since TRANSACTIONS_LEVEL,
+    830: groups since JMS_LEVEL,
 } }

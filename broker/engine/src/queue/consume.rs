@@ -54,6 +54,7 @@ pub(crate) struct SessionOwner<'a> {
     pub(crate) user: Option<&'a str>,
     pub(crate) sharing: Sharing,
     pub(crate) selector: Option<&'a Expression>,
+    pub(crate) prefetches: bool,
 }
 
 impl Queue {
@@ -72,6 +73,11 @@ impl Queue {
                 self.unfinished = self.is_behind() || self.is_sweeping();
                 return handed;
             };
+            // `bring_forward` has looked only at the first message, and a group may hold that up.
+            if self.heeds_groups() && self.is_over(next.offset, stamp) {
+                self.end_unheld(next.offset, DeathCause::Expired, stamp);
+                continue;
+            }
             let is_suspect = has_returned && self.ledger.is_suspect(next.offset);
             let has_ended = has_returned && self.end_instead(next.offset, stamp);
             if !has_ended {
@@ -183,11 +189,14 @@ impl Queue {
             return Some(taker);
         }
         let offset = self.choose()?;
+        if self.heeds_groups() {
+            return self.taker_by_groups(offset);
+        }
         let weight = self.ledger.spans().weight(offset);
         Some(Taker::of_session(
             offset,
             weight,
-            self.sessions.pick(weight)?,
+            self.sessions.pick(weight, self.free_places())?,
         ))
     }
 
@@ -219,6 +228,7 @@ impl Queue {
             lease_ms,
             first_delivered: leased.first_delivered(),
             is_last_attempt: self.is_last_attempt(&leased),
+            may_be_seen: leased.may_be_seen,
         }
     }
 
@@ -253,6 +263,7 @@ impl Queue {
             user,
             sharing,
             selector,
+            prefetches,
         }: SessionOwner<'_>,
         window: Window,
         ttl_ms: u64,
@@ -291,6 +302,7 @@ impl Queue {
         session.user = user.map(Into::into);
         session.sharing = sharing;
         session.selector = selector.cloned();
+        session.prefetches = prefetches;
         let epoch = session.epoch;
         self.sessions.insert(id, session);
         Outcome::Session {
@@ -367,6 +379,7 @@ impl Queue {
             first_delivered: of.first_delivered(),
             expires: self.expiry_of(offset, of),
             is_last_attempt: self.is_last_attempt(of),
+            may_be_seen: of.may_be_seen,
         }
     }
 
@@ -385,7 +398,7 @@ impl Queue {
         if session.epoch != epoch || session.connection != Connection::Attached {
             return Outcome::Done;
         }
-        if self.ends_with_connection(session.policy, gone) {
+        if self.ends_with_connection(session, gone) {
             self.end_session(id, stamp);
             return Outcome::Done;
         }

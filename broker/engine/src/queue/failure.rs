@@ -12,7 +12,7 @@ use crate::command::{Blame, LEASE_UNTIMED, LeaseId};
 use crate::outcome::DeathCause;
 use crate::policy::{FailurePolicy, Gone};
 use crate::semantics::Semantics;
-use crate::session::Connection;
+use crate::session::{Connection, Session};
 use crate::spec::DeadLetters;
 
 /// The note of a delivery that failed because its lease ended.
@@ -173,12 +173,14 @@ impl Queue {
     }
 
     /// True if a session ends as soon as its connection does.
-    pub(super) fn ends_with_connection(&self, policy: FailurePolicy, gone: Gone) -> bool {
+    pub(super) fn ends_with_connection(&self, session: &Session, gone: Gone) -> bool {
         let is_single = self.spec.rules.single_consumer;
         match (self.semantics, gone) {
             (Semantics::Legacy, _) => is_single,
             (Semantics::Current, Gone::Broker) => false,
-            (Semantics::Current, Gone::Client) => is_single || policy == FailurePolicy::Requeue,
+            (Semantics::Current, Gone::Client) => {
+                is_single || session.prefetches || session.policy == FailurePolicy::Requeue
+            }
         }
     }
 
@@ -188,6 +190,7 @@ impl Queue {
         let leases = self.sessions.get(id).map(|session| session.leases.keys());
         let leases: Vec<Offset> = leases.into_iter().flatten().copied().collect();
         for offset in leases {
+            self.note_seen(offset, id);
             let Some((exception, lease)) = self.lease_of(offset) else {
                 continue;
             };

@@ -12,6 +12,7 @@ mod alive;
 mod entering;
 mod exception;
 mod followers;
+mod groups;
 mod index;
 mod keys;
 mod overdue;
@@ -30,7 +31,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use millrace_types::{Elapsed, Offset, RULES_LEVEL};
+use millrace_types::{Elapsed, JMS_LEVEL, Offset, RULES_LEVEL};
 use serde::{Deserialize, Serialize};
 
 use super::admission::Load;
@@ -38,12 +39,14 @@ use super::aside::{Aside, LAST, Rank};
 use crate::chunks::Chunks;
 use crate::codec::DecodeError;
 use crate::codec::fields::numbered;
+use crate::marks::OrderKey;
 use crate::outcome::{MessageState, MessageView};
 use crate::spans::Spans;
 use index::LedgerIndex;
 
 pub(super) use entering::Entering;
 pub(crate) use exception::{DeliveryState, Exception, Lease, Sent};
+pub(crate) use groups::GroupClaim;
 
 /// All messages of a queue.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -62,6 +65,9 @@ pub(crate) struct Ledger {
     /// The notes of the last consumers of parked messages.
     #[serde(skip)]
     pub(super) parked_notes: Chunks<Offset, String>,
+    /// The group of each message that has one.
+    #[serde(skip)]
+    groups: Chunks<Offset, OrderKey>,
 }
 
 numbered! { struct Ledger {
@@ -69,6 +75,7 @@ numbered! { struct Ledger {
     2: spans,
     3: aside,
     60: parked_notes since RULES_LEVEL,
+    830: groups since JMS_LEVEL,
 } }
 
 impl Ledger {
@@ -214,6 +221,7 @@ impl Ledger {
     /// Removes a message for good: a touched one, or one that `pull` has returned.
     pub(crate) fn discard(&mut self, offset: Offset) {
         self.remove(offset);
+        self.groups.remove(&offset);
         self.spans.settle(offset);
         self.cancel_expiry(offset);
         if let Some(aside) = &mut self.aside {
@@ -227,6 +235,7 @@ impl Ledger {
         let range = run.start..run.end.min(end).max(run.start);
         self.next = range.end;
         self.skip();
+        self.forget_groups(&range);
         self.spans.settle_all(&range);
         if let Some(aside) = &mut self.aside {
             aside.expiries.clear(&range);
@@ -538,6 +547,7 @@ impl Ledger {
         }
         self.restore_keys();
         self.restore_followers();
+        self.restore_claims();
         self.spans.check(self.end, self.unsettled())?;
         let before = Offset::new(self.next.get().saturating_sub(1));
         if millrace_types::mutant!(SettledWrittenAsLive) && !self.exceptions.contains_key(&before) {

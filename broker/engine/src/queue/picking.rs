@@ -10,7 +10,7 @@ use millrace_types::{Elapsed, Expression, Offset, Refusal, SessionId, Stamp};
 
 use super::Queue;
 use super::consume::Taker;
-use super::ledger::Sent;
+use super::ledger::{GroupClaim, Sent};
 use crate::outcome::{DeathCause, Effect, MessageState, Outcome};
 use crate::refusal;
 use crate::rules::Ordering;
@@ -51,7 +51,7 @@ impl Queue {
             let Some(session) = self.sessions.get(id) else {
                 break;
             };
-            match self.eligibility(session, offset) {
+            match self.eligibility((id, session), offset) {
                 Eligibility::Take => {}
                 Eligibility::Skip => continue,
                 Eligibility::Stop => break,
@@ -86,13 +86,18 @@ impl Queue {
 
     /// Number of messages for which the window of a session with a selector has room.
     pub(super) fn room_for_picks(&self, session: &Session) -> usize {
-        match session.selector.is_some() && session.has_room(0) && self.may_deliver_together() {
+        let has_room = session.has_room(0) && session.is_within_share(self.free_places());
+        match session.selector.is_some() && has_room && self.may_deliver_together() {
             true => session.window.messages as usize - session.leases.len(),
             false => 0,
         }
     }
 
-    pub(super) fn eligibility(&self, session: &Session, offset: Offset) -> Eligibility {
+    pub(super) fn eligibility(
+        &self,
+        (id, session): (SessionId, &Session),
+        offset: Offset,
+    ) -> Eligibility {
         let (state, spans) = (
             self.ledger.view(offset).map(|it| it.state),
             self.ledger.spans(),
@@ -100,6 +105,7 @@ impl Queue {
         let is_alone = session.isolates() && self.ledger.is_suspect(offset);
         if state != Some(MessageState::Ready)
             || spans.key(offset).is_some()
+            || !self.group_allows(id, offset)
             || (is_alone && !self.may_isolate(0))
         {
             Eligibility::Skip
@@ -111,6 +117,10 @@ impl Queue {
         } else {
             Eligibility::Take
         }
+    }
+
+    fn group_allows(&self, id: SessionId, offset: Offset) -> bool {
+        [GroupClaim::Free, GroupClaim::Held(id)].contains(&self.ledger.claim_on(offset))
     }
 
     /// A selector takes messages out of turn, which a queue that promises an order forbids.

@@ -45,7 +45,9 @@ impl Queue {
 
     /// Passes checked leases to a new owner.
     pub(crate) fn pin(&mut self, settlements: &[Settlement], owner: SessionId) -> Outcome {
-        for offset in settlements.iter().map(|it| it.held.offset) {
+        for settlement in settlements {
+            let offset = settlement.held.offset;
+            self.note_seen(offset, settlement.owner);
             let Some((exception, lease)) = self.lease_of(offset) else {
                 continue;
             };

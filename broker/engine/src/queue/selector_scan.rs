@@ -13,6 +13,7 @@ use millrace_types::{Offset, SessionId};
 use super::Queue;
 use super::aside::Rank;
 use super::picking::{Eligibility, PICKS_MAX};
+use crate::marks::OrderKey;
 
 /// Upper bound of the messages and ranges that one step looks at, on the shard's thread.
 const STEPS_MAX: usize = PICKS_MAX;
@@ -40,6 +41,8 @@ pub struct SelectorScan {
     rejected: BTreeMap<Offset, Offset>,
     /// The range from which `join_ranges` goes on.
     joined: Offset,
+    /// The groups of the matches that this pass has left out. Later matches must not overtake them.
+    passed_groups: BTreeSet<OrderKey>,
 }
 
 /// What the leader has to do before the next step.
@@ -62,8 +65,8 @@ impl SelectorScan {
     pub const LARGE_BYTES: u64 = ((MATCHES_MAX + RANGES_MAX + READS_MAX) * ENTRY_BYTES) as u64;
 
     /// Goes on with the pass, or begins one.
-    pub fn step(&mut self, queue: &Queue, session: SessionId) -> ScanStep {
-        let session = queue.sessions.get(session);
+    pub fn step(&mut self, queue: &Queue, id: SessionId) -> ScanStep {
+        let session = queue.sessions.get(id);
         let Some(session) = session.filter(|it| queue.room_for_picks(it) > 0) else {
             self.restart();
             return ScanStep::Done;
@@ -88,9 +91,11 @@ impl SelectorScan {
             } else if !self.matches.contains(&offset) {
                 unread.push(offset);
             } else if unread.is_empty() {
-                match queue.eligibility(session, offset) {
+                let group = queue.ledger.group_of(offset);
+                match queue.eligibility((id, session), offset) {
+                    _ if group.is_some_and(|it| self.passed_groups.contains(&it)) => {}
                     Eligibility::Take => picks.push(offset),
-                    Eligibility::Skip => {}
+                    Eligibility::Skip => self.passed_groups.extend(group),
                     Eligibility::Stop => {
                         is_over = true;
                         break;
@@ -143,7 +148,8 @@ impl SelectorScan {
     }
 
     /// Makes the next step begin a new pass.
-    pub const fn restart(&mut self) {
+    pub fn restart(&mut self) {
+        self.passed_groups.clear();
         self.cursor = None;
         self.end = None;
     }

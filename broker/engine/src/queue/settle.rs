@@ -124,6 +124,7 @@ impl Queue {
                     ..lease
                 };
                 self.extend(offset, exception, lease, stamp.elapsed);
+                self.note_seen(offset, *owner);
             }
         }
         Ok(())

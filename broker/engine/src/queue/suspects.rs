@@ -12,7 +12,7 @@ use millrace_types::{Offset, SessionId, Stamp};
 
 use super::Queue;
 use super::consume::Taker;
-use super::ledger::{DeliveryState, Exception, Lease, Sent};
+use super::ledger::{DeliveryState, Exception, GroupClaim, Lease, Sent};
 use crate::command::{Blame, LeaseId, SentLeases};
 use crate::outcome::Delivery;
 use crate::semantics::Semantics;
@@ -82,6 +82,9 @@ impl Queue {
         let mut suspect = self.ledger.front_suspect()?;
         if let Some(first) = self.handed_over() {
             suspect = self.ledger.is_suspect(first).then_some(first)?;
+        }
+        if self.heeds_groups() && self.ledger.claim_on(suspect) != GroupClaim::Free {
+            return None;
         }
         let is_full = !self.has_free_place();
         (!is_full && self.hands_out() && self.may_isolate(asking)).then_some(suspect)

@@ -314,6 +314,7 @@ impl Queue {
                 expires: self.expiry_of(*offset, exception),
                 lease_ms: lease.deadline.millis_since(now),
                 is_last_attempt: self.is_last_attempt(exception),
+                may_be_seen: exception.may_be_seen,
                 first_delivered: exception.first_delivered(),
             })
         };

@@ -30,6 +30,7 @@ pub(crate) fn open(lease_ms: Option<u64>) -> Command {
         user: None,
         sharing: Default::default(),
         selector: None,
+        prefetches: false,
     }
 }
 

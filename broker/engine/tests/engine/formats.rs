@@ -104,6 +104,7 @@ fn session_commands() -> Vec<Command> {
             user: None,
             sharing: Default::default(),
             selector: None,
+            prefetches: false,
         },
         Command::AttachSession {
             session,

@@ -194,6 +194,7 @@ fn long_texts_are_refused_and_the_lease_goes_on() {
         user: None,
         sharing: Default::default(),
         selector: None,
+        prefetches: false,
     });
     assert_eq!(refused(&applied), ErrorCode::InvalidArgument);
 }

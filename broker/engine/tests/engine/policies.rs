@@ -2,6 +2,7 @@
 //! state after every command.
 
 mod keys;
+mod prefetch;
 mod repeats;
 mod single;
 mod suspects;
@@ -62,6 +63,7 @@ impl Story {
             user: None,
             sharing: Default::default(),
             selector: None,
+            prefetches: false,
         });
         delivered(&applied, session)
     }

@@ -226,6 +226,7 @@ fn many_queues(bench: &mut Bench, queues: u64, sessions: u64) -> Vec<LogId> {
             user: None,
             sharing: Default::default(),
             selector: None,
+            prefetches: false,
         });
     }
     logs

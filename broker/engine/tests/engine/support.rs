@@ -229,6 +229,7 @@ impl Bench {
             user: None,
             sharing: Default::default(),
             selector: None,
+            prefetches: false,
         })
     }
 

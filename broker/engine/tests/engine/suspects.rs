@@ -224,6 +224,7 @@ fn open_untimed(bench: &mut Bench) -> Applied {
         user: None,
         sharing: Default::default(),
         selector: None,
+        prefetches: false,
     })
 }
 

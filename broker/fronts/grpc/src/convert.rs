@@ -111,6 +111,7 @@ pub(crate) fn delivery(delivered: Delivered) -> encoded::Delivery {
         lease: ends.then(|| duration(delivered.lease)),
         time_left: delivered.time_left.map(duration),
         first_delivered_at: delivered.first_delivered_at.map(timestamp),
+        may_be_seen: delivered.may_be_seen,
     }
 }
 

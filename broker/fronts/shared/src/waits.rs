@@ -81,6 +81,7 @@ mod tests {
             first_delivered_at: None,
             is_last_attempt: false,
             message: Bytes::new(),
+            may_be_seen: false,
         }
     }
 

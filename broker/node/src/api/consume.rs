@@ -295,6 +295,7 @@ impl Broker {
                         priority: open.options.priority,
                     },
                     selector: open.options.selector,
+                    prefetches: open.options.prefetches,
                 };
                 (connection, command)
             }

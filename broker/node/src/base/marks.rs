@@ -7,12 +7,17 @@ use millrace_engine::SIZE_FACTOR_MAX;
 use millrace_engine::marks::{Mark, Marks, OrderKey};
 use millrace_engine::spec::{Ordering, PRIORITIES_MAX};
 use millrace_storage::records::{self, framed_bytes};
-use millrace_types::Wall;
+use millrace_types::{Count, Wall};
 use prost::Message as _;
-use prost::encoding::decode_varint;
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
 /// Wire type of texts, bytes and nested messages.
 const LENGTH_DELIMITED: u8 = 2;
+// Numbers of fields in a `millrace.v1.Message`.
+const PRIORITY_FIELD: u32 = 12;
+const ORIGIN_FIELD: u32 = 19;
+/// The protocol in `origin` in which the key of a message names its group.
+const WITH_GROUPS: &[u8] = b"amqp-1.0";
 
 /// The fields of a `millrace.v1.Message` that marks are made of, except for the key.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -41,7 +46,7 @@ struct Keyed {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Survey {
     /// True if no message asks for a priority or a time.
-    is_plain: bool,
+    pub(crate) is_plain: bool,
     smallest: usize,
     largest: usize,
 }
@@ -94,6 +99,48 @@ pub(crate) fn of_batch(
         messages.map(|message| of_message(&message, stored_at, ordering)),
         ordering,
     )
+}
+
+/// The marks of a batch in which messages without a priority have this one.
+pub(crate) fn with_default_priority(batch: &[u8], marks: &Marks, priority: u8) -> Marks {
+    let messages = (0..).zip(records::borrowed(batch));
+    Marks::new(
+        messages.map(|(at, message)| match field(message, PRIORITY_FIELD) {
+            Some(_) => marks.get(at),
+            None => Mark {
+                priority,
+                ..marks.get(at)
+            },
+        }),
+    )
+}
+
+/// The message groups in a batch, each with the index of its message.
+pub(crate) fn groups(batch: &[u8]) -> Box<[(Count, OrderKey)]> {
+    let group = |(at, message): (Count, &[u8])| {
+        let protocol = field(field(message, ORIGIN_FIELD)?, 1)?;
+        Some((at, (protocol == WITH_GROUPS).then(|| key(message))??))
+    };
+    (0..)
+        .zip(records::borrowed(batch))
+        .filter_map(group)
+        .collect()
+}
+
+/// The content of a field in an encoded message; empty for a number.
+fn field(mut message: &[u8], wanted: u32) -> Option<&[u8]> {
+    while !message.is_empty() {
+        let (number, kind) = decode_key(&mut message).ok()?;
+        if number != wanted {
+            skip_field(kind, number, &mut message, DecodeContext::default()).ok()?;
+        } else if kind == WireType::LengthDelimited {
+            let length = usize::try_from(decode_varint(&mut message).ok()?).ok()?;
+            return message.get(..length);
+        } else {
+            return Some(&[]);
+        }
+    }
+    None
 }
 
 /// True if a message of a batch names a time for its delivery.
@@ -199,7 +246,7 @@ fn rounded_up(seconds: i64, nanos: i32) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use millrace_proto::v1::{Death, Message};
+    use millrace_proto::v1::{Death, Message, Origin};
     use prost_types::{Duration, Timestamp};
 
     use super::*;
@@ -298,6 +345,30 @@ mod tests {
         assert!(!Survey::of(&batch(&[100, 200, 150])).has_mixed_sizes());
         assert!(Survey::of(&batch(&[100, 201])).has_mixed_sizes());
         assert_eq!(sizes(&batch(&[100, 201])), Some(vec![101, 203]));
+    }
+
+    #[test]
+    fn only_keys_of_amqp_1_are_groups_and_only_a_missing_priority_is_the_default() {
+        let mut batch = Vec::new();
+        for (protocol, key, priority) in [
+            ("amqp-0-9-1", "a", None),
+            ("amqp-1.0", "b", Some(0)),
+            ("amqp-1.0", "", Some(7)),
+        ] {
+            let (protocol, header) = (protocol.into(), Bytes::new());
+            let message = Message {
+                key: key.into(),
+                priority,
+                origin: Some(Origin { protocol, header }),
+                ..Message::default()
+            };
+            records::push_record(&mut batch, &message.encode_to_vec());
+        }
+        assert_eq!(*groups(&batch), [(1, OrderKey::of(b"b"))]);
+        let batch = Bytes::from(batch);
+        let asked = of_batch(&batch, Survey::of(&batch), STORED, Ordering::None);
+        let marks = with_default_priority(&batch, &asked, 4);
+        assert_eq!([0, 1, 2].map(|at| marks.get(at).priority), [4, 0, 7]);
     }
 
     #[test]

@@ -148,6 +148,8 @@ pub struct Delivered {
     pub attempts: u32,
     /// True if one more failure brings the message to the queue's limit of deliveries.
     pub is_last_attempt: bool,
+    /// True if a consumer that prefetches may have handled the message, also without a failure.
+    pub may_be_seen: bool,
     /// Number of deliveries, including this one.
     pub acquired: u32,
     /// Length of the lease.
@@ -220,6 +222,8 @@ pub struct ConsumerOptions {
     pub priority: i32,
     /// A new session gets only the messages that this selects. Needs feature level 5.
     pub selector: Option<Expression>,
+    /// As `ConsumeOpen.prefetches` in the protocol. Needs feature level 6.
+    pub prefetches: bool,
 }
 
 /// What a client with any right to a queue may know of its use.

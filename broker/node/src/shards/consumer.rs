@@ -452,6 +452,7 @@ pub(crate) fn delivered(
         stored_at: record.stored_at,
         first_delivered_at: delivery.first_delivered,
         message: record.message,
+        may_be_seen: delivery.may_be_seen,
     }
 }
 

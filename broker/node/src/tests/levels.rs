@@ -110,6 +110,7 @@ fn a_question_needs_what_its_commands_need() {
         user: None,
         sharing: Default::default(),
         selector: None,
+        prefetches: false,
     };
     let propose = |lease_ms| ProposeRpc {
         shard,

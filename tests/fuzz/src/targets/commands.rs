@@ -95,6 +95,7 @@ fn continue_work(mut shard: Shard) {
             user: None,
             sharing: Default::default(),
             selector: None,
+            prefetches: false,
         });
         let number = 1;
         commands.push(Command::ConfirmDead { queue, number });

@@ -149,6 +149,30 @@ impl AuthLayer {
         }))))
     }
 
+    /// True if a caller may publish to, or else receive, a subject of an exchange. Records no
+    /// refusal, and gives no access.
+    pub(crate) async fn may_use_subject(
+        &self,
+        caller: &Caller,
+        verb: Verb,
+        exchange: &Address,
+        subject: &str,
+    ) -> Result<bool, Refusal> {
+        if self.access().mode() != Mode::Enforce {
+            return Ok(true);
+        }
+        let caller = self.admit_known(caller).await?;
+        if !self.try_grant(&caller, verb, exchange).await? {
+            return Ok(false);
+        }
+        let view = self.broker().catalogue().borrow().clone();
+        let scope = self.subject_scope(&caller, &view, exchange).await?;
+        Ok(match verb {
+            Verb::Publish => scope.publishes(subject),
+            _ => scope.receives(subject),
+        })
+    }
+
     /// Checks that the rules of an exchange let a caller publish to, or else receive, all subjects
     /// of a binding's pattern. Does not check its verbs. Passes for every other kind of object.
     pub(crate) async fn admit_pattern(

@@ -143,6 +143,7 @@ impl MemoryState {
                 priority: open.options.priority,
             },
             selector: None,
+            prefetches: false,
         };
         self.apply(command).map(|_| session)
     }
@@ -359,6 +360,7 @@ impl MemoryState {
             stored_at: body.stored_at,
             first_delivered_at: delivery.first_delivered,
             message: body.message.clone(),
+            may_be_seen: delivery.may_be_seen,
         })
     }
 

@@ -5,7 +5,7 @@ use millrace_proto::DELIVERIES_UNLIMITED;
 use millrace_proto::v1::queue_policy::Target;
 use millrace_proto::v1::queue_rules::{Ordering, Overflow};
 use millrace_proto::v1::queue_spec::DeadLetter;
-use millrace_proto::v1::{DeletionPolicy, PolicySettings, QueueSpec};
+use millrace_proto::v1::{DeletionPolicy, PolicySettings, QueueRules, QueueSpec};
 use millrace_types::{Address, IN_FLIGHT_MAX};
 use prost_types::Duration;
 
@@ -13,6 +13,8 @@ use prost_types::Duration;
 const DELIVERIES_DEFAULT: u32 = 20;
 /// The delivery limit of a queue that a JMS client creates by using it.
 const JMS_DELIVERIES: u32 = 10;
+/// Their default priority, from feature level 6 on.
+const JMS_PRIORITY: u32 = 4;
 
 /// How a queue was declared, which decides its defaults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,10 +30,14 @@ pub(super) enum QueueFlavour {
 impl QueueFlavour {
     pub(super) fn of(spec: &QueueSpec) -> Self {
         let delivery = spec.delivery.unwrap_or_default();
+        let jms_rules = QueueRules {
+            default_priority: JMS_PRIORITY,
+            ..QueueRules::default()
+        };
         let has_jms_defaults = delivery.max_deliveries == JMS_DELIVERIES
             && delivery.max_in_flight == IN_FLIGHT_MAX
             && spec.deletion_policy() == DeletionPolicy::Delete
-            && spec.rules.is_none();
+            && spec.rules.is_none_or(|it| it == jms_rules);
         match spec.client_arguments.is_empty() {
             true if has_jms_defaults => Self::Jms,
             true => Self::Native,

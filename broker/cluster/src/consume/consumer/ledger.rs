@@ -218,6 +218,7 @@ mod tests {
             message: vec![0; bytes].into(),
             first_delivered_at: None,
             is_last_attempt: false,
+            may_be_seen: false,
         }
     }
 

@@ -246,6 +246,7 @@ fn opening(open: &OpenConsumer) -> v1::ConsumeOpen {
         exclusive: open.options.exclusive,
         priority: open.options.priority,
         selector: Expression::text_of(open.options.selector.as_ref()).to_owned(),
+        prefetches: open.options.prefetches,
     }
 }
 

@@ -33,6 +33,7 @@ impl Ledger {
         } = *entering;
         let (first, rules) = (self.end, &spec.rules);
         self.add_to_spans(entering);
+        self.add_groups(batch);
         self.end = first.plus(u64::from(batch.count));
         if batch.marks.is_empty() && !rules.set_times() {
             return first;
@@ -62,6 +63,7 @@ impl Ledger {
     pub(in crate::queue) fn append_marked(&mut self, entering: &Entering<'_>) {
         let (first, batch) = (self.end, entering.batch);
         self.add_to_spans(entering);
+        self.add_groups(batch);
         self.end = first.plus(u64::from(batch.count));
         if batch.marks.is_empty() {
             return;

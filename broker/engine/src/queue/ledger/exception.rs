@@ -3,7 +3,8 @@
 use core::num::NonZeroU64;
 
 use millrace_types::{
-    Elapsed, PATTERNS_LEVEL, RECEIVE_ID_LEVEL, RULES_LEVEL, SUSPECTS_LEVEL, SessionId, Wall,
+    Elapsed, JMS_LEVEL, PATTERNS_LEVEL, RECEIVE_ID_LEVEL, RULES_LEVEL, SUSPECTS_LEVEL, SessionId,
+    Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -57,6 +58,9 @@ pub(crate) struct Exception {
     /// before all others.
     #[serde(skip)]
     pub(crate) goes_first: bool,
+    /// A client that prefetches may have handled the message.
+    #[serde(skip)]
+    pub(crate) may_be_seen: bool,
     /// Id of the `Receive` call that got the latest lease, if it had one.
     #[serde(skip)]
     pub(crate) call: Option<NonZeroU64>,
@@ -75,6 +79,7 @@ numbered! { struct Exception {
     32: first_delivered since RULES_LEVEL,
     33: place since RULES_LEVEL,
     34: goes_first since RULES_LEVEL,
+    830: may_be_seen since JMS_LEVEL,
     870: call since RECEIVE_ID_LEVEL,
 } }
 
@@ -97,6 +102,7 @@ impl Exception {
             first_delivered: Wall::from_millis(0),
             place: 0,
             goes_first: false,
+            may_be_seen: false,
             call: None,
         }
     }

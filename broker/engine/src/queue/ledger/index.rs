@@ -53,6 +53,8 @@ pub(super) struct LedgerIndex {
     pub(super) joined: Chunks<(OrderKey, Place), Offset>,
     /// Joined messages that are first in a key that is not busy, by their place.
     pub(super) joined_heads: ChunkSet<(Place, Offset)>,
+    /// The messages of groups that are in flight, or are suspects that wait for their delivery.
+    pub(super) claims: ChunkSet<(OrderKey, Offset)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -30,6 +30,10 @@ impl Ledger {
         let gaps = gaps.filter(|gap| !gap.is_empty()).collect();
 
         self.spans.keep_only(&touched);
+        let groups = touched
+            .iter()
+            .filter_map(|at| Some((*at, self.group_of(*at)?)));
+        self.groups = groups.collect();
         self.next = self.end;
         self.index.heads = ChunkSet::new();
         self.index

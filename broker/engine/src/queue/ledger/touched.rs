@@ -57,6 +57,7 @@ impl Ledger {
             Some(old) => self.index.replace(offset, old, &exception),
             None => self.index.add(offset, &exception),
         }
+        self.update_claim(offset);
         if old.is_some_and(|old| old.is_parked) && !exception.is_parked {
             self.parked_notes.remove(&offset);
         }
@@ -74,6 +75,7 @@ impl Ledger {
             return;
         };
         self.index.take(offset, &old);
+        self.update_claim(offset);
         if old.is_parked {
             self.parked_notes.remove(&offset);
         }

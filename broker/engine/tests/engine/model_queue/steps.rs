@@ -144,5 +144,6 @@ pub(super) fn open(
         user: None,
         sharing: Default::default(),
         selector: None,
+        prefetches: false,
     }
 }

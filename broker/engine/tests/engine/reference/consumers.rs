@@ -191,6 +191,7 @@ impl World {
             policy,
             sharing,
             selector: parity.map(|_| Expression::parse("wanted").unwrap()),
+            prefetches: false,
         });
         let outcome = &applied.outcome;
         let is_invalid =

@@ -159,6 +159,7 @@ impl Row {
                 drops_if_missing: None,
                 // Only for routed dead letters, which the model does not have.
                 sheds_dead: false,
+                default_priority: 0,
             },
         }
     }

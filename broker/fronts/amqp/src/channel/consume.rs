@@ -121,6 +121,7 @@ impl Channel {
                 exclusive: consume.exclusive,
                 priority: asked.priority,
                 selector: None,
+                prefetches: false,
             },
         };
         let (client, caller) = (&self.client, self.client.caller());

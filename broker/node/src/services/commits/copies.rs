@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use millrace_engine::commit::{COMMIT_COPIES_MAX, COMMIT_TARGETS_MAX, ExchangeCopy, ExchangeWay};
+use millrace_engine::commit::{COMMIT_TARGETS_MAX, ExchangeCopy, ExchangeWay};
 use millrace_engine::outbox::{LaneShare, LaneTarget};
 use millrace_storage::records::{framed_bytes, push_record};
 use millrace_types::{Address, BATCH_BYTES_MAX, ErrorCode, LogId, Refusal};
@@ -15,6 +15,8 @@ use crate::services::live::message::LiveMessage;
 pub(crate) const COMMITTED: u8 = 0;
 /// A message has few forms: as it came, without its priority, and a substitute.
 const FORMS_MAX: usize = 4;
+/// Upper bound of the copies: as many as the commits of a namespace may have waiting in an outbox.
+const COPIES_MAX: usize = 250_000;
 
 /// The copies of a commit, within its limits.
 #[derive(Clone, Debug, Default)]
@@ -92,15 +94,16 @@ impl CommitCopies {
 
     fn count_copy(&mut self) -> Result<(), Refusal> {
         self.count += 1;
-        within(self.count, COMMIT_COPIES_MAX, "copies of messages")
+        within(self.count, COPIES_MAX, "copies of messages")
     }
 
     fn store(&mut self, record: &[u8]) -> Result<u16, Refusal> {
         let bytes = self.body.len() + framed_bytes(record.len());
         within(bytes, BATCH_BYTES_MAX as usize, "bytes of messages")?;
+        within(self.sizes.len() + 1, u16::MAX.into(), "different copies")?;
         push_record(&mut self.body, record);
         (self.sizes).push(u32::try_from(record.len()).expect("the size was checked"));
-        Ok(u16::try_from(self.sizes.len() - 1).expect("the copies were counted"))
+        Ok(u16::try_from(self.sizes.len() - 1).expect("the records were counted"))
     }
 }
 

@@ -483,9 +483,7 @@ impl Lane<'_> {
                 true => marks::collect(step.asked, self.ordering),
                 false => Marks::default(),
             },
-            produced: None,
-            is_packed: false,
-            dedup_ids: Box::default(),
+            ..BatchHeader::default()
         });
         let command = Command::Transfer {
             queue: self.queue,

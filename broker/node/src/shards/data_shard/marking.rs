@@ -4,11 +4,11 @@
 use std::time::Instant;
 
 use millrace_engine::Semantics;
-use millrace_engine::command::Command;
+use millrace_engine::command::{BatchHeader, Command};
 use millrace_engine::marks::{Details, StreamId};
-use millrace_engine::spec::Ordering;
+use millrace_engine::spec::{Ordering, QueueRules};
 use millrace_types::{
-    Address, ErrorCode, PATTERNS_LEVEL, PRIORITY_MAX, RULES_LEVEL, Refusal, Stamp,
+    Address, ErrorCode, JMS_LEVEL, PATTERNS_LEVEL, PRIORITY_MAX, RULES_LEVEL, Refusal, Stamp,
 };
 
 use super::DataShard;
@@ -25,6 +25,17 @@ fn out_of_order(address: &Address) -> Refusal {
          time below feature level {RULES_LEVEL}"
     );
     Refusal::new(ErrorCode::InvalidArgument, text).with("address", address.to_string())
+}
+
+fn fit_priorities(batch: &mut BatchHeader, body: &[u8], rules: &QueueRules) {
+    if rules.default_priority > 0 && rules.ordering == Ordering::None {
+        batch.marks = marks::with_default_priority(body, &batch.marks, rules.default_priority);
+    }
+    if !batch.marks.is_empty() {
+        // Brokers of an earlier version refuse higher priorities, and have no queue with any.
+        let max = rules.priority_max().max(PRIORITY_MAX);
+        batch.marks.limit_priorities(max);
+    }
 }
 
 impl DataShard {
@@ -65,11 +76,13 @@ impl DataShard {
                 batch.marks = marks;
             }
         }
-        if !batch.marks.is_empty() {
-            // Brokers of an earlier version refuse higher priorities, and have no queue with any.
-            let max = queue.spec().rules.priority_max().max(PRIORITY_MAX);
-            batch.marks.limit_priorities(max);
+        if ordering == Ordering::None && !survey.is_plain {
+            let groups = marks::groups(&proposal.body);
+            if !groups.is_empty() && self.core.has_level(JMS_LEVEL) {
+                batch.groups = groups;
+            }
         }
+        fit_priorities(batch, &proposal.body, &queue.spec().rules);
         let is_ordered_publish = is_publish && ordering == Ordering::Key;
         if self.semantics() == Semantics::Legacy {
             batch.details = Details::default();

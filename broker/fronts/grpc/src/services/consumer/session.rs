@@ -144,7 +144,8 @@ fn request(open: v1::ConsumeOpen) -> Result<OpenConsumer, Refusal> {
             session_ttl: ttl_ms.transpose()?.map(Duration::from_millis),
             exclusive: open.exclusive,
             priority: open.priority,
-            selector: argument::selector("selector", &open.selector)?,
+            selector: argument::consumer_selector(&open.selector)?,
+            prefetches: open.prefetches,
         },
     })
 }

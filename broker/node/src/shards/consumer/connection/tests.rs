@@ -37,6 +37,7 @@ fn delivery(offset: u64) -> Delivery {
         lease_ms: 1_000,
         first_delivered: None,
         is_last_attempt: false,
+        may_be_seen: false,
     }
 }
 

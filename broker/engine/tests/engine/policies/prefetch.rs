@@ -1,0 +1,201 @@
+//! Sessions of clients that prefetch, and message groups.
+
+use millrace_engine::FailurePolicy::Suspect;
+use millrace_engine::command::{BatchHeader, Blame, Change, Command, Settle, Sharing};
+use millrace_engine::marks::OrderKey;
+use millrace_engine::outcome::{Applied, Effect, MessageState, Outcome};
+use millrace_engine::spec::QueueSpec;
+use millrace_engine::{Gone, ScanStep, SelectorScan};
+use millrace_types::{Expression, SessionId};
+
+use super::{Story, TTL_MS};
+use crate::support::{QUEUE, at, batch, delivered, queue_spec, window};
+
+const RELEASE: Settle = Settle::Release { delay_ms: 0 };
+
+fn opening(session: u64, messages: u32, is_exclusive: bool, selector: &str) -> Command {
+    Command::OpenSession {
+        session: SessionId::new(session),
+        queue: QUEUE,
+        consumer: String::new(),
+        window: window(messages),
+        ttl_ms: TTL_MS,
+        lease_ms: None,
+        policy: Suspect,
+        user: None,
+        sharing: Sharing {
+            is_exclusive,
+            priority: 0,
+        },
+        selector: Expression::parse_for_consumer(selector).unwrap(),
+        prefetches: true,
+    }
+}
+
+/// For each delivery: its failures, and whether a client may have handled it.
+fn marks(applied: &Applied) -> Vec<(u32, bool)> {
+    let all = applied.effects.iter().flat_map(|it| match it {
+        Effect::Deliver { deliveries, .. } => deliveries.as_slice(),
+        _ => &[],
+    });
+    all.map(|it| (it.attempts, it.may_be_seen)).collect()
+}
+
+impl Story {
+    fn prefetch(&mut self, session: u64, messages: u32) -> Applied {
+        self.apply(opening(session, messages, false, ""))
+    }
+
+    /// Publishes one message for each letter, which names its group; `-` has none.
+    fn publish_groups(&mut self, letters: &str) {
+        let named = (0..).zip(letters.bytes()).filter(|it| it.1 != b'-');
+        let batch = BatchHeader {
+            groups: named.map(|(at, it)| (at, OrderKey::of(&[it]))).collect(),
+            ..batch(letters.len().try_into().unwrap())
+        };
+        let (log, dedup) = (QUEUE, None);
+        self.apply(Command::Publish { log, batch, dedup });
+    }
+
+    fn holds(&self, session: u64) -> Vec<u64> {
+        let all = self.0.queue().lease_holders();
+        let own = all.filter(|it| it.0 == SessionId::new(session));
+        own.map(|it| it.1.offset.get()).collect()
+    }
+}
+
+#[test]
+fn busy_sessions_leave_places_in_flight_to_later_ones_and_approach_equal_shares() {
+    let mut story = Story::new(QueueSpec {
+        in_flight_max: 160,
+        ..queue_spec()
+    });
+    story.0.publish(2_000);
+    let first = [1, 2, 3].map(|it| delivered(&story.prefetch(it, 1_000), it).len());
+    assert_eq!(first, [140, 18, 2]);
+
+    for session in [1, 2, 3].repeat(150) {
+        let held = story.holds(session);
+        assert!(story.settle(session, &held[..1], &Settle::Accept));
+    }
+    let shares = [1, 2, 3].map(|it| story.holds(it).len());
+    assert!(shares.iter().all(|it| (45..=55).contains(it)), "{shares:?}");
+}
+
+#[test]
+fn a_crash_returns_the_prefetch_at_once_and_fails_none_of_it() {
+    let mut story = Story::new(queue_spec());
+    story.0.publish(3);
+    assert_eq!(marks(&story.prefetch(1, 9)), [(0, false); 3]);
+    story.judge(1, &[0, 1, 2], Blame::Suspected);
+    story.detach(1, Gone::Client);
+
+    assert_eq!(story.states(), [(MessageState::Ready, 0); 3]);
+    assert_eq!(marks(&story.prefetch(2, 9)), [(0, true); 3]);
+}
+
+#[test]
+fn a_release_leaves_a_mark_only_after_an_extension() {
+    let mut story = Story::new(queue_spec());
+    story.0.publish(2);
+    story.prefetch(1, 9);
+    assert!(story.settle(1, &[1], &Settle::Extend));
+    story.0.close(1);
+
+    assert_eq!(marks(&story.prefetch(2, 9)), [(0, false), (0, true)]);
+}
+
+#[test]
+fn an_exclusive_session_replaces_only_one_that_has_lost_its_broker() {
+    let mut story = Story::new(queue_spec());
+    story.0.publish(1);
+    story.apply(opening(1, 9, true, ""));
+    let rival = story.apply(opening(2, 9, true, ""));
+    assert!(matches!(rival.outcome, Outcome::Refused(_)));
+
+    story.apply(Command::Lead);
+    assert_eq!(marks(&story.apply(opening(3, 9, true, ""))), [(0, true)]);
+    assert_eq!(story.0.shard.session(SessionId::new(1)), None);
+}
+
+#[test]
+fn a_group_stays_with_its_session_until_that_holds_none_of_it() {
+    let mut story = Story::new(queue_spec());
+    story.prefetch(1, 2);
+    story.publish_groups("aaab-a");
+    story.prefetch(2, 9);
+    assert_eq!([story.holds(1), story.holds(2)], [[0, 1], [3, 4]]);
+
+    assert!(story.settle(1, &[0], &Settle::Accept));
+    assert_eq!([story.holds(1), story.holds(2)], [[1, 2], [3, 4]]);
+
+    story.0.close(1);
+    assert_eq!(story.holds(2), [1, 2, 3, 4, 5]);
+}
+
+#[test]
+fn a_selector_takes_no_message_of_a_group_that_it_has_passed() {
+    let (mut story, mut scan) = (Story::new(queue_spec()), SelectorScan::default());
+    story.prefetch(1, 1);
+    story.publish_groups("aab");
+    story.apply(opening(2, 9, false, "wanted"));
+    let session = SessionId::new(2);
+    for offset in 0..3 {
+        scan.note(at(offset), Some(true));
+    }
+    assert_eq!(
+        scan.step(story.0.queue(), session),
+        ScanStep::Pick(vec![at(2)])
+    );
+
+    let offsets = vec![at(1), at(2)];
+    story.apply(Command::Pick { session, offsets });
+    assert_eq!(story.holds(2), [2]);
+}
+
+#[test]
+fn the_suspects_of_a_group_come_before_its_later_messages() {
+    let mut story = Story::new(queue_spec());
+    story.publish_groups("aaa");
+    for session in [1, 2] {
+        story.prefetch(session, 2);
+        story.judge(session, &[0, 1], Blame::Suspected);
+        story.detach(session, Gone::Client);
+    }
+    story.prefetch(3, 9);
+    story.prefetch(4, 9);
+    for offset in 0..2 {
+        let mut holders = story.0.queue().lease_holders();
+        let ((owner, held), further) = (holders.next().unwrap(), holders.count());
+        assert_eq!((held.offset, further), (at(offset), 0));
+        assert!(story.settle(owner.get(), &[offset], &Settle::Accept));
+    }
+    assert_eq!(story.states(), [(MessageState::InFlight, 0)]);
+}
+
+#[test]
+fn a_purge_keeps_the_group_of_a_message_in_flight() {
+    let mut story = Story::new(queue_spec());
+    story.prefetch(1, 1);
+    story.publish_groups("aab");
+    let (queue, change) = (QUEUE, Some(Change::Purge));
+    story.apply(Command::Manage { queue, change });
+    story.publish_groups("a");
+    story.prefetch(2, 9);
+    assert!(story.holds(2).is_empty());
+
+    assert!(story.settle(1, &[0], &RELEASE));
+    assert_eq!(story.holds(2), [0, 3]);
+}
+
+#[test]
+fn only_a_long_selector_is_named_as_the_reason_for_its_level() {
+    let field = |terms| {
+        let selector = vec!["JMSCorrelationID = 'Camel-0123456789'"; terms].join(" OR ");
+        opening(1, 1, false, &selector).needs().unwrap().field
+    };
+    assert_eq!(
+        [50, 2_000].map(field),
+        ["prefetches", "a selector above 4096 bytes"]
+    );
+}
