@@ -363,6 +363,9 @@ pub struct Delivery {
     /// Brokers before version 0.3.0 never set it.
     #[prost(bool, tag = "41")]
     pub last_attempt: bool,
+    /// A client of AMQP 1.0 may have handled the message before, even if `attempts` is 0.
+    #[prost(bool, tag = "830")]
+    pub may_be_seen: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConsumeReply {

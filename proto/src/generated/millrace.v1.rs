@@ -3216,6 +3216,9 @@ pub struct QueueRules {
     /// feature level 4.
     #[prost(bool, tag = "11")]
     pub exclude_in_flight: bool,
+    /// The priority of messages without one, 0 to 31. Any but 0 needs feature level 6.
+    #[prost(uint32, tag = "830")]
+    pub default_priority: u32,
 }
 /// Nested message and enum types in `QueueRules`.
 pub mod queue_rules {
@@ -3491,6 +3494,11 @@ pub struct TopicSpec {
     /// start.
     #[prost(message, repeated, tag = "41")]
     pub bindings: ::prost::alloc::vec::Vec<Binding>,
+    /// Whether the JMS topic of this name is this topic, and not only a routing key of `amq.topic`. Also
+    /// for exchanges; ignored in the topics of clients. Unset: true if the topic was created at feature
+    /// level 6.
+    #[prost(bool, optional, tag = "830")]
+    pub jms_topic: ::core::option::Option<bool>,
 }
 /// Nested message and enum types in `TopicSpec`.
 pub mod topic_spec {
@@ -11255,7 +11263,8 @@ pub mod cluster_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// At most 10000 tags, and 10000 copies of messages with 16 MiB for 1024 queues and partitions.
+/// At most 10000 tags, and 10000 messages with 16 MiB, which make at most 250000 copies for 1024
+/// queues and partitions.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CommitRequest {
     /// Required: 1 to 64 bytes that no other commit of this user has, for example 16 random ones.
@@ -11369,6 +11378,9 @@ pub struct Delivery {
     /// Brokers before version 0.3.0 never set it.
     #[prost(bool, tag = "41")]
     pub last_attempt: bool,
+    /// A client of AMQP 1.0 may have handled the message before, even if `attempts` is 0.
+    #[prost(bool, tag = "830")]
+    pub may_be_seen: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConsumeFrame {
@@ -11468,6 +11480,12 @@ pub struct ConsumeOpen {
     /// version 0.4.0 ignore it.
     #[prost(string, tag = "34")]
     pub selector: ::prost::alloc::string::String,
+    /// Set by brokers, for clients of AMQP 1.0, which buffer many messages and never say which they have
+    /// begun. The session ends with its client's connection, leaves an eighth of the free places in
+    /// flight to others, and sets `Delivery.may_be_seen` for the leases that it extends or loses. If it
+    /// is exclusive, it replaces such a session that has lost its connection. Needs feature level 6.
+    #[prost(bool, tag = "830")]
+    pub prefetches: bool,
 }
 /// Messages and bytes that the server may send in addition to the credit granted before. If the next
 /// message is larger than the remaining bytes, the server may exceed them once. A message is leased

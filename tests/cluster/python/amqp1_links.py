@@ -118,7 +118,7 @@ def each_outcome_has_its_meaning(peer: Peer, queue: str) -> None:
 
 
 @case
-def a_lost_connection_fails_what_it_held(peer: Peer, queue: str) -> None:
+def a_lost_connection_marks_what_it_held(peer: Peer, queue: str) -> None:
     lost = Peer(PORTS[2])
     drained(lost, lost.attach(lost.receiver(queue)))
     lost.socket.close()

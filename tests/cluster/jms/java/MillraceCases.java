@@ -84,7 +84,10 @@ final class MillraceCases extends Cases {
     next(consumer, "input");
     send(session, small, "result");
     refused(TransactionRolledBackRuntimeException.class, session::commit);
-    equal(1, next(consumer, "input").getIntProperty("JMSXDeliveryCount"));
+    equal(true, next(consumer, "input").getJMSRedelivered());
+    send(session, small, "result");
+    refused(TransactionRolledBackRuntimeException.class, session::commit);
+    equal(2, next(consumer, "input").getIntProperty("JMSXDeliveryCount"));
   }
 
   public void repeatedSendsAreStoredOnce() throws Exception {

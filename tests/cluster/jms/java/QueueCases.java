@@ -123,6 +123,17 @@ final class QueueCases extends Cases {
     only(connect().createConsumer(queue), "9", "5", "4", "1", "0");
   }
 
+  public void groupsStayWithTheirConsumer() throws Exception {
+    var first = connect(JMSContext.CLIENT_ACKNOWLEDGE).createConsumer(queue);
+    var producer = connect().createProducer().setProperty("JMSXGroupID", "a");
+    producer.send(queue, "0");
+    next(first, "0");
+    var second = connect().createConsumer(queue);
+    producer.send(queue, "1").send(queue, "2").send(queue, "3");
+    only(first, "1", "2", "3");
+    only(second);
+  }
+
   public void delayedMessagesWaitAndExpiredOnesVanish() throws Exception {
     var context = connect();
     context.createProducer().setTimeToLive(200).send(queue, "expired");

@@ -23,6 +23,10 @@ pub(super) enum Node {
     Exchange(Address, Option<String>),
     /// An exchange and a key, at which a message without a subscriber is no error.
     JmsTopic(Address, String),
+    /// As `JmsTopic`, unless a Topic resource has the key as its name.
+    TopicName(Address, String),
+    /// Such a resource, and the exchange that gets a copy of each message.
+    TopicResource(Address, Option<Address>),
     Inbox(AnswerAddress),
 }
 
@@ -68,9 +72,10 @@ impl Node {
             }
             ["", "exchanges", name, key] => Self::Exchange(exchange(name)?, Some(decoded(key)?)),
             [""] | ["", "queues" | "exchanges", ..] => return None,
-            _ if kind == NodeKind::Topic || address.starts_with(TEMPORARY_TOPIC_PREFIX) => {
+            _ if address.starts_with(TEMPORARY_TOPIC_PREFIX) => {
                 Self::JmsTopic(exchange(TOPICS)?, address.to_owned())
             }
+            _ if kind == NodeKind::Topic => Self::TopicName(exchange(TOPICS)?, address.to_owned()),
             _ => match Self::queue(namespace, address)? {
                 Self::Queue(queue) if kind == NodeKind::Queue && is_free(address) => {
                     Self::JmsQueue(queue)
@@ -96,7 +101,9 @@ impl Node {
             Self::Queue(it)
             | Self::JmsQueue(it)
             | Self::Exchange(it, _)
-            | Self::JmsTopic(it, _) => Some(it),
+            | Self::JmsTopic(it, _)
+            | Self::TopicName(it, _)
+            | Self::TopicResource(it, _) => Some(it),
             Self::Inbox(_) => None,
         }
     }
@@ -108,10 +115,37 @@ impl Node {
 
     pub(super) fn key(&self) -> Option<&str> {
         match self {
-            Self::Exchange(_, Some(key)) | Self::JmsTopic(_, key) => Some(key),
+            Self::Exchange(_, Some(key)) | Self::JmsTopic(_, key) | Self::TopicName(_, key) => {
+                Some(key)
+            }
+            Self::TopicResource(topic, _) => Some(topic.name()),
             _ => None,
         }
     }
+}
+
+/// Refuses a name that has a meaning only at other brokers. A new queue or subscription of that
+/// name would never get the messages that its client expects.
+pub(super) fn check_plain(name: &str, kind: NodeKind) -> Result<(), Fault> {
+    let is_topic = kind == NodeKind::Topic;
+    let meaning = if name.contains("::") {
+        "a fully qualified queue name"
+    } else if name.contains("://") || (name.starts_with('/') && !is_topic) {
+        "a name with a prefix"
+    } else if name.contains(',') {
+        "a composite destination"
+    } else if name.contains('?') {
+        "a destination with options"
+    } else if is_topic && name.starts_with("ActiveMQ.Advisory.") {
+        "an advisory topic"
+    } else if !is_topic && name.starts_with("Consumer.") && name.contains(".VirtualTopic.") {
+        "the queue of a virtual topic"
+    } else if !is_topic && name.split('.').any(|it| matches!(it, "*" | "#" | ">")) {
+        "a wildcard for queues"
+    } else {
+        return Ok(());
+    };
+    Err(Fault::not_supported(&format!("{meaning}, as in {name:?},")))
 }
 
 /// False for the names of temporary queues and dead-letter queues.
@@ -139,6 +173,20 @@ mod tests {
         for name in ["amq.gen-1", "a--dead"] {
             assert_eq!(parse(name, NodeKind::Queue), Node::Queue(queue(name)));
         }
+    }
+
+    #[test]
+    fn the_forms_of_other_brokers_are_no_plain_names() {
+        let is_plain =
+            |name| [NodeKind::Queue, NodeKind::Topic].map(|kind| check_plain(name, kind).is_ok());
+        for name in ["a::b", "queue://a", "a,b", "a?consumer.exclusive=true"] {
+            assert_eq!(is_plain(name), [false, false], "{name}");
+        }
+        for name in ["/amq/queue/a", "Consumer.A.VirtualTopic.B", "a.*", "a.>"] {
+            assert_eq!(is_plain(name), [false, true], "{name}");
+        }
+        assert_eq!(is_plain("ActiveMQ.Advisory.Queue"), [true, false]);
+        assert_eq!(is_plain("Shop.Orders:eu/1"), [true, true]);
     }
 
     #[test]

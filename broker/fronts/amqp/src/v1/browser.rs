@@ -104,6 +104,7 @@ impl Browser {
                 link.push(
                     outbound(message, &self.client.terms.namespace, attempt),
                     None,
+                    None,
                 )?;
             }
         }

@@ -76,7 +76,8 @@ async fn converse(opened: Opened, source: &mut FrameSource) -> Ending {
     };
     let links = reader.into_links(match ending {
         Ending::Lost => Parting::ConnectionLost,
-        _ => Parting::ConnectionClosed,
+        Ending::Closed => Parting::ConnectionClosed,
+        Ending::Failed(_) => Parting::ConnectionFailed,
     });
     Box::pin(welcome.finish(links, source, ending, last_frame)).await
 }

@@ -2,7 +2,7 @@
 //! and settles in batches.
 //!
 //! Messages that are unsettled at a `detach` are released, because most were only prefetched. After
-//! a lost connection each counts as failed.
+//! a lost connection the queue finds out which of them is to blame.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,14 +14,14 @@ use millrace_cluster::{
     Caller, Consumer, ConsumerEvent, ConsumerOptions, Credit, Delivered, FailurePolicy,
     LeaderChange, OpenConsumer, SETTLE_TAGS_MAX, Settle, SettleResults, SettleTag, Window,
 };
-use millrace_types::{Address, ErrorCode, IN_FLIGHT_MAX, Refusal, TEXT_BYTES_MAX};
+use millrace_types::{Address, ErrorCode, IN_FLIGHT_MAX, JMS_LEVEL, Refusal, TEXT_BYTES_MAX};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 
-use super::message::{Attempt, outbound};
+use super::message::{Attempt, outbound, time_left_as_sent};
 use super::sending::{SendingEnd, decode_stored};
-use super::session::{Parting, ToSender, state_of};
+use super::session::{DeliveryExpiry, Parting, ToSender, state_of};
 use crate::channel::{SESSION_TTL, is_late, release, touch_ticks};
 use crate::client::{Client, is_missing};
 use crate::fault::{Code, Fault};
@@ -29,6 +29,9 @@ use crate::outbox::Traffic;
 
 /// While this many settlements are under way, later outcomes gather for one command.
 const SETTLING_MAX: usize = 2;
+/// A client that has used up its credit keeps its window at the leader for this long. A fast one
+/// gives more credit meanwhile, and so saves the commands of a drain.
+const CREDIT_WAIT: Duration = Duration::from_millis(10);
 
 /// A settlement, and the delivery id if the client waits for its result.
 type Settlement = (SettleTag, Option<u32>);
@@ -54,6 +57,8 @@ pub(super) struct LinkConsumer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DrainState {
     None,
+    /// The credit is used up. Unless more comes until then, a drain closes the window.
+    At(Instant),
     /// A stopped client has given messages back, which have to come first when it goes on.
     Due,
     /// Began before the client's latest `flow`, or for the broker's own needs.
@@ -74,6 +79,7 @@ impl LinkConsumer {
             client.callers.subscribe(),
             name.replace(char::is_control, ""),
         );
+        let prefetches = client.cluster.has_level(JMS_LEVEL).await;
         let open = OpenConsumer {
             address: queue.clone(),
             consumer: name[..name.floor_char_boundary(TEXT_BYTES_MAX)].to_owned(),
@@ -84,9 +90,13 @@ impl LinkConsumer {
             },
             credit: Credit::default(),
             lease: Some(Duration::MAX),
-            policy: FailurePolicy::Requeue,
+            policy: match prefetches {
+                true => FailurePolicy::Suspect,
+                false => FailurePolicy::Requeue,
+            },
             options: ConsumerOptions {
                 session_ttl: Some(SESSION_TTL),
+                prefetches,
                 ..options
             },
         };
@@ -111,6 +121,9 @@ impl LinkConsumer {
     /// Serves the link. Its unsettled messages are back in the queue when this returns.
     pub(super) async fn run(mut self: Box<Self>, link: &mut SendingEnd) -> Result<Parting, Fault> {
         let result = self.serve(link).await;
+        if result.is_err() {
+            self.note_seen(link);
+        }
         // If this is refused, the end of the session gives the messages back.
         self.send_gathered().ok();
         match &result {
@@ -122,6 +135,13 @@ impl LinkConsumer {
             _ => self.close().await,
         }
         result
+    }
+
+    /// Prepares for an end of the link that the client has not chosen.
+    fn note_seen(&mut self, link: &SendingEnd) {
+        let seen = link.end.session.all_seen(link.end.handle);
+        self.gathered
+            .extend(seen.into_iter().map(|tag| (tag, None)));
     }
 
     async fn close(self: Box<Self>) {
@@ -151,6 +171,7 @@ impl LinkConsumer {
                 starved.notified().await;
                 client.outbox.roomy(Traffic::Deliveries).await;
             };
+            let drain_at = self.drain_at().filter(|_| !is_stopping);
             tokio::select! {
                 biased;
                 () = &mut stopping, if !is_stopping => is_stopping = true,
@@ -160,6 +181,7 @@ impl LinkConsumer {
                     self.send_gathered()?;
                 }
                 items = link.inbox.recv_many(SETTLE_TAGS_MAX) => self.obey(link, items),
+                () = reached(drain_at) => self.begin_drain(DrainState::Running)?,
                 Ok(()) = self.callers.changed() => {
                     let renewed = self.consumer.renew(&client.caller()).await;
                     renewed.map_err(|refusal| self.failed(&refusal))?;
@@ -178,17 +200,27 @@ impl LinkConsumer {
                 Some(_) => {}
                 None => self.advance(link)?,
             }
-            // Until a drain has closed the window, each settlement would lease a further message,
-            // which other consumers then miss.
-            let is_closing = self.granted == 0
-                && matches!(
-                    self.drain,
-                    DrainState::Running | DrainState::RunningForClient
-                );
-            if (self.settling.len() < SETTLING_MAX && !is_closing) || is_stopping {
+            if (self.settling.len() < SETTLING_MAX && !self.is_closing()) || is_stopping {
                 self.send_gathered()?;
             }
         }
+    }
+
+    const fn drain_at(&self) -> Option<Instant> {
+        match self.drain {
+            DrainState::At(at) => Some(at),
+            _ => None,
+        }
+    }
+
+    /// True until a drain has closed the window of a client without credit. Each settlement would
+    /// lease a further message, which other consumers then miss.
+    const fn is_closing(&self) -> bool {
+        self.granted == 0
+            && matches!(
+                self.drain,
+                DrainState::At(_) | DrainState::Running | DrainState::RunningForClient
+            )
     }
 
     fn obey(&mut self, link: &mut SendingEnd, items: Vec<ToSender>) {
@@ -206,13 +238,20 @@ impl LinkConsumer {
                 ToSender::Settle(tag, id) => {
                     let returns =
                         matches!(tag.settle, Settle::Release { .. } | Settle::Retry { .. });
-                    if returns && self.granted == 0 && self.drain == DrainState::None {
+                    let is_idle = matches!(self.drain, DrainState::None | DrainState::At(_));
+                    if returns && self.granted == 0 && is_idle {
                         self.drain = DrainState::Due;
                     }
                     self.gathered.push((tag, id));
                 }
                 ToSender::Committed(lease) => committed.push(lease),
                 ToSender::Part(parting) => {
+                    if parting == Parting::ConnectionFailed {
+                        self.note_seen(link);
+                    }
+                    if self.drain_at().is_some() {
+                        self.drain = DrainState::None;
+                    }
                     let rolled_back = link.end.session.forget(link.end.handle);
                     self.gathered
                         .extend(rolled_back.into_iter().map(|tag| (tag, None)));
@@ -241,7 +280,8 @@ impl LinkConsumer {
                 link.end_drain();
                 self.drain = DrainState::None;
             }
-            DrainState::None | DrainState::Due => {}
+            DrainState::At(_) if link.wanted() > 0 => self.drain = DrainState::None,
+            DrainState::None | DrainState::At(_) | DrainState::Due => {}
             _ => return Ok(()),
         }
         let wanted = link.wanted();
@@ -311,15 +351,23 @@ impl LinkConsumer {
         for one in delivered {
             self.granted = self.granted.saturating_sub(1);
             let attempt = Attempt {
-                failures: one.attempts,
+                // JMS knows a redelivery by this number alone.
+                failures: one.attempts.max(one.may_be_seen.into()),
                 is_first: one.acquired <= 1,
             };
-            let parts = outbound(
-                decode_stored(one.message)?,
-                &self.client.terms.namespace,
-                attempt,
-            );
-            link.push(parts, Some(one.tag))?;
+            let message = decode_stored(one.message)?;
+            let expiry = one.time_left.map(|left| {
+                let (now, as_sent) = (Instant::now(), time_left_as_sent(&message));
+                DeliveryExpiry {
+                    for_client: now + as_sent.map_or(left, |it| it.min(left)),
+                    in_queue: now + left,
+                }
+            });
+            let parts = outbound(message, &self.client.terms.namespace, attempt);
+            link.push(parts, Some(one.tag), expiry)?;
+        }
+        if self.granted == 0 && self.drain == DrainState::None {
+            self.drain = DrainState::At(Instant::now() + CREDIT_WAIT);
         }
         Ok(())
     }
@@ -349,10 +397,12 @@ impl LinkConsumer {
     }
 
     fn send_gathered(&mut self) -> Result<(), Fault> {
-        while !self.gathered.is_empty() {
-            let later = self
-                .gathered
-                .split_off(self.gathered.len().min(SETTLE_TAGS_MAX));
+        // A command names a tag once, and a release may follow its extension.
+        let extends = |it: &Settlement| it.0.settle == Settle::Extend;
+        while let Some(kind) = self.gathered.first().map(extends) {
+            let alike = self.gathered.iter().take_while(|it| extends(it) == kind);
+            let count = alike.take(SETTLE_TAGS_MAX).count();
+            let later = self.gathered.split_off(count);
             let batch = std::mem::replace(&mut self.gathered, later);
             self.last_sequence += 1;
             let awaited = batch.iter().filter(|(_, id)| id.is_some()).cloned();
@@ -388,5 +438,13 @@ impl LinkConsumer {
 
     fn failed(&self, refusal: &Refusal) -> Fault {
         self.client.refused(self.consumer.queue(), refusal)
+    }
+}
+
+/// Never resolves without a time.
+async fn reached(at: Option<Instant>) {
+    match at {
+        Some(at) => sleep_until(at).await,
+        None => std::future::pending().await,
     }
 }

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use millrace_cluster::{DeclareQueue, Deletion, QueueDeclaration};
+use millrace_cluster::{DeclareQueue, Deletion, JmsTopicResource, QueueDeclaration};
 use millrace_proto::v1::{self, queue_spec};
-use millrace_types::{Address, IN_FLIGHT_MAX, MESSAGE_BYTES_MAX};
+use millrace_types::{Address, IN_FLIGHT_MAX, JMS_LEVEL, MESSAGE_BYTES_MAX};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::oneshot;
 
+use super::address::{NodeKind, check_plain};
+use super::message::DEFAULT_PRIORITY;
 use super::session::Parting;
 use super::transaction::Transactions;
 use crate::client::{Client, random_name};
@@ -70,6 +72,7 @@ impl Container {
             Err(fault) if fault.code == Code::NotFound && self.creates_queues => fault,
             found => return found,
         };
+        check_plain(queue.name(), NodeKind::Queue)?;
         match self.create(queue, Lifetime::Durable, Vec::new()).await {
             Err(fault) if fault.code == Code::AccessRefused => {
                 let text = format!(
@@ -81,6 +84,17 @@ impl Container {
             }
             created => created,
         }
+    }
+
+    /// Finds the Topic resource that a key of `shared` stands for.
+    pub(super) async fn topic_resource(
+        &self,
+        shared: &Address,
+        name: &str,
+    ) -> Result<Option<JmsTopicResource>, Fault> {
+        let (client, caller) = (&self.client, self.client.caller());
+        let found = client.cluster.jms_topic(&caller, shared, name).await;
+        found.map_err(|refusal| client.refused(shared, &refusal))
     }
 
     pub(super) async fn temporary_queue(&self) -> Result<Address, Fault> {
@@ -115,6 +129,9 @@ impl Container {
         });
         defaults.limits.get_or_insert_default().max_message_bytes = MESSAGE_BYTES_MAX.into();
         defaults.dead_letter.get_or_insert_default().drop = lifetime != Lifetime::Durable;
+        if self.client.cluster.has_level(JMS_LEVEL).await {
+            defaults.rules.get_or_insert_default().default_priority = DEFAULT_PRIORITY.into();
+        }
         let request = DeclareQueue {
             address: queue.clone(),
             asked: v1::QueueSpec::default(),
@@ -145,7 +162,9 @@ impl Container {
         result: Result<Parting, Fault>,
     ) -> Result<Parting, Fault> {
         match result {
-            Ok(Parting::ConnectionClosed | Parting::ConnectionLost) => result,
+            Ok(Parting::ConnectionClosed | Parting::ConnectionFailed | Parting::ConnectionLost) => {
+                result
+            }
             Err(fault) if fault.code == Code::ConnectionForced => Err(fault),
             result => self.delete(queue).await.and(result),
         }

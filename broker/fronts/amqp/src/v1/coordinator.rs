@@ -8,12 +8,13 @@ use fe2o3_amqp_types::transaction::{
     Coordinator, Declare, Declared, Discharge, TransactionId, TxnCapability,
 };
 use millrace_cluster::{Commit, CommitMessage, IfUnroutable, Settle};
+use millrace_proto::v1;
 use millrace_types::{Applied, ErrorCode, Refusal};
 use tokio::time::{Instant, sleep};
 
 use super::address::Node;
 use super::container::Container;
-use super::message::Inbound;
+use super::message::{Inbound, marked_copy};
 use super::receiving::ReceivingEnd;
 use super::session::Parting;
 use super::transaction::{OpenTransaction, Work, unknown_transaction};
@@ -101,20 +102,15 @@ async fn commit(container: &Container, mut work: Work) -> Result<(), Refusal> {
         let message = std::mem::take(&mut send.message);
         match &send.node {
             Node::Inbox(inbox) => replies.push((*inbox, message)),
-            node => commit
-                .publishes
-                .extend(node.address().map(|address| CommitMessage {
-                    // The client has been told `accepted`, and would not learn of the loss.
-                    requires_route: matches!(node, Node::Exchange(..)),
-                    is_optional: node.is_temporary(),
-                    unroutable: IfUnroutable::Ignore,
-                    ..CommitMessage::new(address.clone(), message)
-                })),
+            node => commit.publishes.extend(publishes(node, message)),
         }
     }
     if !commit.settlements.is_empty() || !commit.publishes.is_empty() {
         let result = client.cluster.commit(&client.caller(), commit).await;
         if result.as_ref().is_err_and(may_pass_later) && !work.outcomes.is_empty() {
+            for (session, id, _) in &work.outcomes {
+                session.note_seen(*id);
+            }
             for (session, id, _) in work.outcomes.drain(..) {
                 session.roll_back(id, Some(&Settle::Release { delay_ms: 0 }));
             }
@@ -136,6 +132,25 @@ async fn commit(container: &Container, mut work: Work) -> Result<(), Refusal> {
         }
     }
     Ok(())
+}
+
+fn publishes(node: &Node, message: v1::Message) -> impl Iterator<Item = CommitMessage> {
+    let copy = match node {
+        Node::TopicResource(_, Some(shared)) => Some((shared, marked_copy(&message))),
+        _ => None,
+    };
+    let all = node
+        .address()
+        .map(|it| (it, message))
+        .into_iter()
+        .chain(copy);
+    all.map(move |(address, message)| CommitMessage {
+        // The client has been told `accepted`, and would not learn of the loss.
+        requires_route: matches!(node, Node::Exchange(..)),
+        is_optional: node.is_temporary(),
+        unroutable: IfUnroutable::Ignore,
+        ..CommitMessage::new(address.clone(), message)
+    })
 }
 
 /// Such a refusal is no failure of the inputs. Others are, or an input whose results never fit

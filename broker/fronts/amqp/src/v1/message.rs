@@ -21,11 +21,15 @@ use super::encoded::{BINARY, Encoded, LIST, MAP, NULL, STRING, malformed};
 use crate::fault::Fault;
 
 pub(crate) use edit::edited_origin;
-pub(super) use outbound::{Attempt, outbound};
-pub(super) use stored::Route;
+pub(super) use outbound::{Attempt, outbound, time_left_as_sent};
+pub(super) use stored::{Route, marked_copy};
 
 /// The header by which a subscription with `noLocal` knows the messages of its own client.
 pub(super) const SENDER_HEADER: &str = "x-jms-sender";
+/// Marks the copy of a message at `amq.topic` that a Topic resource has got, too.
+pub(super) const COPY_HEADER: &str = "x-jms-copy";
+/// The priority that clients leave out.
+pub(super) const DEFAULT_PRIORITY: u8 = 4;
 /// The protocol's name in `origin`.
 const PROTOCOL: &str = "amqp-1.0";
 /// The annotations that the broker writes for each delivery.

@@ -23,6 +23,7 @@ use prost::Message as _;
 use tokio::time::{Instant, sleep};
 
 use super::address::{Node, NodeKind};
+use super::frame::has;
 use super::link::is_fatal;
 use super::receiving::{Arrived, ReceivingEnd};
 use super::session::Parting;
@@ -94,10 +95,15 @@ pub(super) async fn serve(link: &mut ReceivingEnd, mut target: Target) -> Result
     let node = address
         .map(|it| Node::parse(&client.terms.namespace, it, kind))
         .transpose()?;
-    let opened = client
-        .pacer
-        .run(|| LinkTarget::open(Arc::clone(&container), node))
-        .await?;
+    // A JMS listener opens a producer for each reply. If that failed because the requester is gone,
+    // the listener would roll back and handle the request again.
+    let may_be_gone = has(&target.capabilities, "temporary-queue")
+        && node.as_ref().is_some_and(Node::is_temporary);
+    let opened = LinkTarget::new(Arc::clone(&container), node);
+    match client.pacer.run(|| opened.check()).await {
+        Err(fault) if may_be_gone && fault.code == Code::NotFound => {}
+        checked => checked?,
+    }
     link.end.accept_target(target.into());
     let mut publisher = Publisher {
         link,
@@ -165,7 +171,9 @@ impl Publisher<'_> {
         // The client would not look at the `detach` of a session or connection that it has ended.
         let is_left = matches!(
             self.ending,
-            Some(Ok(Parting::SessionEnded | Parting::ConnectionClosed))
+            Some(Ok(Parting::SessionEnded
+                | Parting::ConnectionClosed
+                | Parting::ConnectionFailed))
         );
         if is_left || is_fatal(&fault) {
             self.link.end.client().fail(fault.clone());

@@ -72,7 +72,7 @@ pub(super) async fn reply(link: &mut SendingEnd) -> Result<Parting, Fault> {
         while link.is_flushed()
             && let Some((reply, _memory)) = waiting.pop_front()
         {
-            link.push([reply, Bytes::new(), Bytes::new()], None)?;
+            link.push([reply, Bytes::new(), Bytes::new()], None, None)?;
             link.flush();
         }
         if link.is_flushed() {

@@ -15,7 +15,9 @@ use prost::Message as _;
 
 use super::frame::ahead;
 use super::link::LinkEnd;
-use super::session::{LinkCredit, LinkFlow, SendingLink, ToSender, Unsent, settle_of};
+use super::session::{
+    DeliveryExpiry, LinkCredit, LinkFlow, SendingLink, ToSender, Unsent, settle_of,
+};
 use crate::fault::{Code, Fault};
 use crate::inbox::{Inbox, InboxSender, inbox};
 
@@ -89,10 +91,16 @@ impl SendingEnd {
             .is_some_and(|it| it.id.is_some() || self.state.credit > 0)
     }
 
-    pub(super) fn push(&mut self, parts: [Bytes; 3], lease: Option<Bytes>) -> Result<(), Fault> {
+    pub(super) fn push(
+        &mut self,
+        parts: [Bytes; 3],
+        lease: Option<Bytes>,
+        expiry: Option<DeliveryExpiry>,
+    ) -> Result<(), Fault> {
         let message = Unsent {
             parts,
             lease,
+            expiry,
             id: None,
         };
         let bytes = message.bytes() as u64;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use fe2o3_amqp_types::definitions::{Handle, Role};
@@ -15,6 +16,7 @@ use millrace_types::NOTE_BYTES_MAX;
 use parking_lot::Mutex;
 use serde_amqp::serde::Serialize;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
+use tokio::time::Instant;
 
 use super::frame::{Protocol, TRANSFER_BYTES, TransferHead, ahead};
 use crate::client::Client;
@@ -24,6 +26,10 @@ use crate::outbox::Traffic;
 pub(super) const HANDLE_MAX: u16 = 9_999;
 /// The broker's windows never close: credit and memory bound what a client sends.
 const WINDOW: u32 = u32::MAX / 2;
+/// The note of a message that is rejected by this field of `modified`.
+const UNDELIVERABLE: &str = "undeliverable-here";
+/// By this much a client's clock may be ahead when it finds that a message has expired.
+const CLOCK_AHEAD_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct Session {
@@ -47,10 +53,18 @@ struct SessionState {
 struct Unsettled {
     link: Arc<SendingLink>,
     lease: Bytes,
+    expiry: Option<DeliveryExpiry>,
     /// True while an outcome waits in a transaction.
     is_enlisted: bool,
     /// True if the client has forgotten the delivery, which stays for its transaction.
     is_settled: bool,
+}
+
+/// When a delivered message expires.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DeliveryExpiry {
+    pub(super) for_client: Instant,
+    pub(super) in_queue: Instant,
 }
 
 /// What a session knows of a link on which the broker sends.
@@ -99,6 +113,8 @@ pub(super) enum Parting {
     Closed,
     SessionEnded,
     ConnectionClosed,
+    /// The broker has closed the connection, perhaps while the client was at work.
+    ConnectionFailed,
     ConnectionLost,
 }
 
@@ -108,6 +124,7 @@ pub(super) struct Unsent {
     /// The bytes that are not written yet.
     pub(super) parts: [Bytes; 3],
     pub(super) lease: Option<Bytes>,
+    pub(super) expiry: Option<DeliveryExpiry>,
     /// The delivery id, from the first frame on.
     pub(super) id: Option<u32>,
 }
@@ -219,7 +236,7 @@ impl Session {
                 state.next_outgoing_frame = state.next_outgoing_frame.wrapping_add(1);
                 let id = *message
                     .id
-                    .get_or_insert_with(|| state.number(link, &message.lease));
+                    .get_or_insert_with(|| state.number(link, &message.lease, message.expiry));
                 let mut bytes = message
                     .bytes()
                     .min(self.client.terms.frame_bytes_max - TRANSFER_BYTES);
@@ -309,6 +326,26 @@ impl Session {
         }
     }
 
+    /// The settlements by which a queue learns that the client may have handled all that it has of
+    /// a link. Their messages then come again as redelivered, even after a release.
+    pub(super) fn all_seen(&self, handle: u32) -> Vec<SettleTag> {
+        let state = self.state.lock();
+        let own = state
+            .unsettled
+            .values()
+            .filter(|it| it.link.handle == handle);
+        own.map(|it| it.tag(&Settle::Extend)).collect()
+    }
+
+    /// The same for one delivery, which its link is told.
+    pub(super) fn note_seen(&self, id: u32) {
+        let state = self.state.lock();
+        if let Some(one) = state.unsettled.get(&id) {
+            let tag = one.tag(&Settle::Extend);
+            one.link.inbox.send(ToSender::Settle(tag, None));
+        }
+    }
+
     /// Forgets the deliveries of a link that ends. Returns the rollback of those in transactions.
     pub(super) fn forget(&self, handle: u32) -> Vec<SettleTag> {
         let mut enlisted = Vec::new();
@@ -324,13 +361,19 @@ impl Session {
 
 impl SessionState {
     /// Begins a delivery, and returns its id.
-    fn number(&mut self, link: &Arc<SendingLink>, lease: &Option<Bytes>) -> u32 {
+    fn number(
+        &mut self,
+        link: &Arc<SendingLink>,
+        lease: &Option<Bytes>,
+        expiry: Option<DeliveryExpiry>,
+    ) -> u32 {
         let id = self.next_delivery;
         self.next_delivery = id.wrapping_add(1);
         if let Some(lease) = lease.clone().filter(|_| !link.sends_settled) {
             let one = Unsettled {
                 link: Arc::clone(link),
                 lease,
+                expiry,
                 is_enlisted: false,
                 is_settled: false,
             };
@@ -357,9 +400,21 @@ impl SessionState {
 
 impl Unsettled {
     fn tag(&self, settle: &Settle) -> SettleTag {
+        let settle = match (settle, self.expiry) {
+            // Qpid JMS returns in this way what has expired in its buffer. The queue ends it.
+            (Settle::Reject { note }, Some(expiry))
+                if note == UNDELIVERABLE
+                    && expiry.for_client <= Instant::now() + CLOCK_AHEAD_MAX =>
+            {
+                let left = expiry.in_queue.saturating_duration_since(Instant::now());
+                let delay_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
+                Settle::Release { delay_ms }
+            }
+            _ => settle.clone(),
+        };
         SettleTag {
             tag: self.lease.clone(),
-            settle: settle.clone(),
+            settle,
             lease: None,
         }
     }
@@ -367,7 +422,6 @@ impl Unsettled {
 
 /// The meaning of a state for a queue; `None` if it is no outcome.
 pub(super) fn settle_of(state: &DeliveryState) -> Option<Settle> {
-    let note = String::new();
     Some(match state {
         DeliveryState::Accepted(_) => Settle::Accept,
         DeliveryState::Rejected(Rejected { error }) => {
@@ -379,10 +433,11 @@ pub(super) fn settle_of(state: &DeliveryState) -> Option<Settle> {
             Settle::Reject { note }
         }
         DeliveryState::Modified(it) if it.undeliverable_here == Some(true) => {
+            let note = UNDELIVERABLE.to_owned();
             Settle::Reject { note }
         }
         DeliveryState::Modified(it) if it.delivery_failed == Some(true) => {
-            let delay_ms = Some(0);
+            let (delay_ms, note) = (None, String::new());
             Settle::Retry { delay_ms, note }
         }
         DeliveryState::Modified(_) | DeliveryState::Released(_) => Settle::Release { delay_ms: 0 },

@@ -124,6 +124,7 @@ async fn open(container: &Container, asked: Attach) -> Result<(Source, Feed), Fa
             source: &source,
             exchange,
             key,
+            is_name: matches!(node, Node::TopicName(..)),
             selector,
         };
         let (queue, consumer) = subscriber.open(options).await?;
@@ -184,7 +185,11 @@ async fn queue_feed(
 /// a queue, whose messages have no mark.
 fn selector(source: &Source, sender: Option<&str>) -> Result<Option<Expression>, Fault> {
     let parse = |text: &str| {
-        let parsed = Expression::parse_optional(text);
+        // At a topic, the selector becomes that of a binding.
+        let parsed = match sender {
+            Some(_) => Expression::parse_optional(text),
+            None => Expression::parse_for_consumer(text),
+        };
         parsed.map_err(|error| Fault::invalid_field(format!("invalid selector: {error}")))
     };
     let mut terms = Vec::new();

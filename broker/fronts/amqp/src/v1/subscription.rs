@@ -1,5 +1,8 @@
-//! Subscriptions to topics. Each is a queue with one binding, which has the selector. Labels of the
+//! Subscriptions to topics. Each is a queue with a binding, which has the selector. Labels of the
 //! queue say what was subscribed, so a subscriber needs no right to list bindings.
+//!
+//! A subscription to a Topic resource is also bound to its name at `amq.topic`, if the client may
+//! consume there. That binding leaves out the copies of what the resource has got.
 
 use std::time::Duration;
 
@@ -7,14 +10,16 @@ use fe2o3_amqp_types::messaging::{
     DistributionMode, Source, TerminusDurability, TerminusExpiryPolicy,
 };
 use fe2o3_amqp_types::performatives::Attach;
-use millrace_cluster::{ConsumerOptions, QueueDeclaration};
+use millrace_cluster::{ConsumerOptions, JmsTopicResource, QueueDeclaration};
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Expression, NAME_BYTES_MAX};
 use tokio::time::{Instant, sleep};
 
+use super::address::{NodeKind, check_plain};
 use super::consumer::LinkConsumer;
 use super::container::{Container, Lifetime, TEMPORARY_PREFIX, digest};
 use super::frame::{has, symbols};
+use super::message::COPY_HEADER;
 use crate::channel::SESSION_TTL;
 use crate::client::random_name;
 use crate::fault::{Code, Fault};
@@ -37,6 +42,8 @@ pub(super) struct Subscriber<'a> {
     pub(super) source: &'a Source,
     pub(super) exchange: &'a Address,
     pub(super) key: &'a str,
+    /// True if the client has given only the key, which may be the name of a Topic resource.
+    pub(super) is_name: bool,
     pub(super) selector: Option<Expression>,
 }
 
@@ -55,11 +62,14 @@ impl Subscriber<'_> {
         mut options: ConsumerOptions,
     ) -> Result<(Address, Box<LinkConsumer>), Fault> {
         let (container, client) = (self.container, &self.container.client);
-        let found = client
-            .cluster
-            .exchange(&client.caller(), self.exchange)
-            .await;
-        found.map_err(|refusal| client.refused(self.exchange, &refusal))?;
+        let resource = match self.is_name {
+            true => container.topic_resource(self.exchange, self.key).await?,
+            false => None,
+        };
+        let resource = resource.as_ref();
+        let exchange = resource.map_or(self.exchange, |it| &it.address);
+        let found = client.cluster.exchange(&client.caller(), exchange).await;
+        found.map_err(|refusal| client.refused(exchange, &refusal))?;
         let owner = Some(container.id.as_str()).filter(|_| !has(&self.source.capabilities, GLOBAL));
         let queue = client.queue(&match self.lifetime() {
             Lifetime::Link => random_name(TEMPORARY_PREFIX)?,
@@ -69,8 +79,8 @@ impl Subscriber<'_> {
         options.exclusive = !self.is_shared();
         let mut attempts = 1;
         loop {
-            let is_new = self.declare(&queue).await?;
-            match self.join(&queue, options.clone()).await {
+            let is_new = self.declare(&queue, resource).await?;
+            match self.join(&queue, resource, options.clone()).await {
                 Ok(consumer) => return Ok((queue, consumer)),
                 Err(fault) if fault.code == Code::NotFound && attempts < ATTEMPTS_MAX => {
                     attempts += 1
@@ -86,8 +96,13 @@ impl Subscriber<'_> {
     }
 
     /// Creates the queue, or replaces an unused one with another binding. False if it was there.
-    async fn declare(&self, queue: &Address) -> Result<bool, Fault> {
+    async fn declare(
+        &self,
+        queue: &Address,
+        resource: Option<&JmsTopicResource>,
+    ) -> Result<bool, Fault> {
         let (container, wanted) = (self.container, self.labels());
+        let mut is_replaced = false;
         if self.lifetime() != Lifetime::Link {
             match container.client.find_queue(queue.name()).await {
                 Ok(existing) => {
@@ -97,13 +112,18 @@ impl Subscriber<'_> {
                         return Err(Fault::new(Code::ResourceLocked, text));
                     } else if binding == wanted[0] {
                         return Ok(false);
-                    } else if !delete_unused(container, queue).await? {
-                        return Err(in_use(queue));
                     }
+                    is_replaced = true;
                 }
                 Err(fault) if fault.code == Code::NotFound => {}
                 Err(fault) => return Err(fault),
             }
+        }
+        if self.is_name && resource.is_none() {
+            check_plain(self.key, NodeKind::Topic)?;
+        }
+        if is_replaced && !delete_unused(container, queue).await? {
+            return Err(in_use(queue));
         }
         let named = LABELS.into_iter().zip(wanted.clone());
         let named: Vec<_> = named
@@ -122,25 +142,58 @@ impl Subscriber<'_> {
     async fn join(
         &self,
         queue: &Address,
+        resource: Option<&JmsTopicResource>,
         options: ConsumerOptions,
     ) -> Result<Box<LinkConsumer>, Fault> {
-        let client = &self.container.client;
-        let made = vec![v1::QueueBinding {
+        let selector = self.selector_text();
+        let binding = |topic: &Address, pattern: &str, selector: &str| v1::QueueBinding {
             queue: queue.to_string(),
             binding: Some(v1::Binding {
-                topic: self.exchange.to_string(),
-                pattern: self.key.to_owned(),
-                selector: self.selector_text().to_owned(),
+                topic: topic.to_string(),
+                pattern: pattern.to_owned(),
+                selector: selector.to_owned(),
                 start: v1::binding::Start::Now.into(),
                 ..v1::Binding::default()
             }),
-        }];
-        let bound = client
-            .cluster
-            .bind(&client.caller(), made, Vec::new())
-            .await;
-        bound.map_err(|refusal| client.refused(self.exchange, &refusal))?;
+        };
+        let plain = vec![binding(self.exchange, &self.pattern(), selector)];
+        let Some(resource) = resource else {
+            self.bind(self.exchange, plain, Vec::new()).await?;
+            return consume(self.container, queue, self.name, options).await;
+        };
+        let all = vec![binding(&resource.address, &resource.pattern, selector)];
+        self.bind(&resource.address, all, Vec::new()).await?;
+        if resource.consumes_shared {
+            let others = match selector {
+                "" => format!(r#""{COPY_HEADER}" IS NULL"#),
+                _ => format!(r#"({selector}) AND "{COPY_HEADER}" IS NULL"#),
+            };
+            let made = vec![binding(self.exchange, self.key, &others)];
+            // The subscription may be older than the resource.
+            self.bind(self.exchange, made, plain).await?;
+        }
         consume(self.container, queue, self.name, options).await
+    }
+
+    async fn bind(
+        &self,
+        topic: &Address,
+        made: Vec<v1::QueueBinding>,
+        removed: Vec<v1::QueueBinding>,
+    ) -> Result<(), Fault> {
+        let client = &self.container.client;
+        let bound = client.cluster.bind(&client.caller(), made, removed).await;
+        bound
+            .map(drop)
+            .map_err(|refusal| client.refused(topic, &refusal))
+    }
+
+    /// The key, with the wildcard `>` of ActiveMQ at its end as `#`.
+    fn pattern(&self) -> String {
+        match self.key.strip_suffix('>').filter(|_| self.is_name) {
+            Some(start) if start.is_empty() || start.ends_with('.') => format!("{start}#"),
+            _ => self.key.to_owned(),
+        }
     }
 
     fn labels(&self) -> [String; 3] {

@@ -215,7 +215,8 @@ func (PeekedMessage_State) EnumDescriptor() ([]byte, []int) {
 	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{28, 0}
 }
 
-// At most 10000 tags, and 10000 copies of messages with 16 MiB for 1024 queues and partitions.
+// At most 10000 tags, and 10000 messages with 16 MiB, which make at most 250000 copies for 1024
+// queues and partitions.
 type CommitRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Required: 1 to 64 bytes that no other commit of this user has, for example 16 random ones.
@@ -609,7 +610,9 @@ type Delivery struct {
 	FirstDeliveredAt *timestamppb.Timestamp `protobuf:"bytes,30,opt,name=first_delivered_at,json=firstDeliveredAt,proto3" json:"first_delivered_at,omitempty"`
 	// If this delivery fails, the message has reached `max_deliveries` of its queue and is not retried.
 	// Brokers before version 0.3.0 never set it.
-	LastAttempt   bool `protobuf:"varint,41,opt,name=last_attempt,json=lastAttempt,proto3" json:"last_attempt,omitempty"`
+	LastAttempt bool `protobuf:"varint,41,opt,name=last_attempt,json=lastAttempt,proto3" json:"last_attempt,omitempty"`
+	// A client of AMQP 1.0 may have handled the message before, even if `attempts` is 0.
+	MayBeSeen     bool `protobuf:"varint,830,opt,name=may_be_seen,json=mayBeSeen,proto3" json:"may_be_seen,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -710,6 +713,13 @@ func (x *Delivery) GetFirstDeliveredAt() *timestamppb.Timestamp {
 func (x *Delivery) GetLastAttempt() bool {
 	if x != nil {
 		return x.LastAttempt
+	}
+	return false
+}
+
+func (x *Delivery) GetMayBeSeen() bool {
+	if x != nil {
+		return x.MayBeSeen
 	}
 	return false
 }
@@ -944,7 +954,12 @@ type ConsumeOpen struct {
 	// A new session gets only the messages that fulfil this condition, written as `Binding.selector`.
 	// Refused at a queue with order by key or a single consumer. Needs feature level 5: brokers before
 	// version 0.4.0 ignore it.
-	Selector      string `protobuf:"bytes,34,opt,name=selector,proto3" json:"selector,omitempty"`
+	Selector string `protobuf:"bytes,34,opt,name=selector,proto3" json:"selector,omitempty"`
+	// Set by brokers, for clients of AMQP 1.0, which buffer many messages and never say which they have
+	// begun. The session ends with its client's connection, leaves an eighth of the free places in
+	// flight to others, and sets `Delivery.may_be_seen` for the leases that it extends or loses. If it
+	// is exclusive, it replaces such a session that has lost its connection. Needs feature level 6.
+	Prefetches    bool `protobuf:"varint,830,opt,name=prefetches,proto3" json:"prefetches,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1075,6 +1090,13 @@ func (x *ConsumeOpen) GetSelector() string {
 		return x.Selector
 	}
 	return ""
+}
+
+func (x *ConsumeOpen) GetPrefetches() bool {
+	if x != nil {
+		return x.Prefetches
+	}
+	return false
 }
 
 // Messages and bytes that the server may send in addition to the credit granted before. If the next
@@ -2400,7 +2422,7 @@ const file_millrace_go_client_v1_consumer_proto_rawDesc = "" +
 	"\x04next\x18\x04 \x01(\x04R\x04next\"H\n" +
 	"\x0eCommitResponse\x12\x1c\n" +
 	"\tduplicate\x18\x01 \x01(\bR\tduplicate\x12\x18\n" +
-	"\aarrived\x18\x02 \x01(\bR\aarrived\"\xb9\x03\n" +
+	"\aarrived\x18\x02 \x01(\bR\aarrived\"\xda\x03\n" +
 	"\bDelivery\x128\n" +
 	"\amessage\x18\x01 \x01(\v2\x1e.millrace_go_client.v1.MessageR\amessage\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x16\n" +
@@ -2412,7 +2434,8 @@ const file_millrace_go_client_v1_consumer_proto_rawDesc = "" +
 	"\x05lease\x18\a \x01(\v2\x19.google.protobuf.DurationR\x05lease\x126\n" +
 	"\ttime_left\x18( \x01(\v2\x19.google.protobuf.DurationR\btimeLeft\x12H\n" +
 	"\x12first_delivered_at\x18\x1e \x01(\v2\x1a.google.protobuf.TimestampR\x10firstDeliveredAt\x12!\n" +
-	"\flast_attempt\x18) \x01(\bR\vlastAttempt\"\x86\x04\n" +
+	"\flast_attempt\x18) \x01(\bR\vlastAttempt\x12\x1f\n" +
+	"\vmay_be_seen\x18\xbe\x06 \x01(\bR\tmayBeSeen\"\x86\x04\n" +
 	"\fConsumeFrame\x128\n" +
 	"\x04open\x18\x01 \x01(\v2\".millrace_go_client.v1.ConsumeOpenH\x00R\x04open\x12>\n" +
 	"\x06credit\x18\x02 \x01(\v2$.millrace_go_client.v1.ConsumeCreditH\x00R\x06credit\x12<\n" +
@@ -2427,7 +2450,7 @@ const file_millrace_go_client_v1_consumer_proto_rawDesc = "" +
 	"\rin_flight_max\x18\b \x01(\rH\x01R\vinFlightMax\x88\x01\x01\x12\x16\n" +
 	"\x06cancel\x18\t \x01(\bR\x06cancelB\a\n" +
 	"\x05frameB\x10\n" +
-	"\x0e_in_flight_max\"\xcb\x04\n" +
+	"\x0e_in_flight_max\"\xec\x04\n" +
 	"\vConsumeOpen\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1a\n" +
 	"\bconsumer\x18\x02 \x01(\tR\bconsumer\x12\x18\n" +
@@ -2443,7 +2466,10 @@ const file_millrace_go_client_v1_consumer_proto_rawDesc = "" +
 	"sessionTtl\x12\x1c\n" +
 	"\texclusive\x18  \x01(\bR\texclusive\x12\x1a\n" +
 	"\bpriority\x18! \x01(\x11R\bpriority\x12\x1a\n" +
-	"\bselector\x18\" \x01(\tR\bselector\"A\n" +
+	"\bselector\x18\" \x01(\tR\bselector\x12\x1f\n" +
+	"\n" +
+	"prefetches\x18\xbe\x06 \x01(\bR\n" +
+	"prefetches\"A\n" +
 	"\rConsumeCredit\x12\x1a\n" +
 	"\bmessages\x18\x01 \x01(\rR\bmessages\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"\xc8\x02\n" +

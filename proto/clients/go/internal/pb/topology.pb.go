@@ -995,6 +995,8 @@ type QueueRules struct {
 	// Messages in flight do not count against `max_messages` and `max_bytes`, as in RabbitMQ. Needs
 	// feature level 4.
 	ExcludeInFlight bool `protobuf:"varint,11,opt,name=exclude_in_flight,json=excludeInFlight,proto3" json:"exclude_in_flight,omitempty"`
+	// The priority of messages without one, 0 to 31. Any but 0 needs feature level 6.
+	DefaultPriority uint32 `protobuf:"varint,830,opt,name=default_priority,json=defaultPriority,proto3" json:"default_priority,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1104,6 +1106,13 @@ func (x *QueueRules) GetExcludeInFlight() bool {
 		return x.ExcludeInFlight
 	}
 	return false
+}
+
+func (x *QueueRules) GetDefaultPriority() uint32 {
+	if x != nil {
+		return x.DefaultPriority
+	}
+	return 0
 }
 
 type QueueLimits struct {
@@ -1363,7 +1372,11 @@ type TopicSpec struct {
 	SubscriberNamespaces []string `protobuf:"bytes,40,rep,name=subscriber_namespaces,json=subscriberNamespaces,proto3" json:"subscriber_namespaces,omitempty"`
 	// The exchanges of the same namespace that pass messages on to this topic, at most 32; without a
 	// start.
-	Bindings      []*Binding `protobuf:"bytes,41,rep,name=bindings,proto3" json:"bindings,omitempty"`
+	Bindings []*Binding `protobuf:"bytes,41,rep,name=bindings,proto3" json:"bindings,omitempty"`
+	// Whether the JMS topic of this name is this topic, and not only a routing key of `amq.topic`. Also
+	// for exchanges; ignored in the topics of clients. Unset: true if the topic was created at feature
+	// level 6.
+	JmsTopic      *bool `protobuf:"varint,830,opt,name=jms_topic,json=jmsTopic,proto3,oneof" json:"jms_topic,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1494,6 +1507,13 @@ func (x *TopicSpec) GetBindings() []*Binding {
 		return x.Bindings
 	}
 	return nil
+}
+
+func (x *TopicSpec) GetJmsTopic() bool {
+	if x != nil && x.JmsTopic != nil {
+		return *x.JmsTopic
+	}
+	return false
 }
 
 // A topic that routes each message when it is published, to the destinations of the bindings that
@@ -2228,7 +2248,7 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"connection\"1\n" +
 	"\x05Label\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value\"\xfe\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\"\xaa\x05\n" +
 	"\n" +
 	"QueueRules\x125\n" +
 	"\x06paused\x18\x01 \x01(\x0e2\x1d.millrace_go_client.v1.PausedR\x06paused\x12/\n" +
@@ -2245,7 +2265,8 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"priorities\x18\n" +
 	" \x01(\rH\x00R\n" +
 	"priorities\x88\x01\x01\x12*\n" +
-	"\x11exclude_in_flight\x18\v \x01(\bR\x0fexcludeInFlight\"8\n" +
+	"\x11exclude_in_flight\x18\v \x01(\bR\x0fexcludeInFlight\x12*\n" +
+	"\x10default_priority\x18\xbe\x06 \x01(\rR\x0fdefaultPriority\"8\n" +
 	"\bOverflow\x12\n" +
 	"\n" +
 	"\x06REJECT\x10\x00\x12\x0f\n" +
@@ -2282,7 +2303,7 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\x05value\x18\x02 \x01(\tH\x00R\x05value\x88\x01\x01\x123\n" +
 	"\x05typed\x18\x03 \x01(\v2\x1d.millrace_go_client.v1.HeaderR\x05typedB\b\n" +
-	"\x06_value\"\x8b\n" +
+	"\x06_value\"\xbc\n" +
 	"\n" +
 	"\tTopicSpec\x12\x1e\n" +
 	"\n" +
@@ -2306,7 +2327,8 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"compaction\x18\x1e \x01(\v2+.millrace_go_client.v1.TopicSpec.CompactionR\n" +
 	"compaction\x123\n" +
 	"\x15subscriber_namespaces\x18( \x03(\tR\x14subscriberNamespaces\x12:\n" +
-	"\bbindings\x18) \x03(\v2\x1e.millrace_go_client.v1.BindingR\bbindings\x1a\xeb\x01\n" +
+	"\bbindings\x18) \x03(\v2\x1e.millrace_go_client.v1.BindingR\bbindings\x12!\n" +
+	"\tjms_topic\x18\xbe\x06 \x01(\bH\x01R\bjmsTopic\x88\x01\x01\x1a\xeb\x01\n" +
 	"\n" +
 	"Compaction\x129\n" +
 	"\n" +
@@ -2322,7 +2344,9 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\bmessages\x18\x03 \x01(\x04R\bmessages\x129\n" +
 	"\x16pass_open_transactions\x18\x04 \x01(\bH\x00R\x14passOpenTransactions\x88\x01\x01B\x19\n" +
 	"\x17_pass_open_transactionsB\x0e\n" +
-	"\f_replication\"\xe7\x02\n" +
+	"\f_replicationB\f\n" +
+	"\n" +
+	"_jms_topic\"\xe7\x02\n" +
 	"\bExchange\x128\n" +
 	"\x04type\x18\x01 \x01(\x0e2$.millrace_go_client.v1.Exchange.TypeR\x04type\x12\x1c\n" +
 	"\talternate\x18\x02 \x01(\tR\talternate\x12\x1a\n" +

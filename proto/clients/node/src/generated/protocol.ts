@@ -933,6 +933,7 @@ export interface ConsumeOpen {
   exclusive: boolean;
   priority: bigint;
   selector: string;
+  prefetches: boolean;
 }
 
 export function readConsumeOpen(from: Reader, end: number): ConsumeOpen {
@@ -951,6 +952,7 @@ export function readConsumeOpen(from: Reader, end: number): ConsumeOpen {
     exclusive: false,
     priority: 0n,
     selector: "",
+    prefetches: false,
   };
   while (from.at < end) {
     const tag = from.number();
@@ -997,6 +999,9 @@ export function readConsumeOpen(from: Reader, end: number): ConsumeOpen {
       case 274:
         made.selector = from.string();
         break;
+      case 6640:
+        made.prefetches = from.boolean();
+        break;
       default:
         from.skip(tag);
     }
@@ -1006,6 +1011,9 @@ export function readConsumeOpen(from: Reader, end: number): ConsumeOpen {
 }
 
 export function writeConsumeOpen(to: Writer, message: Draft<ConsumeOpen>): void {
+  if (message.prefetches) {
+    to.boolean(6640, message.prefetches);
+  }
   if (message.selector) {
     to.string(274, message.selector);
   }
@@ -1451,6 +1459,7 @@ export interface Delivery {
   firstDeliveredAt: Timestamp | undefined;
   timeLeft: Duration | undefined;
   lastAttempt: boolean;
+  mayBeSeen: boolean;
 }
 
 export function readDelivery(from: Reader, end: number): Delivery {
@@ -1465,6 +1474,7 @@ export function readDelivery(from: Reader, end: number): Delivery {
     firstDeliveredAt: undefined,
     timeLeft: undefined,
     lastAttempt: false,
+    mayBeSeen: false,
   };
   while (from.at < end) {
     const tag = from.number();
@@ -1499,6 +1509,9 @@ export function readDelivery(from: Reader, end: number): Delivery {
       case 328:
         made.lastAttempt = from.boolean();
         break;
+      case 6640:
+        made.mayBeSeen = from.boolean();
+        break;
       default:
         from.skip(tag);
     }
@@ -1508,6 +1521,9 @@ export function readDelivery(from: Reader, end: number): Delivery {
 }
 
 export function writeDelivery(to: Writer, message: Draft<Delivery>): void {
+  if (message.mayBeSeen) {
+    to.boolean(6640, message.mayBeSeen);
+  }
   if (message.lastAttempt) {
     to.boolean(328, message.lastAttempt);
   }

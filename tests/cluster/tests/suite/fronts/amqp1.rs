@@ -58,9 +58,19 @@ async fn proton(script: &str, addresses: &[SocketAddr]) -> Result<Command> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn links_keep_their_rules_at_any_of_three_nodes() -> Result<()> {
+    passes_on_three_nodes("python/amqp1_links.py", TOPOLOGY).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failures_groups_and_topics_are_as_jms_expects_them() -> Result<()> {
+    let topology = include_str!("../../../python/amqp1_jms.yaml");
+    passes_on_three_nodes("python/amqp1_jms.py", topology).await
+}
+
+async fn passes_on_three_nodes(script: &str, topology: &str) -> Result<()> {
     let addresses = [ports::free()?, ports::free()?, ports::free()?];
-    let cases = proton("python/amqp1_links.py", &addresses).await?;
-    let mut nodes = Nodes::new(3, TOPOLOGY, &[["--client-objects", "100"]]).await?;
+    let cases = proton(script, &addresses).await?;
+    let mut nodes = Nodes::new(3, topology, &[["--client-objects", "100"]]).await?;
     for (node, address) in addresses.into_iter().enumerate() {
         Amqp1::listen(nodes.disk(node), address);
     }

@@ -1,6 +1,6 @@
 //! Encodes a stored message for a consumer.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use millrace_proto::v1::{self, header::Value as Native};
@@ -47,6 +47,20 @@ pub(crate) fn outbound(message: v1::Message, namespace: &str, attempt: Attempt) 
         write_translated(&mut out, &message, namespace);
     }
     [out.finish(), message.payload, footer]
+}
+
+/// The time until the `absolute-expiry-time` of a message. Its sender has set that earlier than the
+/// queue has begun to count, and by another clock.
+pub(crate) fn time_left_as_sent(message: &v1::Message) -> Option<Duration> {
+    let origin = message
+        .origin
+        .as_ref()
+        .filter(|it| it.protocol == PROTOCOL)?;
+    let sent = Inbound::parse(origin.header.clone()).ok()?;
+    let end = sent.properties().expires_at.integer::<i64>();
+    let end = end.filter(|it| *it > 0 && !has_died(message))?;
+    let left = end.saturating_sub(headers::millis(SystemTime::now().into()));
+    Some(Duration::from_millis(left.try_into().unwrap_or(0)))
 }
 
 /// True if `origin` names a user other than the one that selectors and other protocols see.

@@ -8,8 +8,8 @@ use millrace_proto::v1::{self, header::Value as Native};
 use millrace_types::{HEADERS_MAX, NON_DURABLE_HEADER, PROPERTY_BYTES_MAX, TEXT_BYTES_MAX};
 
 use super::{
-    ANNOTATIONS, APPLICATION_PROPERTIES, Body, FOOTER, HEADER, Inbound, OWN_ANNOTATIONS,
-    PROPERTIES, PROTOCOL, PropertyList, SENDER_HEADER, headers, reply_to,
+    ANNOTATIONS, APPLICATION_PROPERTIES, Body, COPY_HEADER, DEFAULT_PRIORITY, FOOTER, HEADER,
+    Inbound, OWN_ANNOTATIONS, PROPERTIES, PROTOCOL, PropertyList, SENDER_HEADER, headers, reply_to,
 };
 use crate::fault::Fault;
 use crate::message::{DEDUP_ID, KEY, TRACEPARENT, TTL_MS_MAX, duration};
@@ -17,8 +17,6 @@ use crate::v1::encoded::{Encoded, NULL, STRING, Writer};
 
 /// The dedup id of ActiveMQ Artemis. Unlike `x-dedup-id`, it is a valid name of a JMS property.
 const JMS_DEDUP_ID: &str = "_AMQ_DUPL_ID";
-/// Qpid JMS does not send this priority.
-const JMS_DEFAULT_PRIORITY: u8 = 4;
 
 /// Where a message comes from, and how it is addressed.
 #[derive(Clone, Copy, Debug)]
@@ -120,8 +118,8 @@ impl Inbound {
         let [_, priority] = self.section(HEADER).fields();
         let priority = priority.integer::<u8>();
         match self.section(ANNOTATIONS).get("x-opt-jms-msg-type").code {
-            NULL => priority.filter(|it| *it > 0),
-            _ => priority.or(Some(JMS_DEFAULT_PRIORITY)),
+            NULL => priority,
+            _ => priority.or(Some(DEFAULT_PRIORITY)),
         }
     }
 
@@ -158,9 +156,21 @@ impl Inbound {
         let annotations = annotations.filter(|(name, _)| name.text().is_some_and(is_header));
         let sent = self.section(APPLICATION_PROPERTIES).entries();
         let sent = headers::native(sent.chain(annotations));
-        let sent = sent.filter(|it| it.name != NON_DURABLE_HEADER && it.name != SENDER_HEADER);
+        let sent = sent
+            .filter(|it| ![NON_DURABLE_HEADER, SENDER_HEADER, COPY_HEADER].contains(&&*it.name));
         own.chain(sent).take(HEADERS_MAX).collect()
     }
+}
+
+/// The copy of a message for `amq.topic`, beside the one for a Topic resource.
+pub(crate) fn marked_copy(message: &v1::Message) -> v1::Message {
+    let mut copy = message.clone();
+    copy.headers.truncate(HEADERS_MAX - 1);
+    copy.headers.push(v1::Header {
+        name: COPY_HEADER.to_owned(),
+        value: Some(Native::Boolean(true)),
+    });
+    copy
 }
 
 /// True for an annotation that means something to other protocols, and has no native field.

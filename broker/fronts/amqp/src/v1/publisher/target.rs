@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, ready};
-use millrace_cluster::{CopyCount, IfUnroutable};
+use futures::future::{BoxFuture, join, ready};
+use millrace_cluster::{CopyCount, IfUnroutable, Shortfall};
 use millrace_proto::v1::{self, queue_rules::Ordering};
 use millrace_types::Address;
 use parking_lot::Mutex;
@@ -14,11 +14,11 @@ use tokio::time::Instant;
 
 use crate::channel::to_inbox;
 use crate::fault::{Code, Fault};
-use crate::v1::address::{Node, NodeKind};
+use crate::v1::address::{Node, NodeKind, check_plain};
 use crate::v1::container::Container;
-use crate::v1::message::{Inbound, Route};
+use crate::v1::message::{Inbound, Route, marked_copy};
 
-/// Time for which a link relies on what it has read of a queue's declaration.
+/// Time for which a link relies on what it has read of a declaration.
 const KNOWN_FOR: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
@@ -27,6 +27,7 @@ pub(super) struct LinkTarget {
     /// `None` if each message has its own address.
     node: Option<Node>,
     last_queue: Mutex<Option<KnownQueue>>,
+    last_topic: Mutex<Option<Box<KnownTopic>>>,
 }
 
 #[derive(Debug)]
@@ -36,26 +37,72 @@ struct KnownQueue {
     since: Instant,
 }
 
+#[derive(Debug)]
+struct KnownTopic {
+    name: String,
+    node: Node,
+    since: Instant,
+}
+
 impl LinkTarget {
-    /// Checks that the queue or exchange exists.
-    pub(super) async fn open(container: Arc<Container>, node: Option<Node>) -> Result<Self, Fault> {
-        let this = Self {
+    pub(super) fn new(container: Arc<Container>, node: Option<Node>) -> Self {
+        Self {
             container,
             node,
             last_queue: Mutex::default(),
+            last_topic: Mutex::default(),
+        }
+    }
+
+    /// Checks that the queue or exchange exists.
+    pub(super) async fn check(&self) -> Result<(), Fault> {
+        let Some(node) = self.node.clone() else {
+            return Ok(());
         };
-        let client = &this.container.client;
-        match &this.node {
-            Some(node @ (Node::Queue(queue) | Node::JmsQueue(queue))) => {
-                this.is_ordered(node, queue).await?;
+        let (client, node) = (&self.container.client, self.resolve(node).await?);
+        match (&node, node.address()) {
+            (Node::Queue(queue) | Node::JmsQueue(queue), _) => {
+                self.is_ordered(&node, queue).await?;
             }
-            Some(Node::Exchange(exchange, _) | Node::JmsTopic(exchange, _)) => {
+            (_, Some(exchange)) => {
                 let found = client.cluster.exchange(&client.caller(), exchange).await;
                 found.map_err(|refusal| client.refused(exchange, &refusal))?;
             }
-            Some(Node::Inbox(_)) | None => {}
+            (_, None) => {}
         }
-        Ok(this)
+        Ok(())
+    }
+
+    /// Replaces the name of a topic with what it stands for now.
+    async fn resolve(&self, node: Node) -> Result<Node, Fault> {
+        let Node::TopicName(shared, name) = node else {
+            return Ok(node);
+        };
+        let known = self.last_topic.lock().as_deref().and_then(|it| {
+            (it.name == name && it.since.elapsed() < KNOWN_FOR).then(|| it.node.clone())
+        });
+        if let Some(node) = known {
+            return Ok(node);
+        }
+        let found = self
+            .container
+            .topic_resource(&shared, &name)
+            .boxed()
+            .await?;
+        let node = match found {
+            Some(it) => Node::TopicResource(it.address, it.publishes_shared.then_some(shared)),
+            None if check_plain(&name, NodeKind::Topic).is_ok() => {
+                Node::JmsTopic(shared, name.clone())
+            }
+            // Such a name is most likely a mistake, so the client learns if nobody has subscribed.
+            None => Node::Exchange(shared, Some(name.clone())),
+        };
+        *self.last_topic.lock() = Some(Box::new(KnownTopic {
+            name,
+            node: node.clone(),
+            since: Instant::now(),
+        }));
+        Ok(node)
     }
 
     pub(super) async fn convert(
@@ -68,11 +115,13 @@ impl LinkTarget {
             .node
             .clone()
             .map_or_else(|| addressee(&terms.namespace, &inbound), Ok)?;
+        let node = self.resolve(node).await?;
+        let is_topic = matches!(node, Node::JmsTopic(..) | Node::TopicResource(..));
         let mut message = inbound.stored(&Route {
             namespace: &terms.namespace,
             user: &terms.user,
             key: node.key(),
-            sender: matches!(node, Node::JmsTopic(..)).then_some(&self.container.id_hash),
+            sender: is_topic.then_some(&self.container.id_hash),
         })?;
         let queue = match &node {
             Node::JmsQueue(queue) => Some(queue),
@@ -105,7 +154,13 @@ impl LinkTarget {
                 return ready(Box::pin(to_inbox(client, *inbox, message)).await).boxed();
             }
             Node::Queue(queue) | Node::JmsQueue(queue) => publisher.send(queue, message).await,
-            Node::Exchange(exchange, _) | Node::JmsTopic(exchange, _) => match missing {
+            Node::TopicResource(topic, Some(shared)) => {
+                return Box::pin(self.send_to_both([topic, shared], message, missing)).await;
+            }
+            Node::Exchange(exchange, _)
+            | Node::JmsTopic(exchange, _)
+            | Node::TopicName(exchange, _)
+            | Node::TopicResource(exchange, None) => match missing {
                 [] => {
                     let unroutable = match node {
                         Node::Exchange(..) => IfUnroutable::Return,
@@ -119,6 +174,53 @@ impl LinkTarget {
             },
         };
         confirmation.by_target().boxed()
+    }
+
+    /// Sends to a Topic resource, and a copy to those that have subscribed at the shared exchange.
+    async fn send_to_both(
+        &self,
+        [topic, shared]: [&Address; 2],
+        message: v1::Message,
+        missing: &[Address],
+    ) -> BoxFuture<'static, CopyCount> {
+        let copy = marked_copy(&message);
+        let mut first = self.send_part(topic, message, missing).await;
+        match (&mut first).now_or_never() {
+            // Nobody gets a message that the topic refuses at once, as for a missing permission.
+            Some(Err(short)) if short.taken == 0 && missing.is_empty() => {
+                return ready(Err(short.refusal.into())).boxed();
+            }
+            Some(decided) => first = ready(decided).boxed(),
+            None => {}
+        }
+        let second = self.send_part(shared, copy, missing).await;
+        let both = join(first, second);
+        both.map(|(first, second)| Shortfall::sum(first, second))
+            .boxed()
+    }
+
+    /// Sends to one of two exchanges. In `missing`, the exchange stands for all of its targets.
+    async fn send_part(
+        &self,
+        exchange: &Address,
+        message: v1::Message,
+        missing: &[Address],
+    ) -> BoxFuture<'static, CopyCount> {
+        let publisher = &self.container.client.publisher;
+        let (sent, lacking) = if missing.is_empty() || missing.contains(exchange) {
+            let sent = publisher.send_routed_or(exchange, message, &[], IfUnroutable::Ignore);
+            (sent.await, vec![exchange.clone()])
+        } else {
+            let sent = publisher.send_rest(exchange, message, &[], missing);
+            (sent.await, missing.to_vec())
+        };
+        let name_targets = move |mut short: Box<Shortfall>| {
+            if short.missing.is_empty() {
+                short.missing = lacking;
+            }
+            short
+        };
+        sent.by_target().map(|it| it.map_err(name_targets)).boxed()
     }
 
     /// Finds or creates a queue, and returns true if it orders its messages by key.

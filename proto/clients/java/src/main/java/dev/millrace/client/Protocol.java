@@ -657,6 +657,7 @@ final class Protocol {
     boolean exclusive;
     long priority;
     String selector = "";
+    boolean prefetches;
 
     static ConsumeOpen read(WireReader from, int end) {
       ConsumeOpen made = new ConsumeOpen();
@@ -677,6 +678,7 @@ final class Protocol {
           case 256 -> made.exclusive = from.bool();
           case 264 -> made.priority = from.zigzag();
           case 274 -> made.selector = from.string();
+          case 6640 -> made.prefetches = from.bool();
           default -> from.skip(tag);
         }
       }
@@ -686,6 +688,9 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      if (prefetches) {
+        to.bool(6640, prefetches);
+      }
       if (!selector.isEmpty()) {
         to.string(274, selector);
       }
@@ -1002,6 +1007,7 @@ final class Protocol {
     Instant firstDeliveredAt;
     Duration timeLeft;
     boolean lastAttempt;
+    boolean mayBeSeen;
 
     static Delivery read(WireReader from, int end) {
       Delivery made = new Delivery();
@@ -1018,6 +1024,7 @@ final class Protocol {
           case 242 -> made.firstDeliveredAt = from.instant();
           case 322 -> made.timeLeft = from.duration();
           case 328 -> made.lastAttempt = from.bool();
+          case 6640 -> made.mayBeSeen = from.bool();
           default -> from.skip(tag);
         }
       }
@@ -1027,6 +1034,9 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      if (mayBeSeen) {
+        to.bool(6640, mayBeSeen);
+      }
       if (lastAttempt) {
         to.bool(328, lastAttempt);
       }

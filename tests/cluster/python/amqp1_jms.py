@@ -1,0 +1,221 @@
+"""What JMS applications expect when things fail: python3 amqp1_jms.py PORT,PORT,PORT
+
+The brokers are one cluster. Each case gets a connection to the first, and a name of its own.
+"""
+
+import time
+from collections.abc import Callable
+from typing import Any
+
+from amqp1_links import (
+    PORTS,
+    SELECTOR,
+    TRANSACTIONAL,
+    bodies,
+    browsed,
+    declare,
+    drained,
+    of_kind,
+    refusal,
+    same,
+    send_in,
+    settle,
+)
+from amqp1_peer import Peer
+from proton import Delivery, Described, Message, Terminus, symbol
+
+Case = Callable[[Peer, str], None]
+CASES: list[Case] = []
+
+
+def case(function: Case) -> Case:
+    CASES.append(function)
+    return function
+
+
+def fill(peer: Peer, to: str, messages: list[Message], kind: str = "queue") -> None:
+    link = peer.attach(of_kind(peer.sender(to), kind))
+    sent = [link.send(it) for it in messages]
+    peer.wait(lambda: all(it.settled for it in sent), link)
+    same({it.remote_state for it in sent}, {Delivery.ACCEPTED})
+
+
+def texts(letters: str) -> list[Message]:
+    return [Message(it) for it in letters]
+
+
+def consumer(peer: Peer, source: str, kind: str = "queue", selector: str = "") -> Any:
+    link = of_kind(peer.receiver(source), kind)
+    if selector:
+        link.source.filter.put_dict({symbol("selector"): Described(SELECTOR, selector)})
+    return peer.attach(link)
+
+
+def take(peer: Peer, link: Any, count: int) -> list[tuple[Any, Message]]:
+    link.flow(count)
+    return [peer.receive(link) for _ in range(count)]
+
+
+def commit_sends(peer: Peer, link: Any, messages: list[Message]) -> str:
+    txn, commit = declare(peer)
+    sent = [link.send(it) for it in messages]
+    for delivery in sent:
+        delivery.local.data = [txn]
+        delivery.update(TRANSACTIONAL)
+    peer.wait(lambda: all(it.settled for it in sent), link)
+    return commit()
+
+
+@case
+def a_rollback_waits_for_the_backoff(peer: Peer, _: str) -> None:
+    fill(peer, "patient", texts("a"))
+    link = consumer(peer, "patient")
+    settle(take(peer, link, 1)[0][0], Delivery.MODIFIED, failed=True)
+    same(drained(peer, link), [])
+
+
+@case
+def a_poison_message_dies_alone(peer: Peer, queue: str) -> None:
+    fill(peer, queue, texts("abXcd"))
+    handled = ""
+    while len(handled) < 4:
+        worker = Peer(PORTS[1])
+        link = consumer(worker, queue)
+        link.flow(1000)
+        while len(handled) < 4:
+            delivery, message = worker.receive(link)
+            if message.body == "X":
+                # The broker has all earlier outcomes once it has answered this.
+                worker.attach(worker.sender(queue))
+                worker.socket.close()
+                break
+            handled += message.body
+            settle(delivery, Delivery.ACCEPTED)
+    same(handled, "abcd")
+    same(bodies(take(peer, peer.attach(peer.receiver(f"{queue}--dead")), 1)), "X")
+    same(browsed(peer, f"{queue}--dead"), "")
+
+
+@case
+def two_full_buffers_leave_places_for_a_third_consumer(peer: Peer, _: str) -> None:
+    fill(peer, "shared", texts("m" * 200))
+    held = [len(drained(peer, consumer(peer, "shared"), 1000)) for _ in range(3)]
+    same(held, [140, 18, 2])
+
+
+@case
+def a_message_that_expires_in_the_buffer_is_no_dead_letter(peer: Peer, queue: str) -> None:
+    # The sender's clock is behind, so the first has expired only for the client.
+    ends = {"a": time.time(), "b": time.time() + 3600}
+    fill(peer, queue, [Message(it, ttl=3600, expiry_time=end) for it, end in ends.items()])
+    link = consumer(peer, queue)
+    for delivery, _ in take(peer, link, 2):
+        settle(delivery, Delivery.MODIFIED, failed=True, undeliverable=True)
+    same(bodies(take(peer, peer.attach(peer.receiver(f"{queue}--dead")), 1)), "b")
+    same(drained(peer, link), [])
+
+
+@case
+def a_group_stays_with_its_consumer(peer: Peer, queue: str) -> None:
+    fill(peer, queue, [Message(it, group_id=it[0]) for it in ("a1", "a2", "b1", "a3")])
+    other = Peer(PORTS[1])
+    first, second = consumer(peer, queue), consumer(other, queue)
+    held = take(peer, first, 1)
+    same(bodies(drained(other, second)), "b1")
+    settle(held[0][0], Delivery.ACCEPTED)
+    peer.close(first)
+    same(bodies(take(other, second, 2)), "a2a3")
+
+
+@case
+def a_late_reply_does_not_fail_its_transaction(peer: Peer, _: str) -> None:
+    inbox = peer.receiver(None)
+    inbox.source.dynamic = True
+    name = peer.attach(inbox).remote_source.address
+    peer.close(inbox)
+    link = peer.attach(of_kind(peer.sender(name), "temporary-queue"))
+    same(commit_sends(peer, link, texts("x")), "")
+    same(peer.send(link, Message("x")).remote_state, Delivery.REJECTED)
+
+
+@case
+def a_priority_that_is_left_out_is_four(peer: Peer, queue: str) -> None:
+    for name in (queue, "shared-by-jms"):
+        fill(peer, name, [Message(str(it), priority=it) for it in (0, 1, 4, 7, 3, 5)])
+        same(bodies(drained(peer, consumer(peer, name))), "754310")
+
+
+@case
+def a_worker_without_credit_is_leased_nothing(peer: Peer, queue: str) -> None:
+    fill(peer, queue, texts("012345"))
+    link = consumer(peer, queue)
+    for delivery, _ in take(peer, link, 2):
+        delivery.update(Delivery.ACCEPTED)
+    peer.wait(lambda: delivery.settled)
+    _, message = take(peer, consumer(peer, queue), 1)[0]
+    same((message.body, message.first_acquirer), ("2", True))
+
+
+@case
+def a_commit_counts_messages_and_not_their_copies(peer: Peer, topic: str) -> None:
+    links = [consumer(peer, topic, "topic") for _ in range(25)]
+    sender = peer.attach(of_kind(peer.sender(topic), "topic"))
+    same(commit_sends(peer, sender, texts("x" * 500)), "")
+    same(bodies(take(peer, links[-1], 500)), "x" * 500)
+
+
+@case
+def a_selector_can_name_a_thousand_requests(peer: Peer, queue: str) -> None:
+    ids = [f"Camel-0123456789ABCDE-{it:016X}" for it in range(1001)]
+    fill(peer, queue, [Message("a", correlation_id=ids[0]), Message("b", correlation_id=ids[-1])])
+    selector = " OR ".join(f"JMSCorrelationID='{it}'" for it in ids[1:])
+    for port in PORTS:
+        waiting = Peer(port)
+        same(bodies(drained(waiting, consumer(waiting, queue, selector=selector))), "b")
+        waiting.close(waiting.connection)
+
+
+@case
+def a_topic_is_the_resource_of_its_name(peer: Peer, _: str) -> None:
+    for topic in ("prices", "stored-prices"):
+        named, keyed = topic, f"/exchanges/amq.topic/{topic}"
+        bound, jms, old = (
+            consumer(peer, f"{topic}-billing"),
+            consumer(peer, named, "topic"),
+            consumer(peer, keyed, "topic"),
+        )
+        fill(peer, named, texts("a"), "topic")
+        txn, commit = declare(peer)
+        send_in(peer, txn, Message("b", address=named, annotations={symbol("x-opt-jms-dest"): 1}))
+        same(commit(), "")
+        fill(peer, f"/exchanges/{topic}/eu", texts("c"))
+        fill(peer, keyed, texts("d"))
+        for link, wanted in [(bound, "abc"), (jms, "abcd"), (old, "abd")]:
+            same(sorted(bodies(take(peer, link, len(wanted)))), list(wanted))
+            same(drained(peer, link), [])
+
+
+@case
+def a_topic_can_keep_its_name_from_jms(peer: Peer, _: str) -> None:
+    link = consumer(peer, "private", "topic")
+    peer.send(peer.attach(peer.sender("/exchanges/private/eu")), Message("a"))
+    fill(peer, "private", texts("b"), "topic")
+    same(bodies(drained(peer, link)), "b")
+
+
+@case
+def the_names_of_other_brokers_work_or_are_refused(peer: Peer, topic: str) -> None:
+    link = consumer(peer, f"{topic}.>", "topic")
+    fill(peer, f"{topic}.eu.de", texts("a"), "topic")
+    same(bodies(drained(peer, link)), "a")
+    for name, kind in [("Consumer.A.VirtualTopic.B", "queue"), ("a::b", "topic")]:
+        link = of_kind(peer.receiver(name), kind)
+        link.source.durability = Terminus.DELIVERIES
+        same(refusal(peer, link), "amqp:not-implemented")
+    sender = peer.attach(of_kind(peer.sender("a,b"), "topic"))
+    same(peer.send(sender, Message("x")).remote_state, Delivery.RELEASED)
+
+
+if __name__ == "__main__":
+    for each in CASES:
+        each(Peer(PORTS[0]), each.__name__)

@@ -1,0 +1,39 @@
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: patient}
+spec: {delivery: {backoff: {initial: 1h, max: 1h}}}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: shared}
+spec: {delivery: {maxInFlight: 160}}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: shared-by-jms}
+spec: {delivery: {defaultPriority: 4}}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata: {name: prices}
+spec: {storage: None}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: prices-billing}
+spec: {bindings: [{topic: {name: prices}}]}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata: {name: stored-prices}
+spec: {}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: stored-prices-billing}
+spec: {bindings: [{topic: {name: stored-prices}}]}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata: {name: private}
+spec: {storage: None, jmsTopic: false}
