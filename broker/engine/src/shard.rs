@@ -449,7 +449,7 @@ impl Shard {
                     selector: selector.as_ref(),
                     prefetches: *prefetches,
                 };
-                q.take_over(&owner, stamp);
+                q.replace_lost(&owner, stamp);
                 q.open_session(id, owner, *window, *ttl_ms, *lease_ms, *policy)
             });
             if matches!(outcome, Outcome::Session { .. }) {

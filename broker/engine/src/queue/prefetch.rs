@@ -33,7 +33,7 @@ impl Queue {
     }
 
     /// Ends the session that a client had before its broker died, if it is in the client's way.
-    pub(crate) fn take_over(&mut self, owner: &SessionOwner<'_>, stamp: Stamp) {
+    pub(crate) fn replace_lost(&mut self, owner: &SessionOwner<'_>, stamp: Stamp) {
         if !owner.prefetches || !owner.sharing.is_exclusive || self.spec.rules.auto_delete {
             return;
         }
