@@ -1,8 +1,9 @@
-"""What JMS applications expect when things fail: python3 amqp1_jms.py PORT,PORT,PORT
+"""What JMS applications expect when things fail: python3 amqp1_jms.py PORT,PORT,PORT [PREFIX]
 
 The brokers are one cluster. Each case gets a connection to the first, and a name of its own.
 """
 
+import sys
 import time
 from collections.abc import Callable
 from typing import Any
@@ -218,4 +219,5 @@ def the_names_of_other_brokers_work_or_are_refused(peer: Peer, topic: str) -> No
 
 if __name__ == "__main__":
     for each in CASES:
-        each(Peer(PORTS[0]), each.__name__)
+        if each.__name__.startswith("".join(sys.argv[2:])):
+            each(Peer(PORTS[0]), each.__name__)

@@ -44,6 +44,30 @@ fn dead_letters_to(target: &str) -> v1::queue_spec::DeadLetter {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_jms_topic_uses_the_shared_exchange_only_as_far_as_the_client_may() {
+    let node = node(["own".to_owned()]).await;
+    node.declare(vec![topic("prices", 1)]).await;
+    let (cluster, shared) = (
+        node.running().cluster(),
+        "topic/test/amq.topic".parse().unwrap(),
+    );
+    for (rule, uses) in [
+        (
+            "verbs: [publish, consume], topics: [test/prices]",
+            (false, false),
+        ),
+        ("verbs: [publish], topics: [test/amq.topic]", (true, false)),
+        ("verbs: [consume], topics: [test/amq.topic]", (false, true)),
+    ] {
+        using(&node, &format!("{RIGHTS}- {{users: [team], {rule}}}\n"));
+        let found = cluster.jms_topic(&team(), &shared, "prices").await;
+        let found = found.unwrap().unwrap();
+        assert_eq!((found.publishes_shared, found.consumes_shared), uses);
+    }
+    assert_eq!(cluster.jms_topic(&team(), &shared, "other").await, Ok(None));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_client_names_only_dead_letter_queues_to_which_it_may_publish() {
     let node = node(["hidden", "seen", "open"].map(String::from)).await;
     let declare = async |target: &str| {

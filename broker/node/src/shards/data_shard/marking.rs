@@ -6,6 +6,7 @@ use std::time::Instant;
 use millrace_engine::Semantics;
 use millrace_engine::command::{BatchHeader, Command};
 use millrace_engine::marks::{Details, StreamId};
+use millrace_engine::mirror::MirrorChange;
 use millrace_engine::spec::{Ordering, QueueRules};
 use millrace_types::{
     Address, ErrorCode, JMS_LEVEL, PATTERNS_LEVEL, PRIORITY_MAX, RULES_LEVEL, Refusal, Stamp,
@@ -25,17 +26,6 @@ fn out_of_order(address: &Address) -> Refusal {
          time below feature level {RULES_LEVEL}"
     );
     Refusal::new(ErrorCode::InvalidArgument, text).with("address", address.to_string())
-}
-
-fn fit_priorities(batch: &mut BatchHeader, body: &[u8], rules: &QueueRules) {
-    if rules.default_priority > 0 && rules.ordering == Ordering::None {
-        batch.marks = marks::with_default_priority(body, &batch.marks, rules.default_priority);
-    }
-    if !batch.marks.is_empty() {
-        // Brokers of an earlier version refuse higher priorities, and have no queue with any.
-        let max = rules.priority_max().max(PRIORITY_MAX);
-        batch.marks.limit_priorities(max);
-    }
 }
 
 impl DataShard {
@@ -62,6 +52,10 @@ impl DataShard {
                 self.mark_parts(proposal, stamp, now);
                 return Ok(());
             }
+            Command::Mirror { mirror } => {
+                self.mark_mirrored(mirror.as_deref_mut(), &proposal.body);
+                return Ok(());
+            }
             _ => return Ok(()),
         };
         let Some(queue) = self.state.shard.queue(log) else {
@@ -76,13 +70,7 @@ impl DataShard {
                 batch.marks = marks;
             }
         }
-        if ordering == Ordering::None && !survey.is_plain {
-            let groups = marks::groups(&proposal.body);
-            if !groups.is_empty() && self.core.has_level(JMS_LEVEL) {
-                batch.groups = groups;
-            }
-        }
-        fit_priorities(batch, &proposal.body, &queue.spec().rules);
+        self.follow_rules(batch, &proposal.body, survey, &queue.spec().rules);
         let is_ordered_publish = is_publish && ordering == Ordering::Key;
         if self.semantics() == Semantics::Legacy {
             batch.details = Details::default();
@@ -110,6 +98,50 @@ impl DataShard {
             batch.details.set_stream(stream);
         }
         Ok(())
+    }
+
+    /// Adds groups and the default priority, and limits the priorities.
+    fn follow_rules(
+        &self,
+        batch: &mut BatchHeader,
+        body: &[u8],
+        survey: Survey,
+        rules: &QueueRules,
+    ) {
+        if rules.ordering == Ordering::None && !survey.is_plain {
+            self.mark_groups(batch, body);
+        }
+        if rules.default_priority > 0 && rules.ordering == Ordering::None {
+            batch.marks = marks::with_default_priority(body, &batch.marks, rules.default_priority);
+        }
+        if !batch.marks.is_empty() {
+            // Brokers of an earlier version refuse higher priorities, and have no queue with any.
+            let max = rules.priority_max().max(PRIORITY_MAX);
+            batch.marks.limit_priorities(max);
+        }
+    }
+
+    fn mark_groups(&self, batch: &mut BatchHeader, body: &[u8]) {
+        let groups = marks::groups(body);
+        if !groups.is_empty() && self.core.has_level(JMS_LEVEL) {
+            batch.groups = groups;
+        }
+    }
+
+    /// Adds the groups of a standby's messages. Their source has sent their marks.
+    fn mark_mirrored(&self, change: Option<&mut MirrorChange>, mut body: &[u8]) {
+        let Some(MirrorChange::Append(append)) = change else {
+            return;
+        };
+        if self.state.shard.queue(append.log).is_none() {
+            return;
+        }
+        for run in &mut append.runs {
+            let bytes = usize::try_from(run.batch.bytes).unwrap_or(usize::MAX);
+            let (records, rest) = body.split_at(bytes.min(body.len()));
+            self.mark_groups(&mut run.batch, records);
+            body = rest;
+        }
     }
 
     fn new_stream(&mut self, stamp: Stamp) -> StreamId {

@@ -7,6 +7,7 @@ use std::process::Command;
 
 use anyhow::Result;
 use millrace_cluster_tests::python::Environment;
+use millrace_cluster_tests::versions::{arrived, hold_level};
 use millrace_test_kit::broker::Node;
 use millrace_test_kit::fronts::{Connection, Front, Habits, Subprocess};
 use millrace_test_kit::nodes::Nodes;
@@ -23,6 +24,8 @@ kind: Queue
 metadata: {name: small}
 spec: {limits: {maxMessages: 1}}
 ";
+
+const JMS_TOPOLOGY: &str = include_str!("../../../python/amqp1_jms.yaml");
 
 pub(crate) struct Amqp1;
 
@@ -63,8 +66,29 @@ async fn links_keep_their_rules_at_any_of_three_nodes() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failures_groups_and_topics_are_as_jms_expects_them() -> Result<()> {
-    let topology = include_str!("../../../python/amqp1_jms.yaml");
-    passes_on_three_nodes("python/amqp1_jms.py", topology).await
+    passes_on_three_nodes("python/amqp1_jms.py", JMS_TOPOLOGY).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_from_before_level_six_is_a_jms_topic_only_if_it_says_so() -> Result<()> {
+    let topology = JMS_TOPOLOGY
+        .replace("{storage: None}", "{storage: None, jmsTopic: true}")
+        .replace("spec: {}", "spec: {jmsTopic: true}")
+        .replace(", jmsTopic: false", "")
+        .replace("defaultPriority: 4", "");
+    let address = ports::free()?;
+    let mut cases = proton("python/amqp1_jms.py", &[address]).await?;
+    let mut nodes = Nodes::new(1, &topology, &[["--client-objects", "100"]]).await?;
+    Amqp1::listen(nodes.disk(0), address);
+    hold_level(nodes.disk(0), 5)?;
+    nodes.start_all().await?;
+    nodes.knows(0, "topic/default/private").await?;
+    nodes.stop(0).await?;
+    hold_level(nodes.disk(0), 6)?;
+    nodes.start(0).await?;
+    assert_eq!(arrived(&nodes).await?, 6);
+    cases.arg("a_topic_");
+    program::succeed(cases).await
 }
 
 async fn passes_on_three_nodes(script: &str, topology: &str) -> Result<()> {
