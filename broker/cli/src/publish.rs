@@ -3,6 +3,7 @@
 
 mod tally;
 
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use futures::StreamExt as _;
@@ -161,9 +162,11 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         give_up_after: Some(args.timeout),
         ..PublisherOptions::default()
     };
+    let name = address.to_string();
+    let of_partition = |it: u32| client.partition_publisher(name.clone(), it, options.clone());
     let publisher = match args.partition {
-        Some(partition) => client.partition_publisher(address.to_string(), partition, options),
-        None => client.publisher(address.to_string(), options),
+        Some(partition) => of_partition(partition),
+        None => client.publisher(name.clone(), options.clone()),
     };
     let mut tally = PublishTally::new(&address, args.output);
     if args.print_offsets {
@@ -175,7 +178,12 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             true => publisher.stopping_keys(),
             false => publisher,
         };
-        lines(&args, &publisher, &mut tally).await
+        let mut opened = BTreeMap::new();
+        let choose = |line: &[u8]| match args.saved_partition(line, &name) {
+            Some(it) => Publisher::clone(opened.entry(it).or_insert_with(|| of_partition(it))),
+            None => publisher.clone(),
+        };
+        lines(&args, choose, &mut tally).await
     } else {
         let payload = match &args.message {
             Some(text) => text.clone().into_bytes(),
@@ -207,7 +215,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
 
 async fn lines(
     args: &Args,
-    publisher: &Publisher,
+    mut choose: impl FnMut(&[u8]) -> Publisher,
     tally: &mut PublishTally,
 ) -> Result<(), Failure> {
     let mut interrupts = Interrupts::listen()?;
@@ -255,6 +263,7 @@ async fn lines(
                 if args.drops_dedup_id(&line) {
                     tally.dropped_dedup_id();
                 }
+                let publisher = choose(&line);
                 let sent = match message(args, line) {
                     Ok(message) => publisher.send(&message).await,
                     Err(error) => Err(error),
@@ -282,6 +291,14 @@ impl Args {
         self.complete(&mut message);
         millrace_records::rules::content(&"message", &message)
             .map_err(|refusal| Failure::failed(format_args!("nothing was sent: {refusal}")))
+    }
+
+    /// The partition from which `link discard` has saved a line. Other clients choose partitions in
+    /// their own ways, so its key would not lead there.
+    fn saved_partition(&self, line: &[u8], topic: &str) -> Option<u32> {
+        let has_own_key = self.key.is_none() && self.json_key.is_none();
+        (self.format == InputFormat::Json && self.partition.is_none() && has_own_key)
+            .then(|| json::message::saved_partition(line, topic))?
     }
 
     /// True if an input has a dedup id that is not sent, and no option gives the message another.

@@ -29,6 +29,21 @@ const ABOUT: [&str; 15] = [
 /// Number of significant digits that a decimal always keeps.
 const DIGITS_SAFE: usize = 15;
 
+/// The partition that a line of `link discard` names, if the line is from this topic.
+pub(crate) fn saved_partition(line: &[u8], topic: &str) -> Option<u32> {
+    let text = std::str::from_utf8(line).ok();
+    let document = Raw::parse(text.filter(|text| text.contains("\"address\""))?).ok()?;
+    let (mut is_of_topic, mut partition) = (false, None);
+    for (name, value) in document.fields()?.flatten() {
+        match &*name {
+            "address" => is_of_topic = self::text(&name, value).is_ok_and(|it| it == topic),
+            "partition" => partition = value.as_str().parse().ok(),
+            _ => {}
+        }
+    }
+    partition.filter(|_| is_of_topic)
+}
+
 /// True if a line has a dedup id, which [`message`] leaves out.
 pub(crate) fn has_dedup_id(line: &[u8]) -> bool {
     let text = std::str::from_utf8(line).ok();
