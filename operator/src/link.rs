@@ -91,7 +91,10 @@ pub(crate) async fn reconcile(
     let generation = live.meta().generation.unwrap_or_default();
     let now = Timestamp::now();
     let mut after = plan::status(&before, reported.as_ref(), attended.err(), generation, now);
-    after.ordered = readable.and_then(|it| it.spec.promote).or(after.ordered);
+    // The failure of an earlier promotion stays until the brokers have begun this one.
+    let is_current = before.ordered.is_some() || plan::failure(reported.as_ref()).is_none();
+    let asked = readable.and_then(|it| it.spec.promote);
+    after.ordered = asked.filter(|_| is_current).or(after.ordered);
     if after != before {
         write_status(&api, &live, &after).await?;
         ctx.metrics.wrote();

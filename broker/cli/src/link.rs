@@ -291,6 +291,9 @@ async fn promote(args: PromoteArgs, control: &Control) -> Result<(), Failure> {
     let is_as_asked = (status.stage() == Stage::Promoted) != args.cancel;
     match is_as_asked || status.stage() == Stage::Promoting {
         true => format.print(&shown::as_json(&status), &shown::stage(&status)),
-        false => Err(Failure::failed(shown::stage(&status))),
+        false => Err(Failure::failed(match status.promotion_failure.as_str() {
+            "" => shown::stage(&status),
+            why => format!("{why}; {}", shown::stage(&status)),
+        })),
     }
 }

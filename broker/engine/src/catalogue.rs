@@ -74,7 +74,7 @@ pub use declared::{
 pub use exchanges::{EXCHANGE_BINDINGS_MAX, ExchangeCommand, NAMESPACE_BINDINGS_MAX, not_stored};
 pub use exchanges::{EXCHANGE_LISTENERS_MAX, ExchangeListener, ListenerChange};
 pub use history::REMOVED_BINDINGS_MAX;
-pub use links::{ClusterLink, LinkCommand, LinkStage, SourceObject, link_matches, no_such_link};
+pub use links::*;
 pub use placed::{Capacity, Object, ObjectKind};
 pub use policies::{NamespacePolicies, POLICIES_LEVEL, PolicyChange, PolicyOwner};
 pub use problem::{DEAD_LETTER_HOPS_MAX, Problem, ProblemKind};
@@ -284,6 +284,7 @@ impl CatalogueCommand {
                 field: "resuming a restored cluster",
             }),
             Self::SetShards { .. } => Some(growth::RAISING),
+            Self::Link { link: Some(link) } => link.needs(),
             Self::Policy(_) | Self::Govern { .. } => Some(policies::NEEDS),
             Self::Exchange {
                 exchange: Some(ExchangeCommand::Replace { .. }),
@@ -333,9 +334,8 @@ pub struct CatalogueApplied {
     pub outcome: Result<u64, Refusal>,
     /// Whether the command changed anything that queries can see.
     pub changed: bool,
-    /// Number of objects that were examined, as a measure of the work. It grows with the objects
-    /// that a delta names and with those that refer to them, but not with the size of the
-    /// catalogue.
+    /// Number of objects that were examined, as a measure of the work: those that a delta names and
+    /// those that refer to them, whatever the size of the catalogue.
     pub objects_looked_at: usize,
 }
 

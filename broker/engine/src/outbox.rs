@@ -243,7 +243,8 @@ impl Outbox {
     }
 
     /// Number and size of the messages in one lane.
-    pub(crate) fn lane_load(&self, log: LogId) -> (u64, u64) {
+    #[must_use]
+    pub fn lane_load(&self, log: LogId) -> (u64, u64) {
         (self.lanes.messages_of(log), self.lanes.bytes_of(log))
     }
 

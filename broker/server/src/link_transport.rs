@@ -78,7 +78,10 @@ impl GrpcLinks {
 
     /// The next call may reach a better node, or find better credentials.
     fn failed(&self, to: &LinkEndpoint, status: &Status) -> Refusal {
-        self.channels().remove(to);
+        // An older source refuses a newer call in each round.
+        if refusal_in(status).is_none_or(|it| it.code != ErrorCode::InvalidArgument) {
+            self.channels().remove(to);
+        }
         refusal(to, status)
     }
 }

@@ -33,10 +33,23 @@ pub(super) fn order(
             return Err(Hindrance::new(reasons::INVALID, message));
         }
         (Some(Promotion::Forced), _) => Some(Mode::Forced),
-        (Some(Promotion::Planned), Some(Stage::Copying)) => Some(Mode::Planned),
+        (Some(Promotion::Planned), Some(Stage::Copying)) => match failure(reported) {
+            // Each new attempt would stop the source again, also after `link reclaim`.
+            Some(why) if was_ordered => {
+                let message = format!("{why}; remove spec.promote, and set it to try again");
+                return Err(Hindrance::new(reasons::LINK_STOPPED, message));
+            }
+            _ => Some(Mode::Planned),
+        },
         (None, Some(Stage::Promoting)) if was_ordered => Some(Mode::Cancel),
         _ => None,
     })
+}
+
+/// Why the brokers have given up the last planned promotion.
+pub(super) fn failure(reported: Option<&LinkStatus>) -> Option<&str> {
+    let why = reported?.promotion_failure.as_str();
+    (!why.is_empty()).then_some(why)
 }
 
 /// Without a report the figures are unknown: old ones would understate the loss.
@@ -133,6 +146,21 @@ mod tests {
                 stage.map(at).as_ref(),
             );
             assert_eq!(found.ok(), expected, "{promote:?} at {stage:?}");
+        }
+    }
+
+    #[test]
+    fn a_promotion_that_has_failed_is_not_ordered_again_until_the_field_is_set_anew() {
+        let failed = LinkStatus {
+            promotion_failure: "the source has ended this promotion".to_owned(),
+            ..at(Stage::Copying)
+        };
+        let mode = "Planned";
+        for (ordered, expected) in [(Some(mode), None), (None, Some(Some(Mode::Planned)))] {
+            let spec = json!({"cluster": {"name": "a"}, "source": {"url": ""}, "promote": mode});
+            let link = json!({"metadata": {}, "spec": spec, "status": {"ordered": ordered}});
+            let found = order(&serde_json::from_value(link).unwrap(), Some(&failed));
+            assert_eq!(found.ok(), expected, "{ordered:?}");
         }
     }
 

@@ -1225,7 +1225,7 @@ pub struct LinkStatus {
     /// Why copying or the promotion does not get on; empty if it does. Has no secret.
     #[prost(string, tag = "6")]
     pub problem: ::prost::alloc::string::String,
-    /// Messages that the source is known to have and this cluster has not.
+    /// Messages that the source is known to have and this cluster has not, also in its outboxes.
     #[prost(uint64, tag = "7")]
     pub lag_messages: u64,
     /// What the source has acknowledged in this last span may be missing here. Grows while the source
@@ -1255,6 +1255,10 @@ pub struct LinkStatus {
     /// Groups whose offsets are not copied, because they have members here.
     #[prost(string, repeated, tag = "16")]
     pub busy_groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Why the last planned promotion was cancelled without an order, or went wrong afterwards. The
+    /// next one clears it.
+    #[prost(string, tag = "920")]
+    pub promotion_failure: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `LinkStatus`.
 pub mod link_status {
@@ -1320,6 +1324,9 @@ pub struct LinkedObject {
     /// The offsets that only this cluster has. A queue has partition 0.
     #[prost(message, repeated, tag = "5")]
     pub only_here: ::prost::alloc::vec::Vec<LinkOffsets>,
+    /// The link goes on without some of its messages, and refuses a planned promotion.
+    #[prost(bool, tag = "920")]
+    pub stuck: bool,
 }
 /// Nested message and enum types in `LinkedObject`.
 pub mod linked_object {

@@ -50,6 +50,7 @@ pub(super) fn one(link: &LinkStatus, format: &TableOrJson) -> Result<(), Failure
         ("Queues", spec.queues.join(", ")),
         ("Stage", format!("{}{force}", link.stage().name())),
         ("Problem", link.trouble().unwrap_or_default()),
+        ("Last promotion", link.promotion_failure.clone()),
         ("Groups not copied", link.busy_groups.join(", ")),
     ] {
         if !text.is_empty() {
@@ -147,6 +148,7 @@ pub(super) fn object_json(it: &LinkedObject) -> Value {
         "address": it.address,
         "state": it.state().name(),
         "problem": it.problem,
+        "stuck": it.stuck,
         "lag_messages": it.lag_messages,
         "only_here": Value::from_iter(it.only_here.iter().map(range)),
     })
@@ -163,6 +165,7 @@ pub(super) fn as_json(link: &LinkStatus) -> Value {
         "forced": link.forced,
         "epoch": link.epoch,
         "problem": link.trouble(),
+        "promotion_failure": link.promotion_failure,
         "lag_messages": link.lag_messages,
         "lag_seconds": duration(link.lag).map(|it| it.as_secs_f64()),
         "progress_lag_seconds": duration(link.progress_lag).map(|it| it.as_secs_f64()),

@@ -161,7 +161,10 @@ impl<'a> PendingChange<'a> {
             history: permitted.history,
             barred: permitted.barred,
             born,
-            role: old.as_ref().and_then(|old| old.role.clone()),
+            role: match &old {
+                Some(old) => old.role.clone(),
+                None => self.catalogue.topology.reserved_role(declared),
+            },
             created_level: old.as_ref().map_or(level, |old| old.created_level),
         }
     }

@@ -132,6 +132,7 @@ impl Catalogue {
             match self.topology.objects.get(&one.address) {
                 None => {
                     exchanges::check_name(&one.address)?;
+                    self.topology.check_unreserved(one)?;
                     let kind = (one.address.namespace(), one.spec.is_of_group());
                     *new.entry(kind).or_default() += 1;
                 }

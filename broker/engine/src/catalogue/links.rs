@@ -3,6 +3,7 @@
 
 mod command;
 mod following;
+mod handover;
 mod pattern;
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -27,7 +28,11 @@ use crate::refusal;
 
 pub use command::{ClusterLink, LinkCommand, LinkStage};
 pub use following::SourceObject;
-pub use pattern::link_matches;
+pub(super) use handover::HandoverTable;
+pub use handover::{
+    HANDOVER_LEVEL, Handover, HandoverCommand, HandoverStage, LinkNotes, ObjectTrouble,
+};
+pub use pattern::{link_matches, pattern_addresses};
 
 /// Upper bound of a cluster's links. Each keeps streams to all shards of its source.
 const LINKS_MAX: usize = 32;
@@ -231,17 +236,10 @@ impl Catalogue {
             }) => self.put_link(name, address, patterns, now),
             Some(LinkCommand::Delete(name)) => {
                 let removed = self.topology.links.by_name.remove(name);
+                self.topology.handovers.forget(name);
                 Ok(removed.is_some() && self.raise_fence(now))
             }
-            Some(LinkCommand::SetStage { name, from, to }) => {
-                let mut link = self.link_named(name)?;
-                let is_final = link.is_promoted() || matches!(to, LinkStage::Promoted(_));
-                if is_final || ![*from, *to].contains(&link.stage) {
-                    return Err(link.conflict());
-                }
-                link.stage = *to;
-                Ok(self.store_link(link) && self.raise_fence(now))
-            }
+            Some(LinkCommand::SetStage { name, from, to }) => self.set_stage(name, *from, *to, now),
             Some(LinkCommand::Note {
                 name,
                 source_cluster,
@@ -283,6 +281,7 @@ impl Catalogue {
                 to,
                 stage,
             }) => self.demote(addresses, to, *stage, now),
+            Some(LinkCommand::Handover(command)) => self.hand_over(command, now),
         }
     }
 
@@ -291,6 +290,22 @@ impl Catalogue {
             .link(name)
             .cloned()
             .ok_or_else(|| no_such_link(name))
+    }
+
+    fn set_stage(
+        &mut self,
+        name: &str,
+        from: LinkStage,
+        to: LinkStage,
+        now: Wall,
+    ) -> Result<bool, Refusal> {
+        let mut link = self.link_named(name)?;
+        let is_final = link.is_promoted() || matches!(to, LinkStage::Promoted(_));
+        if is_final || ![from, to].contains(&link.stage) {
+            return Err(link.conflict());
+        }
+        link.stage = to;
+        Ok(self.store_link(link) && self.raise_fence(now))
     }
 
     fn put_link(
@@ -380,6 +395,7 @@ impl Catalogue {
             promoted.push(with_role(placed, LinkRole { source, demoted }));
         }
         self.replace_all(promoted, now);
+        self.topology.handovers.release(&link.patterns);
         (link.epoch, link.stage) = (epoch, LinkStage::Promoted(promotion));
         self.store_link(link) && self.raise_fence(now)
     }

@@ -17,7 +17,7 @@ use sha2::{Digest, Sha256};
 use super::clients::Origin;
 use super::declared::DeclaredBinding;
 use super::exchanges::ListenerEntry;
-use super::links::LinkTable;
+use super::links::{HANDOVER_LEVEL, HandoverTable, LinkTable};
 use super::objects::Objects;
 use super::placed::{Object, Part, Placed, PlacedState};
 use super::policies::{POLICIES_LEVEL, PolicyTable};
@@ -73,6 +73,8 @@ pub struct Topology {
     #[serde(skip)]
     pub(super) links: LinkTable,
     #[serde(skip)]
+    pub(super) handovers: HandoverTable,
+    #[serde(skip)]
     pub(super) policies: PolicyTable,
     /// Computed, not stored.
     #[serde(skip)]
@@ -91,6 +93,7 @@ numbered! { struct Topology {
     342: keeps_orphans since RENUMBER_LEVEL,
     600: links since LINKS_LEVEL,
     730: policies since POLICIES_LEVEL,
+    920: handovers since HANDOVER_LEVEL,
 } }
 
 impl Topology {

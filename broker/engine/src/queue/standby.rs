@@ -29,6 +29,14 @@ impl Queue {
         self.frozen || self.has_reached(Demotion::Stopped)
     }
 
+    /// True while messages are leaving, a purge or retry goes on, or a removed binding copies.
+    #[must_use]
+    pub fn is_finishing(&self) -> bool {
+        self.ledger.dying() > 0
+            || self.purging.or(self.retrying).is_some()
+            || self.has_period_to_finish()
+    }
+
     /// The priority, times and key that count for an unsettled message.
     #[must_use]
     pub fn mark_of(&self, offset: Offset) -> Mark {
@@ -63,9 +71,7 @@ impl Queue {
             messages: self.messages(),
             is_unused: self.is_unused(first),
             leased: self.ledger.leased(),
-            is_drained: self.ledger.leased() + self.ledger.dying() == 0
-                && self.purging.or(self.retrying).is_none()
-                && !self.has_period_to_finish(),
+            is_drained: self.ledger.leased() == 0 && !self.is_finishing(),
             ..MirrorFacts::default()
         }
     }

@@ -1,11 +1,13 @@
 //! Links between clusters. The receiver's catalogue leader drives each link, and any node of the
 //! source answers. All that has to last is in the catalogue and the shards, so a driver can be
-//! lost at any point and started again. The source keeps nothing for a link, and never waits.
+//! lost at any point and started again. The source keeps nothing for the copying, and never waits.
 
 mod book;
 mod delays;
 mod driver;
+mod flushing;
 mod following;
+mod handover;
 mod orders;
 mod promoting;
 mod pulling;
@@ -15,6 +17,8 @@ mod rounds;
 pub(crate) mod serving;
 pub(crate) mod shard_calls;
 mod status;
+mod stuck;
+mod troubles;
 mod wire;
 
 use std::collections::BTreeMap;

@@ -7,9 +7,9 @@ use alloc::vec::Vec;
 use millrace_types::{Address, Wall};
 use serde::{Deserialize, Serialize};
 
-use super::SourceObject;
-use crate::CatalogueCommand;
+use super::{HANDOVER_LEVEL, HandoverCommand, SourceObject};
 use crate::mirror::{Demotion, Promotion};
+use crate::{CatalogueCommand, Needs};
 
 /// A link by which this cluster copies queues and topics of another one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,6 +112,19 @@ pub enum LinkCommand {
         /// `None` lets those objects serve again that were demoted for this cluster.
         stage: Option<Demotion>,
     },
+    /// Changes the attempts of planned promotions.
+    Handover(HandoverCommand),
+}
+
+impl LinkCommand {
+    /// Set for a command that is newer than links.
+    pub(in crate::catalogue) const fn needs(&self) -> Option<Needs> {
+        let (level, field) = match self {
+            Self::Handover(_) => (HANDOVER_LEVEL, "the attempts of a planned promotion"),
+            _ => return None,
+        };
+        Some(Needs { level, field })
+    }
 }
 
 impl From<LinkCommand> for CatalogueCommand {

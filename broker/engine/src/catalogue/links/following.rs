@@ -268,6 +268,6 @@ fn declaration(placed: &Placed) -> Declared {
     }
 }
 
-const fn is_exclusive(spec: &DeclaredSpec) -> bool {
+pub(super) const fn is_exclusive(spec: &DeclaredSpec) -> bool {
     matches!(spec, DeclaredSpec::Queue(queue) if queue.rules.owner.is_some())
 }

@@ -1,6 +1,7 @@
 //! The patterns by which a link selects queues and topics.
 
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use millrace_types::Address;
 
@@ -16,6 +17,23 @@ pub fn link_matches(patterns: &[String], address: &Address) -> bool {
             .zip(of_address)
             .all(|(part, text)| matches(part, text))
     })
+}
+
+/// A pattern as an address of each of its kinds, with the stars in place.
+#[must_use]
+pub fn pattern_addresses(pattern: &str) -> Vec<Address> {
+    let Some([kind, namespace, name]) = parts(pattern) else {
+        return Vec::new();
+    };
+    let queue = (kind != "topic").then(|| Address::Queue {
+        namespace: namespace.into(),
+        name: name.into(),
+    });
+    let topic = (kind != "queue").then(|| Address::Topic {
+        namespace: namespace.into(),
+        name: name.into(),
+    });
+    queue.into_iter().chain(topic).collect()
 }
 
 /// Kind, namespace and name.

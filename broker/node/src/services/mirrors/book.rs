@@ -10,6 +10,7 @@ use millrace_engine::mirror::MirrorFault;
 use millrace_types::{Address, LogId, Offset, ShardId, Wall};
 use tokio::sync::watch;
 
+use super::stuck::Stall;
 use super::wire::LogSize;
 
 const REGOVERNED: &str = "policies are not copied, and those here would change its settings after \
@@ -45,6 +46,12 @@ pub(super) struct LinkBook {
     pub(super) progressed: Option<Instant>,
     /// Number of appends that have left a hole in a queue.
     pub(super) holes: u64,
+    /// Number of times that a pass has gone on without something.
+    pub(super) skips: u64,
+    /// The messages in the source's outboxes that are late, by their targets.
+    pub(super) waiting: BTreeMap<Address, (u64, Stall)>,
+    /// The exchanges whose delayed messages this cluster refuses, each with the reason.
+    pub(super) refused_delays: BTreeMap<Address, (String, Stall)>,
     /// The highest number of a round that the driver has given, or has found in a shard.
     pub(super) last_round: u64,
     pub(super) rounds: u64,
@@ -63,6 +70,8 @@ pub(super) struct Cautions {
     pub(super) only_here: BTreeSet<Address>,
     /// True if the link has lost the permission for an object that it has copied.
     pub(super) has_hidden: bool,
+    /// The objects that a third cluster takes over from the source, or has, each with its id.
+    pub(super) handed_over: BTreeMap<Address, String>,
 }
 
 /// A log of the source, and its mirror.
@@ -88,6 +97,10 @@ pub(super) struct LogCopy {
     pub(super) reached: Option<Wall>,
     /// Why the last attempt to copy has failed.
     pub(super) problem: Option<String>,
+    /// Set while this cluster refuses the messages of just this object or namespace.
+    pub(super) refused: Option<Stall>,
+    /// The first offset of the oldest transaction that is open at the source.
+    pub(super) open: Option<(Offset, Stall)>,
 }
 
 /// Why an object is not copied.
@@ -187,6 +200,8 @@ impl LinkBook {
                 lost: 0,
                 reached: None,
                 problem: None,
+                refused: None,
+                open: None,
             });
             self.logs.insert(copy.pair.here.1, copy);
         }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use millrace_engine::Shard;
 use millrace_engine::mirror::{DelayChange, DelayFacts, DelaySource, DelayStep, MirrorChange};
 use millrace_engine::outcome::Outcome;
@@ -13,7 +13,9 @@ use millrace_types::{Address, Offset, Refusal, ShardId};
 
 use super::driver::LinkDriver;
 use super::following::PROPOSALS_MAX;
-use super::wire::{DelayPage, FlushFor, FlushReply, PAGE_BYTES, ShardCall, SourceCall};
+use super::wire::{
+    DelayPage, FlushFor, FlushOrder, FlushReply, NAMES_MAX, PAGE_BYTES, ShardCall, SourceCall,
+};
 use super::{Mirrors, invalid};
 use crate::base::partition::shard_of;
 use crate::base::refusals::not_yet;
@@ -28,7 +30,7 @@ impl LinkDriver {
         let own = self.own_copies().await?;
         let named = own.values().filter(|it| it.first.is_some());
         let named = named.map(|it| it.exchange.clone()).collect();
-        let (mut removals, mut news) = (Vec::new(), Vec::new());
+        let (mut removals, mut news) = (Vec::new(), Vec::<(DelayFacts, Offset)>::new());
         for mut there in self.flush(named).await? {
             there.source.cluster = self.source.link.source_cluster.clone();
             if !self.is_delayed_mirror(&there.exchange)? {
@@ -47,12 +49,21 @@ impl LinkDriver {
             }
             news.extend((there.last >= Some(from)).then_some((there, from)));
         }
+        self.book.send_modify(|book| {
+            let has_news = |exchange: &Address| news.iter().any(|it| it.0.exchange == *exchange);
+            book.refused_delays.retain(|exchange, _| has_news(exchange));
+        });
         for some in news.chunks(PROPOSALS_MAX / 8) {
             let mut copying = Vec::new();
             for (there, from) in some {
                 copying.push(self.copy_delayed(there, *from));
             }
-            try_join_all(copying).await?;
+            for ((there, _), copied) in some.iter().zip(join_all(copying).await) {
+                let (now, mut noted) = (self.mirrors.host.now(), Ok(()));
+                self.book
+                    .send_modify(|it| noted = it.note_delayed(&there.exchange, copied, now));
+                noted?;
+            }
         }
         if !news.is_empty() {
             // Messages that have become due before they were read are in the outboxes now.
@@ -86,8 +97,15 @@ impl LinkDriver {
     }
 
     async fn flush(&self, named: BTreeSet<Address>) -> Result<Vec<DelayFacts>, Refusal> {
-        let call = SourceCall::Flush(FlushFor::Pass, named);
-        let FlushReply { revision, delays } = self.source.call(call).await?;
+        let mut order = FlushOrder::new(FlushFor::Pass, named);
+        order
+            .stuck
+            .extend((self.book.borrow().stuck_targets().take(NAMES_MAX)).map(|it| it.0.clone()));
+        let (FlushReply { revision, delays }, late) = self.source.flush_around(order).await?;
+        let (now, mut noted) = (self.mirrors.host.now(), Ok(()));
+        self.book
+            .send_modify(|it| noted = it.note_waiting(late, now));
+        noted.map_err(not_yet)?;
         if self.book.borrow().revision < Some(revision) {
             self.doubt.notify_one();
             self.await_book(|book| book.revision >= Some(revision))

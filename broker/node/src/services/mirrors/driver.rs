@@ -32,7 +32,8 @@ pub(super) struct LinkDriver {
 /// The tasks of a driver, which end when this is dropped.
 struct DriverTasks {
     driver: Arc<LinkDriver>,
-    _following: DropGuard,
+    /// Empty for a promoted link, which only has to tell its source.
+    _following: Vec<DropGuard>,
     of_stage: Option<(LinkStage, DropGuard)>,
 }
 
@@ -59,8 +60,12 @@ async fn supervise(mirrors: Arc<Mirrors>) {
 /// Starts and ends drivers. Returns false if no node has to run one.
 fn adjust(mirrors: &Arc<Mirrors>, running: &mut BTreeMap<u64, DriverTasks>) -> bool {
     let view = mirrors.view();
-    let links = view.topology().into_iter().flat_map(|it| it.links());
-    let rests = |it: &ClusterLink| matches!(it.stage, LinkStage::Paused | LinkStage::Promoted(_));
+    let topology = view.topology().ok();
+    let links = topology.into_iter().flat_map(|it| it.links());
+    let rests = |link: &ClusterLink| {
+        let attempt = topology.and_then(|it| it.link_notes(&link.name)?.attempt);
+        link.stage == LinkStage::Paused || (link.is_promoted() && attempt.is_none())
+    };
     let links = Vec::from_iter(links.filter(|it| !rests(it)));
     let (mut before, leads) = (
         std::mem::take(running),
@@ -68,7 +73,10 @@ fn adjust(mirrors: &Arc<Mirrors>, running: &mut BTreeMap<u64, DriverTasks>) -> b
     );
     for link in links.iter().copied().filter(|_| leads) {
         let settings = ClusterLink {
-            stage: LinkStage::Copying,
+            stage: match link.is_promoted() {
+                true => link.stage,
+                false => LinkStage::Copying,
+            },
             synced_at: Wall::default(),
             ..link.clone()
         };
@@ -103,8 +111,13 @@ impl LinkDriver {
             }),
             doubt: Notify::new(),
         });
+        let mut following = Vec::new();
+        if !driver.source.link.is_promoted() {
+            following.push(driver.spawn(Box::pin(Arc::clone(&driver).follow())));
+            following.push(driver.spawn(Box::pin(Arc::clone(&driver).store_troubles())));
+        }
         DriverTasks {
-            _following: driver.spawn(Box::pin(Arc::clone(&driver).follow())),
+            _following: following,
             driver,
             of_stage: None,
         }
@@ -139,7 +152,8 @@ impl LinkDriver {
         self.book.send_modify(|it| it.round_problem = None);
         loop {
             let done = match stage {
-                LinkStage::Promoting => self.promote().await,
+                LinkStage::Promoting => Box::pin(self.promote()).await,
+                LinkStage::Promoted(_) => self.source.report_promotion().await,
                 LinkStage::Cancelling => self.source.cancel_promotion().await,
                 _ => self.round(&mut applied).await.map(drop),
             };

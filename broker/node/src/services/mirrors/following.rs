@@ -10,7 +10,7 @@ use millrace_engine::catalogue::{LinkCommand, Origin, SourceObject, Topology};
 use millrace_engine::mirror::{
     Demotion, MirrorAppend, MirrorChange, MirrorFacts, MirrorFault, Promotion,
 };
-use millrace_types::{Address, ErrorCode, Refusal, Wall};
+use millrace_types::{Address, CLUSTER_ID_BYTES_MAX, ErrorCode, Refusal, Wall};
 use tokio_util::sync::DropGuard;
 
 use super::book::{Cautions, Halt, LogPair, ObjectHalts};
@@ -138,6 +138,11 @@ impl RemoteSource {
             found
                 .split
                 .extend(offered.routes_outside.then(|| address.clone()));
+            let demoted = offered.object.role.demoted.as_ref();
+            if let Some(other) = demoted.filter(|it| it.to != self.mirrors.cluster_id()) {
+                let to = other.to.escape_debug().take(CLUSTER_ID_BYTES_MAX).collect();
+                found.handed_over.insert(address.clone(), to);
+            }
         }
         let mut missing = members(topology, &self.link);
         let shown = BTreeSet::from_iter(offer.objects.iter().map(|it| &it.object.declared.address));

@@ -87,8 +87,13 @@ impl Mirrors {
             return Err(promoting(name));
         }
         // The driver ends with the link. A source that is lost must not prevent the deletion.
-        if link.stage == LinkStage::Cancelling
-            && let Err(refusal) = self.source_of(link).cancel_promotion().await
+        let source = self.source_of(link);
+        let told = match source.link.stage {
+            LinkStage::Cancelling => source.cancel_promotion().await,
+            LinkStage::Promoted(_) => source.report_promotion().await,
+            _ => Ok(()),
+        };
+        if let Err(refusal) = told
             && refusal.code != ErrorCode::RevisionConflict
         {
             tracing::warn!(
@@ -133,7 +138,10 @@ impl Mirrors {
             return Ok(before);
         }
         let LinkStage::Promoted(promotion) = next else {
-            source.set_stage(stage, next).await?;
+            match next {
+                LinkStage::Promoting => source.begin_promotion().await?,
+                _ => source.set_stage(stage, next).await?,
+            }
             return self.one_link_status(name).await;
         };
         let (epoch, incomplete, lag_messages) =
@@ -218,17 +226,7 @@ impl Mirrors {
     }
 
     pub(crate) async fn reclaim_demoted(&self, spec: v1::LinkSpec) -> Result<u64, Refusal> {
-        let mut objects = 0;
-        for (receiver, addresses) in self.demoted(&patterns(&spec)).await? {
-            self.demote(&addresses, &receiver, None).await?;
-            tracing::warn!(
-                receiver,
-                objects = addresses.len(),
-                "demoted objects serve again"
-            );
-            objects += addresses.len() as u64;
-        }
-        Ok(objects)
+        self.reclaim(&patterns(&spec)).await
     }
 
     async fn find_link(&self, name: &str) -> Result<Option<ClusterLink>, Refusal> {
@@ -339,7 +337,7 @@ fn check_complete(status: &v1::LinkStatus) -> Result<(), Refusal> {
     match status
         .objects
         .iter()
-        .find(|it| !matches!(it.state(), Copying | SourceMissing))
+        .find(|it| it.stuck || !matches!(it.state(), Copying | SourceMissing))
     {
         Some(stopped) => Err(invalid(&stopped.problem)),
         None => status

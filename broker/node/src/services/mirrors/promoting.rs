@@ -1,35 +1,64 @@
 //! A planned promotion: stops the source step by step, copies the rest, and raises the epoch. After
-//! any failure it begins again, and the source ignores the steps that it has taken.
+//! any failure it begins again, and the source ignores the steps that it has taken. At a deadline
+//! it is cancelled.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use futures::future::try_join3;
-use millrace_engine::catalogue::{LinkCommand, LinkStage};
+use futures::future::{join, try_join3};
+use millrace_engine::catalogue::{
+    HANDOVER_LEVEL, HandoverCommand, HandoverStage, LinkCommand, LinkStage,
+};
+use millrace_engine::group::GroupName;
 use millrace_engine::mirror::{Demotion, MirrorFacts, Promotion};
-use millrace_types::{Address, Refusal};
+use millrace_types::{Address, ErrorCode, Offset, Refusal};
 
-use super::driver::LinkDriver;
+use super::driver::{LinkDriver, PAUSE};
+use super::flushing::waiting_text;
 use super::invalid;
 use super::remote::RemoteSource;
 use super::rounds::AppliedProgress;
 use super::status::{left_behind, members};
-use super::wire::{FlushFor, FlushReply, NAMES_MAX, SourceCall};
+use super::wire::{FlushFor, FlushOrder, NAMES_MAX, SourceCall, SourceSurvey};
 use crate::base::refusals::not_yet;
 
-/// How long workers may take for the messages that they hold.
+/// How long workers may take for the messages that they hold, and then groups for their commits.
 const FINISH_WITHIN: Duration = Duration::from_secs(30);
+/// How long the source may be stopped for an attempt, and how long the copying of the backlog may
+/// stand still before that.
+const DEADLINE: Duration = Duration::from_secs(90);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
+const RECLAIMED: &str = "the source has ended this promotion with `link reclaim`";
+
+/// The number of an attempt; `None` below `HANDOVER_LEVEL`.
+type AttemptNumber = Option<u64>;
 
 impl RemoteSource {
-    /// Refuses if the source would refuse a step. The permissions of objects that it does not show
-    /// count too: only with them is it certain that these are deleted.
+    /// Refuses if the source would refuse a step, or could not finish its work. The permissions of
+    /// objects that it does not show count too: only with them is it certain that these are
+    /// deleted.
     pub(super) async fn check_promotion(&self) -> Result<(), Refusal> {
         let mut all = members(self.mirrors.view().topology()?, &self.link);
         all.retain(|it| self.link.matches(it));
-        try_join3(self.demote(&all, None), self.flush(), self.check_groups())
-            .await
-            .map(drop)
+        try_join3(
+            self.demote(&all, None),
+            self.check_work(),
+            self.check_groups(),
+        )
+        .await
+        .map(drop)
+    }
+
+    pub(super) async fn begin_promotion(&self) -> Result<(), Refusal> {
+        if !self.mirrors.has_level(HANDOVER_LEVEL) {
+            return self
+                .set_stage(LinkStage::Copying, LinkStage::Promoting)
+                .await;
+        }
+        let begin = HandoverCommand::Begin(self.link.name.clone());
+        self.mirrors.order_handover(begin).await.map(drop)
     }
 
     pub(super) async fn set_stage(&self, from: LinkStage, to: LinkStage) -> Result<(), Refusal> {
@@ -42,10 +71,92 @@ impl RemoteSource {
 
     /// Lets the source serve again, and the link copy.
     pub(super) async fn cancel_promotion(&self) -> Result<(), Refusal> {
+        let attempt = self.attempt();
         self.confirm(LinkStage::Cancelling).await?;
-        self.call::<u64>(SourceCall::Reinstate).await?;
+        if self
+            .step(attempt, HandoverStage::Ended, &[])
+            .await?
+            .is_none()
+        {
+            self.call::<u64>(SourceCall::Reinstate).await?;
+        }
+        self.close(attempt, None).await?;
         self.set_stage(LinkStage::Cancelling, LinkStage::Copying)
             .await
+    }
+
+    /// Tells the source that the link is promoted, so that it sends its clients away.
+    pub(super) async fn report_promotion(&self) -> Result<(), Refusal> {
+        let attempt = self.attempt();
+        let told = self.step(attempt, HandoverStage::Promoted, &[]).await;
+        let told = told.map_err(|it| {
+            let why = it.message;
+            not_yet(format!("the source has not heard of the promotion: {why}"))
+        })?;
+        let failure = (told == Some(false)).then(|| format!("{RECLAIMED}, so both clusters serve"));
+        self.close(attempt, failure).await
+    }
+
+    fn attempt(&self) -> AttemptNumber {
+        let view = self.mirrors.view();
+        view.topology().ok()?.link_notes(&self.link.name)?.attempt
+    }
+
+    async fn close(&self, attempt: AttemptNumber, failure: Option<String>) -> Result<(), Refusal> {
+        let Some(attempt) = attempt else {
+            return Ok(());
+        };
+        let close = HandoverCommand::Close {
+            name: self.link.name.clone(),
+            attempt,
+            failure,
+        };
+        self.mirrors.order_handover(close).await.map(drop)
+    }
+
+    /// False if the attempt has ended; `None` if one side knows no attempts.
+    async fn step(
+        &self,
+        attempt: AttemptNumber,
+        stage: HandoverStage,
+        addresses: &[Address],
+    ) -> Result<Option<bool>, Refusal> {
+        let Some(attempt) = attempt else {
+            return Ok(None);
+        };
+        let mut chunks = addresses.chunks(NAMES_MAX);
+        let mut some = chunks.next().unwrap_or_default();
+        loop {
+            let call = SourceCall::Step(attempt, stage, some.to_vec());
+            match (self.call_if_known::<bool>(call).await?, chunks.next()) {
+                (Some(true), Some(next)) => some = next,
+                (taken, _) => return Ok(taken),
+            }
+        }
+    }
+
+    /// Stops the source up to a stage. False if it does not know the stage.
+    ///
+    /// # Errors
+    /// `REVISION_CONFLICT` if the attempt has ended.
+    async fn stop(
+        &self,
+        attempt: AttemptNumber,
+        stage: HandoverStage,
+        addresses: &[Address],
+    ) -> Result<bool, Refusal> {
+        match (
+            self.step(attempt, stage, addresses).await?,
+            stage.demotion(),
+        ) {
+            (Some(true), _) => Ok(true),
+            (Some(false), _) => Err(Refusal::new(ErrorCode::RevisionConflict, RECLAIMED)),
+            (None, Some(demotion)) if stage != HandoverStage::Closed => {
+                self.confirm(LinkStage::Promoting).await?;
+                self.demote(addresses, Some(demotion)).await.map(|()| true)
+            }
+            (None, _) => Ok(false),
+        }
     }
 
     /// Keeps a driver that has been deposed from giving orders to the source.
@@ -61,47 +172,118 @@ impl RemoteSource {
         Ok(())
     }
 
+    /// Refuses while the source has work that does not end by itself.
+    async fn check_work(&self) -> Result<(), Refusal> {
+        let (flushed, survey) = join(self.flush(), self.survey()).await;
+        flushed?;
+        survey?.unfinished.first().map_or(Ok(()), |queue| {
+            Err(invalid(format!(
+                "{queue} has work at the source that does not end: dead letters whose target is \
+                 missing or full, a purge, or a removed binding that still copies"
+            )))
+        })
+    }
+
+    async fn survey(&self) -> Result<SourceSurvey, Refusal> {
+        let survey = self.call_if_known(SourceCall::Survey).await?;
+        Ok(survey.unwrap_or_default())
+    }
+
     async fn flush(&self) -> Result<(), Refusal> {
-        let call = SourceCall::Flush(FlushFor::Promotion, BTreeSet::new());
-        self.call::<FlushReply>(call).await.map(drop)
+        let order = FlushOrder::new(FlushFor::Promotion, BTreeSet::new());
+        let (_, late) = self.flush_around(order).await?;
+        late.first_key_value().map_or(Ok(()), |(target, messages)| {
+            Err(invalid(waiting_text(target, *messages)))
+        })
     }
 }
 
 impl LinkDriver {
+    /// Ends with the link promoted, or on its way back to copying.
     pub(super) async fn promote(&self) -> Result<(), Refusal> {
-        // The source serves until the backlog is here.
+        let (attempt, host) = (self.source.attempt(), &self.mirrors.host);
+        // The source serves until the backlog is here, however long that takes.
+        let mut copying = pin!(self.insist(attempt, AttemptPhase::Backlog));
+        let mut ends = self.ends();
+        let mut outcome = loop {
+            let (outcome, now) = (host.within(DEADLINE, &mut copying).await, self.ends());
+            if outcome.is_some() || now == ends {
+                break outcome;
+            }
+            ends = now;
+        };
+        if outcome == Some(true) {
+            let stopping = self.insist(attempt, AttemptPhase::Stop);
+            outcome = host.within(DEADLINE, stopping).await;
+        }
+        let failure = match outcome {
+            Some(true) => return Ok(()),
+            Some(false) => RECLAIMED.to_owned(),
+            None => {
+                let why = self.book.borrow().round_problem.clone();
+                let why = why.unwrap_or_else(|| "messages do not arrive".to_owned());
+                format!("the promotion has not ended within {DEADLINE:?}: {why}")
+            }
+        };
+        let name = self.source.link.name.clone();
+        tracing::warn!(link = name, failure, "a planned promotion is cancelled");
+        let Some(attempt) = attempt else {
+            let (from, to) = (LinkStage::Promoting, LinkStage::Cancelling);
+            return self.source.set_stage(from, to).await;
+        };
+        let abandon = HandoverCommand::Abandon {
+            name,
+            attempt,
+            failure,
+        };
+        self.mirrors.order_handover(abandon).await.map(drop)
+    }
+
+    /// How far the logs have come that have a backlog.
+    fn ends(&self) -> Vec<Offset> {
+        let book = self.book.borrow();
+        let behind = book.logs.values().filter(|it| it.lag() > 0);
+        behind.map(|it| it.end).collect()
+    }
+
+    /// Repeats a phase until it succeeds. False if the source has ended the attempt.
+    async fn insist(&self, attempt: AttemptNumber, phase: AttemptPhase) -> bool {
+        loop {
+            let done = match phase {
+                AttemptPhase::Backlog => self.copy_backlog(attempt).await,
+                AttemptPhase::Stop => self.take_over(attempt).await,
+            };
+            match done {
+                Ok(()) => return true,
+                Err(refusal) if refusal.message == RECLAIMED => return false,
+                Err(refusal) => self.book.send_modify(|it| {
+                    it.round_problem = Some(refusal.message);
+                }),
+            }
+            self.doubt.notify_one();
+            self.mirrors.host.sleep(PAUSE).await;
+        }
+    }
+
+    async fn copy_backlog(&self, attempt: AttemptNumber) -> Result<(), Refusal> {
+        let announced = self.source.stop(attempt, HandoverStage::Announced, &[]);
+        announced.await?;
         self.flush_source().await?;
-        self.pass(|it| it.stable_end).await?;
+        self.pass(|it| it.stable_end).await.map(drop)
+    }
+
+    async fn take_over(&self, attempt: AttemptNumber) -> Result<(), Refusal> {
+        self.copy_backlog(attempt).await?;
         if !self.book.borrow().busy_groups.is_empty() {
             self.round(&mut AppliedProgress::default()).await?;
         }
         let copied = self.copied()?;
         self.source.check_promotion().await?;
-        self.demote(&copied, Demotion::Draining).await?;
-        let until = self.mirrors.host.now() + FINISH_WITHIN;
-        while let Some(busy) = self.find(|it| it.leased > 0).await?
-            && self.mirrors.host.now() < until
-        {
-            self.wait(format!(
-                "workers at the source still hold messages of {busy}"
-            ))
-            .await;
-        }
-        self.demote(&copied, Demotion::Sealed).await?;
-        self.source.flush().await?;
-        let is_busy = |it: &MirrorFacts| it.role.has_reached(Demotion::Sealed) && !it.is_drained;
-        while let Some(busy) = self.find(is_busy).await? {
-            let what = "dead letters, commits, transactions or removed bindings";
-            self.wait(format!("{busy} still has {what} to finish at the source"))
-                .await;
-            self.source.flush().await?;
-        }
-        self.source.flush().await?;
-        self.demote(&copied, Demotion::Stopped).await?;
+        self.stop_source(attempt, &copied).await?;
         let pairs = self.book.borrow().pairs();
         if self.round(&mut AppliedProgress::default()).await? {
             return Err(not_yet(
-                "the source still has a transaction on offsets, or has lost a queue",
+                "the source still has a transaction or waiting messages, or has lost a queue",
             ));
         }
         let serving = self
@@ -129,9 +311,65 @@ impl LinkDriver {
         self.mirrors.order_link(command).await.map(drop)
     }
 
-    async fn demote(&self, addresses: &[Address], stage: Demotion) -> Result<(), Refusal> {
-        self.source.confirm(LinkStage::Promoting).await?;
-        self.source.demote(addresses, Some(stage)).await
+    async fn stop_source(&self, attempt: AttemptNumber, all: &[Address]) -> Result<(), Refusal> {
+        let source = &self.source;
+        source.stop(attempt, HandoverStage::Draining, all).await?;
+        let until = self.mirrors.host.now() + FINISH_WITHIN;
+        while let Some(busy) = self.find(|it| it.leased > 0).await?
+            && self.mirrors.host.now() < until
+        {
+            self.wait(format!(
+                "workers at the source still hold messages of {busy}"
+            ))
+            .await;
+        }
+        // The workers may have left work that cannot end, and publishers are still served.
+        source.check_work().await?;
+        let is_closed = source.stop(attempt, HandoverStage::Closed, &[]).await?;
+        let until = self.mirrors.host.now() + FINISH_WITHIN;
+        while is_closed
+            && let Some(group) = self.uncommitted_group().await?
+            && self.mirrors.host.now() < until
+        {
+            self.wait(format!(
+                "{group} has not committed the last records at the source"
+            ))
+            .await;
+        }
+        source.stop(attempt, HandoverStage::Sealed, all).await?;
+        source.flush().await?;
+        let is_busy = |it: &MirrorFacts| it.role.has_reached(Demotion::Sealed) && !it.is_drained;
+        while let Some(busy) = self.find(is_busy).await? {
+            let what = "dead letters, commits, transactions or removed bindings";
+            self.wait(format!("{busy} still has {what} to finish at the source"))
+                .await;
+            source.flush().await?;
+        }
+        source.flush().await?;
+        source.stop(attempt, HandoverStage::Stopped, all).await?;
+        Ok(())
+    }
+
+    /// A group with members that is behind in a partition in which it can still commit.
+    async fn uncommitted_group(&self) -> Result<Option<GroupName>, Refusal> {
+        let running = self.source.survey().await?.running;
+        if running.is_empty() {
+            return Ok(None);
+        }
+        let groups = self.source.group_pages(&AtomicUsize::new(0)).await?.groups;
+        let pairs = self.book.borrow().pairs();
+        let mut facts = self.measure(&pairs).await?;
+        facts.retain(|_, it| !it.role.has_reached(Demotion::Sealed) && it.messages > 0);
+        let behind = groups.into_iter().find(|(name, topics)| {
+            let mut cursors = topics.values().flat_map(BTreeMap::values);
+            running.contains(name)
+                && cursors.any(|it| {
+                    facts
+                        .get(&it.log)
+                        .is_some_and(|log| it.offset < log.stable_end)
+                })
+        });
+        Ok(behind.map(|it| it.0))
     }
 
     /// All objects of the source, in order. Refuses if a promotion would lose or repeat anything.
@@ -144,6 +382,9 @@ impl LinkDriver {
             return Err(invalid(&halt.text));
         }
         if let Some(text) = book.cautions.policy_problem() {
+            return Err(invalid(text));
+        }
+        if let Some((_, text)) = book.stuck().pop_first() {
             return Err(invalid(text));
         }
         if let Some(group) = book.busy_groups.first() {
@@ -170,6 +411,13 @@ impl LinkDriver {
         self.book.send_modify(|book| book.round_problem = Some(why));
         self.mirrors.host.sleep(LOOK_EVERY).await;
     }
+}
+
+/// The two parts of an attempt, each with its own deadline.
+#[derive(Clone, Copy)]
+enum AttemptPhase {
+    Backlog,
+    Stop,
 }
 
 pub(super) fn busy(group: &str) -> Refusal {

@@ -152,7 +152,8 @@ impl LinkDriver {
                 if refusal.code == ErrorCode::DeclaredDifferently {
                     self.doubt.notify_one();
                 }
-                self.note(pair, |it| it.problem = Some(refusal.message));
+                let now = self.mirrors.host.now();
+                self.note(pair, |it| it.note_refusal(refusal, now));
                 return Some(pair.here.1);
             }
         }
@@ -195,6 +196,7 @@ impl LinkDriver {
         }
         self.note(pair, |it| {
             (it.end, it.life, it.reached, it.problem) = (to, life, reached, None);
+            it.note_stored(self.mirrors.host.now());
         });
         if is_overtaken {
             for own in self

@@ -16,8 +16,8 @@ use serde::de::DeserializeOwned;
 
 use super::book::LogPair;
 use super::wire::{
-    LogPosition, NAMES_MAX, NamedLogs, ObjectPage, ShardCall, SourceCall, SourceRequest,
-    UNREADABLE, decode, encode, encoded_bytes,
+    FlushOrder, FlushReply, LogPosition, NAMES_MAX, NamedLogs, ObjectPage, ShardCall, SourceCall,
+    SourceRequest, UNREADABLE, WaitingCounts, decode, encode, encoded_bytes,
 };
 use super::{LinkEndpoint, LinkFrames, LinkTransport, Mirrors, invalid};
 use crate::base::refusals::not_yet;
@@ -62,6 +62,18 @@ impl RemoteSource {
             reply => reply
                 .and_then(|it| decode(&it).map(Some))
                 .map_err(|it| self.blame(&it)),
+        }
+    }
+
+    /// A source below feature level 6 names no late targets, but refuses.
+    pub(super) async fn flush_around(
+        &self,
+        order: FlushOrder,
+    ) -> Result<(FlushReply, WaitingCounts), Refusal> {
+        let older = SourceCall::Flush(order.purpose, order.named.clone());
+        match self.call_if_known(SourceCall::FlushAround(order)).await? {
+            Some(reply) => Ok(reply),
+            None => Ok((self.call(older).await?, WaitingCounts::new())),
         }
     }
 

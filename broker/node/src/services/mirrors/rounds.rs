@@ -69,7 +69,7 @@ struct ProgressStep {
 }
 
 impl RemoteSource {
-    async fn group_pages(&self, bytes: &AtomicUsize) -> Result<GroupPage, Refusal> {
+    pub(super) async fn group_pages(&self, bytes: &AtomicUsize) -> Result<GroupPage, Refusal> {
         let (mut all, mut next) = (GroupPage::default(), Some((ShardId::new(1), None)));
         while let Some((shard, after)) = next {
             let page: GroupPage = self.call(SourceCall::Groups(shard, after)).await?;
@@ -88,7 +88,7 @@ impl RemoteSource {
 }
 
 impl LinkDriver {
-    /// Returns true if a queue was missing, or a transaction may still move a group's cursor.
+    /// Returns true if something was missing or left out, or a transaction may still move a cursor.
     pub(super) async fn round(&self, applied: &mut AppliedProgress) -> Result<bool, Refusal> {
         self.await_book(|book| book.revision.is_some()).await;
         let (start, wall, bytes) = (self.mirrors.host.now(), self.now(), AtomicUsize::new(0));
@@ -108,6 +108,7 @@ impl LinkDriver {
             try_join(try_join_all(reads), self.source.group_pages(&bytes)).await?;
         let read = BTreeSet::from_iter(pages.iter().flatten().map(|it| it.source.log)).len();
         let (hidden, is_partial) = (groups.hidden, groups.is_pending || read < queues.len());
+        let skips = self.book.borrow().skips;
         let Passes {
             pairs,
             removals,
@@ -131,7 +132,8 @@ impl LinkDriver {
                 .await?;
             applied.recorded = Some(start);
         }
-        check_hidden(hidden).map(|()| is_partial)
+        let has_skipped = self.book.borrow().skips != skips;
+        check_hidden(hidden).map(|()| is_partial || has_skipped)
     }
 
     fn note_round(&self, round: u64) {
@@ -187,6 +189,7 @@ impl LinkDriver {
         }
         for number in 0..PASSES_MAX {
             let holes = self.book.borrow().holes;
+            let skips = self.book.borrow().skips;
             let start = Some(self.mirrors.host.now());
             let removals = self.flush_source().await?;
             if number == 0 {
@@ -194,8 +197,9 @@ impl LinkDriver {
             }
             found.pairs = self.pass(|it| it.end).await?;
             self.book.send_modify(|book| {
-                // What a stopped or hidden object gets at the source would be lost, too.
-                if book.first_halt().is_none() && !book.cautions.has_hidden {
+                // What a stopped, hidden or stuck object gets elsewhere would be lost, too.
+                let is_whole = book.skips == skips && book.cautions.handed_over.is_empty();
+                if is_whole && book.first_halt().is_none() && !book.cautions.has_hidden {
                     book.synced = start;
                 }
             });
@@ -208,25 +212,32 @@ impl LinkDriver {
         Ok(found)
     }
 
-    /// Waits until the mirrors have reached the present ends of the source. Returns their logs.
-    /// `flush_source` comes first.
+    /// Waits until the mirrors have reached the present ends of the source. Returns their logs,
+    /// without those that this cluster has long refused. `flush_source` comes first.
     pub(super) async fn pass(
         &self,
         end_of: fn(&MirrorFacts) -> Offset,
     ) -> Result<Vec<LogPair>, Refusal> {
         let mut pairs = self.book.borrow().pairs();
         let (mut ends, mut left) = (self.measure(&pairs).await?, pairs.clone());
+        let (mut refused, mut has_skipped) = (BTreeSet::new(), false);
         loop {
             let has_all = |book: &LinkBook| {
-                let is_done = |pair: &mut LogPair| {
+                let mut is_done = |pair: &mut LogPair| {
                     book.logs.get(&pair.here.1).is_none_or(|copy| {
                         let there = ends.get(&pair.there.1);
-                        there.is_some_and(|it| {
-                            copy.life == Some(it.mark.life) && copy.end >= end_of(it)
-                        })
+                        let there = there.filter(|it| copy.life == Some(it.mark.life));
+                        if there.is_some_and(|it| copy.end >= end_of(it)) {
+                            return true;
+                        }
+                        refused.extend(copy.is_refused().then_some(pair.here.1));
+                        let open = copy.long_transaction().filter(|_| there.is_some());
+                        let is_skipped = copy.is_refused() || open.is_some_and(|it| copy.end >= it);
+                        has_skipped |= is_skipped;
+                        is_skipped
                     })
                 };
-                while left.pop_if(is_done).is_some() {}
+                while left.pop_if(&mut is_done).is_some() {}
                 left.is_empty()
             };
             let (host, arrived) = (&self.mirrors.host, self.await_book(has_all));
@@ -243,6 +254,9 @@ impl LinkDriver {
             }
             self.book.send_modify(|book| book.round_problem = why);
         }
+        self.book
+            .send_modify(|it| it.skips += u64::from(has_skipped));
+        pairs.retain(|it| !refused.contains(&it.here.1));
         let book = self.book.borrow();
         let is_copied = |it: &LogPair| {
             book.objects
@@ -263,9 +277,11 @@ impl LinkDriver {
         let facts = self.source.facts(pairs).await?;
         for pair in pairs {
             match facts.get(&pair.there.1) {
-                Some(&MirrorFacts { end, messages, .. }) => {
-                    self.note(pair, |it| it.source = LogSize { end, messages })
-                }
+                Some(there) => self.note(pair, |it| {
+                    let (end, messages) = (there.end, there.messages);
+                    it.source = LogSize { end, messages };
+                    it.note_transactions(there, self.mirrors.host.now());
+                }),
                 None => self.doubt.notify_one(),
             }
         }

@@ -7,17 +7,18 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use millrace_engine::catalogue::{LinkCommand, Topology, link_matches};
+use millrace_engine::catalogue::{HANDOVER_LEVEL, Handover, LinkCommand, Topology, link_matches};
 use millrace_engine::group::GroupName;
 use millrace_engine::mirror::{DelayFacts, Demotion};
 use millrace_engine::transaction::Ticket;
 use millrace_types::{Address, CLUSTER_ID_BYTES_MAX, ErrorCode, LogId, Offset, Refusal, ShardId};
 use serde::de::DeserializeOwned;
 
+use super::flushing::waiting_text;
 use super::wire::{
-    FlushFor, FlushReply, GroupPage, LogChunk, LogPosition, NAMES_MAX, NamedLogs, ObjectPage,
-    OfferedObject, PAGE_BYTES, ShardCall, SourceCall, SourceRequest, UnfinishedWork, decode,
-    encode, encoded_bytes,
+    FlushFor, FlushOrder, FlushReply, GroupPage, LogChunk, LogPosition, NAMES_MAX, NamedLogs,
+    ObjectPage, OfferedObject, PAGE_BYTES, ShardCall, SourceCall, SourceRequest, UnfinishedWork,
+    WaitingCounts, decode, encode, encoded_bytes,
 };
 use super::{LinkRight, LinkRights, Mirrors, NEEDS, invalid};
 use crate::base::refusals::not_yet;
@@ -120,11 +121,23 @@ impl Mirrors {
             SourceCall::Groups(shard, after) => {
                 encode(&self.offer_groups(patterns, (shard, after), rights).await?)
             }
-            SourceCall::Flush(purpose, named) => encode(
-                &self
-                    .flush_for_link(patterns, purpose, named, rights)
-                    .await?,
-            ),
+            SourceCall::Flush(purpose, named) => {
+                let order = FlushOrder::new(purpose, named);
+                let (reply, waiting) = self.flush_for_link(patterns, order, rights).await?;
+                if let Some((target, messages)) = waiting.first_key_value() {
+                    return Err(not_yet(waiting_text(target, *messages)));
+                }
+                encode(&reply)
+            }
+            SourceCall::FlushAround(order) => {
+                self.check_handover_level()?;
+                encode(&self.flush_for_link(patterns, order, rights).await?)
+            }
+            SourceCall::Survey => encode(&self.survey_source(patterns, rights).await?),
+            SourceCall::Step(attempt, stage, addresses) => {
+                let step = Handover::new(receiver, attempt, patterns, stage);
+                encode(&self.take_step(step, addresses, rights).await?)
+            }
             SourceCall::Delayed(shard, exchange, from) => {
                 self.offer_delayed(shard, exchange, from, rights).await?
             }
@@ -137,17 +150,21 @@ impl Mirrors {
                 }
                 encode(&())
             }
-            SourceCall::Reinstate => {
-                let addresses = self
-                    .demoted(patterns)
-                    .await?
-                    .remove(receiver)
-                    .unwrap_or_default();
-                check_manages(&addresses, rights).await?;
-                self.demote(&addresses, receiver, None).await?;
-                encode(&(addresses.len() as u64))
-            }
+            SourceCall::Reinstate => encode(&self.reinstate(patterns, receiver, rights).await?),
         })
+    }
+
+    async fn reinstate(
+        &self,
+        patterns: &[String],
+        receiver: &str,
+        rights: &dyn LinkRights,
+    ) -> Result<u64, Refusal> {
+        let demoted = self.demoted(patterns).await?.remove(receiver);
+        let addresses = demoted.unwrap_or_default();
+        check_manages(&addresses, rights).await?;
+        self.demote(&addresses, receiver, None).await?;
+        Ok(addresses.len() as u64)
     }
 
     /// The demoted objects, by the cluster that takes them over.
@@ -354,19 +371,22 @@ impl Mirrors {
     async fn flush_for_link(
         &self,
         patterns: &[String],
-        purpose: FlushFor,
-        mut named: BTreeSet<Address>,
+        mut order: FlushOrder,
         rights: &dyn LinkRights,
-    ) -> Result<FlushReply, Refusal> {
-        let (mut flushes, mut open) = (Vec::new(), BTreeMap::new());
-        named.retain(|it| self.view().is_exchange(it));
-        for shard in 1..=self.data_shards() {
-            let call = ShardCall::Flush(patterns.to_vec(), purpose, named.clone());
-            flushes.push(self.mirror_call::<UnfinishedWork>(ShardId::new(shard), call));
+    ) -> Result<(FlushReply, WaitingCounts), Refusal> {
+        let (mut flushes, mut open, purpose) = (Vec::new(), BTreeMap::new(), order.purpose);
+        order.named.retain(|it| self.view().is_exchange(it));
+        for shard in (1..=self.data_shards()).map(ShardId::new) {
+            flushes.push(self.flush_at(shard, patterns, &order));
         }
-        let flushed = try_join_all(flushes).await?;
+        let (flushed, mut waiting) = (try_join_all(flushes).await?, WaitingCounts::new());
         let (view, mut delays) = (self.current_view().await?, Vec::new());
-        for work in flushed {
+        for (work, late) in flushed {
+            for (target, messages) in late {
+                if rights.has(LinkRight::Browse(target.clone())).await? {
+                    *waiting.entry(target).or_default() += messages;
+                }
+            }
             for facts in work.delays {
                 if view.is_exchange(&facts.exchange)
                     && rights
@@ -392,7 +412,21 @@ impl Mirrors {
             self.abort_open(patterns, open, rights).await?;
         }
         let revision = view.revision();
-        Ok(FlushReply { revision, delays })
+        Ok((FlushReply { revision, delays }, waiting))
+    }
+
+    async fn flush_at(
+        &self,
+        shard: ShardId,
+        patterns: &[String],
+        order: &FlushOrder,
+    ) -> Result<(UnfinishedWork, WaitingCounts), Refusal> {
+        if self.has_level(HANDOVER_LEVEL) {
+            let call = ShardCall::FlushAround(patterns.to_vec(), order.clone());
+            return self.mirror_call(shard, call).await;
+        }
+        let call = ShardCall::Flush(patterns.to_vec(), order.purpose, order.named.clone());
+        Ok((self.mirror_call(shard, call).await?, WaitingCounts::new()))
     }
 
     /// Aborts the transactions in those demoted objects that the caller may manage.
@@ -452,7 +486,7 @@ fn next_object(
     })
 }
 
-fn check_count(names: usize) -> Result<(), Refusal> {
+pub(super) fn check_count(names: usize) -> Result<(), Refusal> {
     let refusal = || invalid(format!("a link's request has at most {NAMES_MAX} names"));
     (names <= NAMES_MAX).then_some(()).ok_or_else(refusal)
 }
@@ -467,7 +501,10 @@ async fn may_browse(addresses: Vec<Address>, rights: &dyn LinkRights) -> Result<
     Ok(true)
 }
 
-async fn check_manages(addresses: &[Address], rights: &dyn LinkRights) -> Result<(), Refusal> {
+pub(super) async fn check_manages(
+    addresses: &[Address],
+    rights: &dyn LinkRights,
+) -> Result<(), Refusal> {
     for address in addresses {
         if !(rights.has(LinkRight::Browse(address.clone())).await?
             && rights.has(LinkRight::Manage(address.clone())).await?)

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use millrace_engine::catalogue::{ClusterLink, LinkStage, Topology, no_such_link};
+use millrace_engine::catalogue::{ClusterLink, LinkStage, ObjectTrouble, Topology, no_such_link};
 use millrace_engine::mirror::{MirrorFault, Promotion};
 use millrace_proto::v1;
 use millrace_proto::v1::link_status::Stage;
@@ -120,9 +120,11 @@ pub(super) fn status(
     book: &LinkBook,
     core: &Core,
 ) -> v1::LinkStatus {
-    let (mut objects, is_promoted) = (
-        objects(topology, link, book),
-        matches!(link.stage, LinkStage::Promoted(_)),
+    let mut objects = Vec::from_iter(objects(topology, link, book).into_values());
+    let lags = objects.iter().map(|it| it.lag_messages);
+    let (lag_messages, notes) = (
+        lags.fold(0, u64::saturating_add),
+        topology.link_notes(&link.name),
     );
     let object_count = u32::try_from(objects.len()).unwrap_or(u32::MAX);
     objects.sort_by_key(|it| (it.problem.is_empty(), Reverse(it.lag_messages)));
@@ -137,7 +139,7 @@ pub(super) fn status(
         let recorded = known.is_none().then(|| since(link.synced_at));
         prost_types::Duration::try_from(passed.max(recorded).max(backlog).unwrap_or_default())
             .ok()
-            .filter(|_| !is_promoted)
+            .filter(|_| !link.is_promoted())
     };
     let of_kind = |kind: &str| {
         Vec::from_iter(
@@ -158,11 +160,7 @@ pub(super) fn status(
         epoch: link.epoch,
         forced: link.stage == LinkStage::Promoted(Promotion::Forced),
         problem: problem(link, book).unwrap_or_default(),
-        lag_messages: book
-            .logs
-            .values()
-            .map(|it| it.lag())
-            .fold(0, u64::saturating_add),
+        lag_messages,
         lag: age(book.synced),
         progress_lag: age(book.progressed),
         last_contact: book.contact.map(encoded_time),
@@ -176,6 +174,7 @@ pub(super) fn status(
         rounds: book.rounds,
         rounds_at_limit: book.rounds_at_limit,
         busy_groups: book.busy_groups.iter().cloned().collect(),
+        promotion_failure: notes.map(|it| it.failure.clone()).unwrap_or_default(),
     }
 }
 
@@ -208,12 +207,17 @@ fn problem(link: &ClusterLink, book: &LinkBook) -> Option<String> {
     (book.source_problem.clone().or_else(of_log))
         .or_else(|| book.round_problem.clone())
         .or_else(|| book.first_halt().map(|it| it.text.clone()))
+        .or_else(|| book.left_out().into_values().next())
         .or_else(|| book.cautions.has_hidden.then(|| hidden.into()))
         .or_else(|| book.cautions.policy_problem())
         .or_else(|| is_empty.then(|| nothing.into()))
 }
 
-fn objects(topology: &Topology, link: &ClusterLink, book: &LinkBook) -> Vec<v1::LinkedObject> {
+pub(super) fn objects(
+    topology: &Topology,
+    link: &ClusterLink,
+    book: &LinkBook,
+) -> BTreeMap<Address, v1::LinkedObject> {
     let mut all = BTreeMap::new();
     for address in members(topology, link) {
         let (state, problem) = match link.stage {
@@ -253,7 +257,43 @@ fn objects(topology: &Topology, link: &ClusterLink, book: &LinkBook) -> Vec<v1::
             }
         }
     }
-    all.into_values().collect()
+    add_stuck(&mut all, book);
+    if book.objects.is_none() && !link.is_promoted() {
+        let notes = topology.link_notes(&link.name);
+        all.extend(
+            notes
+                .into_iter()
+                .flat_map(|it| &it.troubles)
+                .filter_map(remembered),
+        );
+    }
+    all
+}
+
+fn add_stuck(all: &mut BTreeMap<Address, v1::LinkedObject>, book: &LinkBook) {
+    for (target, (messages, _)) in &book.waiting {
+        if let Some(object) = all.get_mut(target) {
+            object.lag_messages = object.lag_messages.saturating_add(*messages);
+        }
+    }
+    let stuck = book.stuck();
+    for (address, problem) in book.left_out() {
+        if let Some(object) = all.get_mut(&address) {
+            (object.stuck, object.problem) = (stuck.contains_key(&address), problem);
+        }
+    }
+}
+
+/// An object as an earlier driver has found it.
+fn remembered(trouble: &ObjectTrouble) -> Option<(Address, v1::LinkedObject)> {
+    let object = v1::LinkedObject {
+        address: trouble.address.clone(),
+        state: trouble.state,
+        problem: trouble.problem.clone(),
+        lag_messages: trouble.lag_messages,
+        ..v1::LinkedObject::default()
+    };
+    Some((trouble.address.parse().ok()?, object))
 }
 
 fn object(address: &Address, state: State, problem: &str) -> v1::LinkedObject {

@@ -4,10 +4,10 @@
 #[cfg(test)]
 mod golden;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use millrace_engine::catalogue::SourceObject;
+use millrace_engine::catalogue::{HandoverStage, SourceObject};
 use millrace_engine::group::{GroupCursors, GroupName};
 use millrace_engine::mirror::{DelayFacts, DelayKey, Demotion, MirrorAppend, ProgressPage};
 use millrace_engine::transaction::Ticket;
@@ -58,6 +58,14 @@ pub(super) enum SourceCall {
     Delayed(ShardId, Address, Offset),
     /// Reply: `bool`, true if the caller may browse all of these names, used or not.
     MayBrowse(Vec<Address>),
+    /// As `Flush`, but a target that takes nothing is no error. Reply: `FlushReply` and
+    /// `WaitingCounts`. This and later calls need feature level 6.
+    FlushAround(FlushOrder),
+    /// Reply: `SourceSurvey`.
+    Survey,
+    /// Brings the attempt with this number, and these objects, to a stage. Reply: `bool`, false if
+    /// the attempt has ended.
+    Step(u64, HandoverStage, Vec<Address>),
 }
 
 /// A call of any node to the leader of a shard in its own cluster. Replies are encoded.
@@ -76,6 +84,10 @@ pub(crate) enum ShardCall {
     Delayed(Address, Offset),
     /// Reply: a `DelayFacts` for each exchange and shard of a source.
     DelayedCopies,
+    /// Reply: `UnfinishedWork` and `WaitingCounts`. This and later calls need feature level 6.
+    FlushAround(Vec<String>, FlushOrder),
+    /// Reply: `SourceSurvey`.
+    Survey(Vec<String>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,6 +96,27 @@ pub(crate) enum FlushFor {
     /// Also aborts the transactions in sealed partitions. Refused while delayed messages wait for
     /// an object outside the link.
     Promotion,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct FlushOrder {
+    pub(super) purpose: FlushFor,
+    /// The exchanges of whose delayed messages the receiver has copies.
+    pub(super) named: BTreeSet<Address>,
+    /// The targets that the receiver has left out, so that a long wait is useless.
+    pub(super) stuck: BTreeSet<Address>,
+}
+
+/// The numbers of messages in the source's outboxes that are late, by their targets.
+pub(super) type WaitingCounts = BTreeMap<Address, u64>;
+
+/// What a planned promotion has to wait for. Of each shard, at most `NAMES_MAX` of a kind.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct SourceSurvey {
+    /// The queues that have been `Queue::is_finishing` for some seconds.
+    pub(super) unfinished: BTreeSet<Address>,
+    /// The groups with members, and with cursors in linked topics.
+    pub(super) running: BTreeSet<GroupName>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -173,6 +206,16 @@ pub(crate) struct LogChunk {
 pub(super) struct LogSize {
     pub(super) end: Offset,
     pub(super) messages: u64,
+}
+
+impl FlushOrder {
+    pub(super) const fn new(purpose: FlushFor, named: BTreeSet<Address>) -> Self {
+        Self {
+            purpose,
+            named,
+            stuck: BTreeSet::new(),
+        }
+    }
 }
 
 impl LogPosition {

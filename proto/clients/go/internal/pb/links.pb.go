@@ -495,7 +495,7 @@ type LinkStatus struct {
 	Forced bool `protobuf:"varint,5,opt,name=forced,proto3" json:"forced,omitempty"`
 	// Why copying or the promotion does not get on; empty if it does. Has no secret.
 	Problem string `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
-	// Messages that the source is known to have and this cluster has not.
+	// Messages that the source is known to have and this cluster has not, also in its outboxes.
 	LagMessages uint64 `protobuf:"varint,7,opt,name=lag_messages,json=lagMessages,proto3" json:"lag_messages,omitempty"`
 	// What the source has acknowledged in this last span may be missing here. Grows while the source
 	// is silent. Unset once the link is promoted.
@@ -514,9 +514,12 @@ type LinkStatus struct {
 	Rounds        uint64 `protobuf:"varint,14,opt,name=rounds,proto3" json:"rounds,omitempty"`
 	RoundsAtLimit uint64 `protobuf:"varint,15,opt,name=rounds_at_limit,json=roundsAtLimit,proto3" json:"rounds_at_limit,omitempty"`
 	// Groups whose offsets are not copied, because they have members here.
-	BusyGroups    []string `protobuf:"bytes,16,rep,name=busy_groups,json=busyGroups,proto3" json:"busy_groups,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	BusyGroups []string `protobuf:"bytes,16,rep,name=busy_groups,json=busyGroups,proto3" json:"busy_groups,omitempty"`
+	// Why the last planned promotion was cancelled without an order, or went wrong afterwards. The
+	// next one clears it.
+	PromotionFailure string `protobuf:"bytes,920,opt,name=promotion_failure,json=promotionFailure,proto3" json:"promotion_failure,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *LinkStatus) Reset() {
@@ -661,6 +664,13 @@ func (x *LinkStatus) GetBusyGroups() []string {
 	return nil
 }
 
+func (x *LinkStatus) GetPromotionFailure() string {
+	if x != nil {
+		return x.PromotionFailure
+	}
+	return ""
+}
+
 type LinkedObject struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Address     string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
@@ -668,7 +678,9 @@ type LinkedObject struct {
 	Problem     string                 `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`
 	LagMessages uint64                 `protobuf:"varint,4,opt,name=lag_messages,json=lagMessages,proto3" json:"lag_messages,omitempty"`
 	// The offsets that only this cluster has. A queue has partition 0.
-	OnlyHere      []*LinkOffsets `protobuf:"bytes,5,rep,name=only_here,json=onlyHere,proto3" json:"only_here,omitempty"`
+	OnlyHere []*LinkOffsets `protobuf:"bytes,5,rep,name=only_here,json=onlyHere,proto3" json:"only_here,omitempty"`
+	// The link goes on without some of its messages, and refuses a planned promotion.
+	Stuck         bool `protobuf:"varint,920,opt,name=stuck,proto3" json:"stuck,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -736,6 +748,13 @@ func (x *LinkedObject) GetOnlyHere() []*LinkOffsets {
 		return x.OnlyHere
 	}
 	return nil
+}
+
+func (x *LinkedObject) GetStuck() bool {
+	if x != nil {
+		return x.Stuck
+	}
+	return false
 }
 
 // The offsets from `start` to before `end`.
@@ -1325,7 +1344,7 @@ const file_millrace_go_client_v1_links_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"o\n" +
 	"\x12LinkStatusResponse\x127\n" +
 	"\x05links\x18\x01 \x03(\v2!.millrace_go_client.v1.LinkStatusR\x05links\x12 \n" +
-	"\vcredentials\x18\x02 \x03(\tR\vcredentials\"\x83\x06\n" +
+	"\vcredentials\x18\x02 \x03(\tR\vcredentials\"\xb1\x06\n" +
 	"\n" +
 	"LinkStatus\x123\n" +
 	"\x04spec\x18\x01 \x01(\v2\x1f.millrace_go_client.v1.LinkSpecR\x04spec\x12=\n" +
@@ -1345,20 +1364,22 @@ const file_millrace_go_client_v1_links_proto_rawDesc = "" +
 	"\x06rounds\x18\x0e \x01(\x04R\x06rounds\x12&\n" +
 	"\x0frounds_at_limit\x18\x0f \x01(\x04R\rroundsAtLimit\x12\x1f\n" +
 	"\vbusy_groups\x18\x10 \x03(\tR\n" +
-	"busyGroups\"T\n" +
+	"busyGroups\x12,\n" +
+	"\x11promotion_failure\x18\x98\a \x01(\tR\x10promotionFailure\"T\n" +
 	"\x05Stage\x12\x15\n" +
 	"\x11STAGE_UNSPECIFIED\x10\x00\x12\v\n" +
 	"\aCOPYING\x10\x01\x12\n" +
 	"\n" +
 	"\x06PAUSED\x10\x02\x12\r\n" +
 	"\tPROMOTING\x10\x03\x12\f\n" +
-	"\bPROMOTED\x10\x04\"\xe6\x02\n" +
+	"\bPROMOTED\x10\x04\"\xfd\x02\n" +
 	"\fLinkedObject\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12?\n" +
 	"\x05state\x18\x02 \x01(\x0e2).millrace_go_client.v1.LinkedObject.StateR\x05state\x12\x18\n" +
 	"\aproblem\x18\x03 \x01(\tR\aproblem\x12!\n" +
 	"\flag_messages\x18\x04 \x01(\x04R\vlagMessages\x12?\n" +
-	"\tonly_here\x18\x05 \x03(\v2\".millrace_go_client.v1.LinkOffsetsR\bonlyHere\"}\n" +
+	"\tonly_here\x18\x05 \x03(\v2\".millrace_go_client.v1.LinkOffsetsR\bonlyHere\x12\x15\n" +
+	"\x05stuck\x18\x98\a \x01(\bR\x05stuck\"}\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\v\n" +
 	"\aCOPYING\x10\x01\x12\f\n" +

@@ -146,7 +146,7 @@ fn link(kinds: &mut Kinds, command: &LinkCommand) {
         LinkCommand::Promote { promotion: Promotion::Forced, .. },
         LinkCommand::Follow { anew: false, .. }, LinkCommand::Follow { anew: true, .. },
         LinkCommand::Demote { stage: None, .. }, LinkCommand::Demote { stage: Some(_), .. },
-    ]);
+    ], 6: [LinkCommand::Handover(_)]);
 }
 
 fn role(kinds: &mut Kinds, role: &LinkRole) {

@@ -1,0 +1,184 @@
+//! Decides when rounds go on without an object, so that it holds up no other. What it lacks then
+//! counts as lag, and a forced promotion loses it.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use millrace_engine::mirror::MirrorFacts;
+use millrace_types::{Address, ErrorCode, Offset, Refusal};
+
+use super::book::{LinkBook, LogCopy};
+use super::flushing::waiting_text;
+use super::wire::WaitingCounts;
+
+/// How long all settlements and offsets wait for one object.
+const STUCK_AFTER: Duration = Duration::from_secs(20);
+/// A wait begins anew if it was not seen for this long, as while the source is silent.
+const UNSEEN_MAX: Duration = Duration::from_secs(8);
+
+/// The first and the last time that something was seen to wait.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Stall {
+    since: Instant,
+    seen: Instant,
+}
+
+impl Stall {
+    fn seen(before: Option<Self>, now: Instant) -> Self {
+        let before = before.filter(|it| it.is_stuck() || now < it.seen + UNSEEN_MAX);
+        Self {
+            since: before.map_or(now, |it| it.since),
+            seen: now,
+        }
+    }
+
+    fn is_stuck(self) -> bool {
+        self.seen >= self.since + STUCK_AFTER
+    }
+}
+
+/// True if a refusal to store concerns one object or namespace, and not the whole cluster.
+fn is_of_object(refusal: &Refusal) -> bool {
+    matches!(refusal.code, ErrorCode::QuotaExceeded | ErrorCode::Orphaned)
+}
+
+impl LogCopy {
+    pub(super) fn note_refusal(&mut self, refusal: Refusal, now: Instant) {
+        if is_of_object(&refusal) {
+            self.refused = Some(Stall::seen(self.refused, now));
+        }
+        self.problem = Some(refusal.message);
+    }
+
+    /// A quota that lets a batch through now and then does not end the wait.
+    pub(super) fn note_stored(&mut self, now: Instant) {
+        let is_behind = self.end < self.source.end;
+        self.refused = self
+            .refused
+            .filter(|it| is_behind && now < it.seen + UNSEEN_MAX);
+    }
+
+    pub(super) fn note_transactions(&mut self, there: &MirrorFacts, now: Instant) {
+        let first = there.stable_end;
+        let before = self.open.filter(|it| it.0 == first).map(|it| it.1);
+        self.open = (first < there.end).then(|| (first, Stall::seen(before, now)));
+        self.refused = self.refused.filter(|_| self.end < first);
+    }
+
+    /// True if this cluster has long refused to store the log.
+    pub(super) fn is_refused(&self) -> bool {
+        self.refused.is_some_and(Stall::is_stuck)
+    }
+
+    /// The first offset of a transaction that has long been open at the source.
+    pub(super) fn long_transaction(&self) -> Option<Offset> {
+        self.open.filter(|it| it.1.is_stuck()).map(|it| it.0)
+    }
+}
+
+impl LinkBook {
+    /// Notes the result of a flush.
+    ///
+    /// # Errors
+    /// Says for which target the round still has to wait.
+    pub(super) fn note_waiting(&mut self, late: WaitingCounts, now: Instant) -> Result<(), String> {
+        let before = std::mem::take(&mut self.waiting);
+        for (target, messages) in late {
+            let stall = Stall::seen(before.get(&target).map(|it| it.1), now);
+            self.waiting.insert(target, (messages, stall));
+        }
+        self.skips += u64::from(!self.waiting.is_empty());
+        let awaited = self.waiting.iter().find(|(_, it)| !it.1.is_stuck());
+        awaited.map_or(Ok(()), |(target, it)| Err(waiting_text(target, it.0)))
+    }
+
+    /// Notes an attempt to copy the delayed messages of an exchange.
+    ///
+    /// # Errors
+    /// The attempt's, unless the round goes on without the exchange.
+    pub(super) fn note_delayed(
+        &mut self,
+        exchange: &Address,
+        copied: Result<(), Refusal>,
+        now: Instant,
+    ) -> Result<(), Refusal> {
+        let before = self.refused_delays.remove(exchange).map(|it| it.1);
+        match copied {
+            Err(refusal) if is_of_object(&refusal) => {
+                let (stall, why) = (Stall::seen(before, now), refusal.message.clone());
+                self.refused_delays.insert(exchange.clone(), (why, stall));
+                self.skips += 1;
+                stall.is_stuck().then_some(()).ok_or(refusal)
+            }
+            copied => copied,
+        }
+    }
+
+    /// The targets at the source that take no messages.
+    pub(super) fn stuck_targets(&self) -> impl Iterator<Item = (&Address, u64)> {
+        let stuck = self.waiting.iter().filter(|(_, it)| it.1.is_stuck());
+        stuck.map(|(target, it)| (target, it.0))
+    }
+
+    /// The objects that keep a planned promotion from ending, each with words for people.
+    pub(super) fn stuck(&self) -> BTreeMap<Address, String> {
+        let mut all = BTreeMap::new();
+        for (target, messages) in self.stuck_targets() {
+            all.insert(target.clone(), waiting_text(target, messages));
+        }
+        let logs = self.logs.values().filter(|it| it.is_refused());
+        let logs = logs.map(|it| {
+            (
+                &*it.pair.address,
+                it.problem.as_deref().unwrap_or("it lags"),
+            )
+        });
+        let delays = self.refused_delays.iter().filter(|(_, it)| it.1.is_stuck());
+        for (address, why) in logs.chain(delays.map(|(exchange, it)| (exchange, it.0.as_str()))) {
+            all.insert(address.clone(), format!("{address} is left out: {why}"));
+        }
+        for (address, to) in &self.cautions.handed_over {
+            let text = format!("the source hands {address} over to cluster {to}; link to that one");
+            all.insert(address.clone(), text);
+        }
+        all
+    }
+
+    /// All objects without which rounds go on. A planned promotion aborts transactions.
+    pub(super) fn left_out(&self) -> BTreeMap<Address, String> {
+        let open = self
+            .logs
+            .values()
+            .filter(|it| it.long_transaction().is_some());
+        let mut all = BTreeMap::from_iter(open.map(|it| {
+            let address = Address::clone(&it.pair.address);
+            let text = format!("{address} waits for a transaction at the source");
+            (address, text)
+        }));
+        all.extend(self.stuck());
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_target_is_left_out_after_it_was_seen_to_wait_without_a_gap() {
+        let (mut book, start) = (LinkBook::default(), Instant::now());
+        let late = WaitingCounts::from([("queue/shop/slow".parse().unwrap(), 3)]);
+        let mut goes_on = |late: &WaitingCounts, seconds| {
+            let now = start + Duration::from_secs(seconds);
+            book.note_waiting(late.clone(), now).is_ok()
+        };
+
+        for seconds in [0, 5, 60, 65, 70, 75] {
+            assert!(!goes_on(&late, seconds), "{seconds}");
+        }
+        assert!(goes_on(&late, 80) && goes_on(&late, 200));
+
+        assert!(goes_on(&WaitingCounts::new(), 201));
+        assert!(!goes_on(&late, 202));
+    }
+}
