@@ -559,6 +559,11 @@ impl Access {
         *self.0.changes.borrow()
     }
 
+    /// Lets all open streams check again whether they may go on.
+    pub fn check_streams_again(&self) {
+        self.0.changes.send_modify(|changes| *changes += 1);
+    }
+
     /// Notifies of changes that may take a right away from an open stream.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<u64> {

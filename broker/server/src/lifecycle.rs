@@ -375,6 +375,7 @@ fn cluster(broker: &Broker, guard: &Arc<Guard>, access: Access, config: &Config)
     cluster.watch_owners();
     cluster.watch_policies();
     cluster.watch_majority();
+    cluster.watch_handovers();
     cluster.start_sampling(config.verdict_hold);
     cluster
 }

@@ -140,11 +140,13 @@ impl AuthLayer {
             assign_memory();
         }
         if caller.was_decided(mode) {
-            return Ok(self.named_by_certificate(caller));
+            return self.pass(self.named_by_certificate(caller), verbs, address);
         }
         let principal = match self.identify(caller, Some(address.namespace())).await {
             Ok(principal) => principal,
-            Err(_) if mode == Mode::Audit => return Ok(Cow::Borrowed(caller)),
+            Err(_) if mode == Mode::Audit => {
+                return self.pass(Cow::Borrowed(caller), verbs, address);
+            }
             Err(refusal) => return Err(refusal),
         };
         self.enter(caller, &principal).await?;
@@ -156,7 +158,8 @@ impl AuthLayer {
         } else {
             self.audit(caller, &principal, verbs, address);
         }
-        Ok(Cow::Owned(caller.clone().decided(principal, mode)))
+        let admitted = Cow::Owned(caller.clone().decided(principal, mode));
+        self.pass(admitted, verbs, address)
     }
 
     /// Checks that a caller has any right to a queue or topic, and so may know where it is and how
@@ -515,8 +518,7 @@ async fn may<O: Protected>(
     }
 }
 
-/// Resolves when a stream has to end, because its client has lost the right or its credential has
-/// expired.
+/// Resolves when a stream has lost its right or its credential, or its object is handed over.
 async fn watch_over<O: Protected>(
     cluster: AuthLayer,
     caller: Caller,
@@ -536,8 +538,12 @@ async fn watch_over<O: Protected>(
             },
             () = look => {}
         }
-        // In mode `Audit`, the check only counts what would be refused.
-        // It is boxed, because all open streams would keep its memory.
+        if let Some((verbs, object)) = &right
+            && let Err(refusal) = cluster.check_stream(&caller, verbs, object)
+        {
+            return refusal;
+        }
+        // Mode `Audit` only counts refusals. Without the box, all open streams keep its memory.
         if let Err(refusal) = Box::pin(cluster.look_again(&caller, right.as_ref())).await
             && cluster.access().mode() == Mode::Enforce
         {

@@ -3,6 +3,7 @@
 
 mod client_ids;
 mod everywhere;
+mod handover;
 mod majority;
 
 use std::collections::{BTreeMap, HashMap};
@@ -16,7 +17,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use futures::task::AtomicWaker;
 use millrace_access::{Mode, Principal};
 use millrace_proto::v1;
-use millrace_types::NodeId;
+use millrace_types::{Address, NodeId};
 
 use crate::auth::AuthLayer;
 use crate::base::caller::{Caller, ClientOrigin};
@@ -52,6 +53,8 @@ pub enum CloseRequest {
     Asked(String),
     /// The node reaches no majority.
     CutOff,
+    /// Another cluster has taken over what the connection uses, as the text says.
+    HandedOver(String),
 }
 
 impl CloseRequest {
@@ -60,7 +63,7 @@ impl CloseRequest {
     pub fn text(&self) -> &str {
         match self {
             Self::Asked(reason) if reason.is_empty() => "closed on request",
-            Self::Asked(reason) => reason,
+            Self::Asked(reason) | Self::HandedOver(reason) => reason,
             Self::CutOff => NO_MAJORITY,
         }
     }
@@ -78,6 +81,7 @@ pub(crate) struct ConnectionTable {
     client_ids: client_ids::ClientIds,
     last_id: AtomicU64,
     is_cut_off: AtomicBool,
+    has_handovers: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -95,6 +99,8 @@ struct ConnectionRow {
     since: SystemTime,
     user: OnceLock<String>,
     client_name: OnceLock<String>,
+    /// The connection is closed when another cluster takes this over.
+    home: OnceLock<Box<Address>>,
     requests: AtomicU64,
     received_bytes: AtomicU64,
     sent_bytes: AtomicU64,
@@ -128,6 +134,7 @@ impl AuthLayer {
             since: SystemTime::now(),
             user: OnceLock::new(),
             client_name: OnceLock::new(),
+            home: OnceLock::new(),
             requests: AtomicU64::new(0),
             received_bytes: AtomicU64::new(0),
             sent_bytes: AtomicU64::new(0),
@@ -267,6 +274,7 @@ impl Default for ConnectionTable {
             rows: Mutex::default(),
             client_ids: Mutex::default(),
             is_cut_off: AtomicBool::new(false),
+            has_handovers: AtomicBool::new(false),
             last_id: AtomicU64::new(first.unwrap_or(0)),
         }
     }

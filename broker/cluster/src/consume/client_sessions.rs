@@ -52,6 +52,7 @@ impl ConsumeLayer {
                 },
                 _ => refusal,
             })?;
+            self.depend_on(caller, connect.exchange.clone())?;
             let mode = self.access().mode();
             let principal = admitted.principal().filter(|_| mode != Mode::Open);
             let user = principal.map_or("", |principal| principal.user());

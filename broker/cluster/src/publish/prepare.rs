@@ -10,6 +10,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use millrace_access::{Mode, Verb};
+use millrace_engine::catalogue::HandoverStage;
 use millrace_node::CatalogueView;
 use millrace_types::{Address, ErrorCode, Refusal};
 
@@ -125,6 +126,9 @@ impl PublishLayer {
         if messages.has_received_ticket() && !entrance.caller().is_of_node() {
             return Err(invalid("producer.order.transaction", "is for brokers only"));
         }
+        if self.has_handovers() {
+            Box::pin(self.await_handover(entrance, address)).await?;
+        }
         let is_exchange = self.find(entrance, address, messages.lookup()).await?;
         messages.unpack(self).await?;
         if self.access().mode() != Mode::Open && !entrance.caller().is_of_node() {
@@ -139,6 +143,8 @@ impl PublishLayer {
             let view = self
                 .outlasting(entrance, || self.broker().routing_view())
                 .await?;
+            // No shard would refuse what goes to sessions and last values.
+            self.check_handover(&view, entrance.caller(), address, HandoverStage::Closed)?;
             let scope = self.publish_scope(entrance, &view, address).await?;
             let mut router = Router::open(&view, address, scope.as_deref())?;
             let (planned, counts) = (messages.route(self, &mut router)?, router.counts);
@@ -196,6 +202,23 @@ impl PublishLayer {
             refusal.code = ErrorCode::Forbidden;
         }
         checked
+    }
+
+    /// Waits while a planned promotion is under way, and refuses after it.
+    async fn await_handover(
+        &self,
+        entrance: &Entrance<'_>,
+        address: &Address,
+    ) -> Result<(), Refusal> {
+        let look = || {
+            let (view, caller) = (self.present_view(), entrance.caller());
+            let checked = self.check_handover(&view, caller, address, HandoverStage::Closed);
+            std::future::ready(match checked {
+                Err(refusal) if refusal.code == ErrorCode::ShardUnavailable => Err(refusal),
+                decided => Ok(decided),
+            })
+        };
+        self.outlasting(entrance, look).await?
     }
 
     async fn authorize_reply(

@@ -106,7 +106,9 @@ impl Front {
             () = stop.draining() => serving.as_mut().graceful_shutdown(),
             request = link.close_requested() => match request {
                 // A request that runs is answered, and its next attempt takes a new connection.
-                CloseRequest::CutOff => serving.as_mut().graceful_shutdown(),
+                CloseRequest::CutOff | CloseRequest::HandedOver(_) => {
+                    serving.as_mut().graceful_shutdown();
+                }
                 CloseRequest::Asked(_) => return Ok(()),
             },
         }

@@ -120,6 +120,9 @@ impl Greeting {
         {
             memory.works_in(&terms.namespace);
         }
+        // Clients try their next address only if a connection cannot be opened.
+        let entered = cluster.enter_namespace(&logged_in.caller, &terms.namespace);
+        entered.map_err(|it| Fault::new(Code::ConnectionForced, it.message).of(OPEN))?;
         let owner = cluster.queue_owner();
         let caller = patient(logged_in.caller, &owner);
         let publisher = cluster.repeating_publisher(&caller).await;

@@ -90,6 +90,9 @@ impl Conversation {
                 () = link.draining() => Ending::Drain,
                 request = link.close_requested() => match request {
                     CloseRequest::CutOff => SessionEnd::CutOff.into(),
+                    CloseRequest::HandedOver(text) => {
+                        Fault::new(ReasonCode::ServerShuttingDown, text.as_str()).into()
+                    }
                     CloseRequest::Asked(_) => {
                         Fault::new(ReasonCode::AdministrativeAction, request.text()).into()
                     }

@@ -1,0 +1,203 @@
+//! Sends clients away from the objects that another cluster has taken over. Their connections are
+//! closed, so that they look up a name again or try their next address. gRPC's calls and the HTTP
+//! APIs for administration go on, because people still read the old side.
+
+use std::borrow::Cow;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use millrace_access::{Protected, Resource, Verb};
+use millrace_engine::catalogue::{Handover, HandoverStage};
+use millrace_node::CatalogueView;
+use millrace_types::{Address, ErrorCode, Refusal};
+
+use super::{CloseRequest, ConnectionRow, WhenCutOff};
+use crate::auth::AuthLayer;
+use crate::base::caller::Caller;
+use crate::base::system::lock;
+use crate::base::tasks::Kind;
+
+impl AuthLayer {
+    /// Starts the task that closes connections when a handover goes on.
+    pub fn watch_handovers(&self) {
+        let (cluster, mut views) = (self.clone(), self.broker().catalogue());
+        self.tasks().spawn(Kind::Vital, "handovers", async move {
+            let mut known = Vec::new();
+            loop {
+                let view = Arc::clone(&views.borrow_and_update());
+                cluster.obey_handovers(&view, &mut known);
+                drop(view);
+                tokio::select! {
+                    biased;
+                    () = cluster.tasks().stop().draining() => break,
+                    changed = views.changed() => if changed.is_err() {
+                        std::future::pending::<()>().await;
+                    },
+                }
+            }
+            Ok::<(), Infallible>(())
+        });
+    }
+
+    /// Notes that a connection works with the queues of one namespace.
+    ///
+    /// # Errors
+    /// `DRAINING` if another cluster has taken over all of them.
+    pub fn enter_namespace(&self, caller: &Caller, namespace: &str) -> Result<(), Refusal> {
+        let (namespace, name) = (namespace.to_owned(), "*".to_owned());
+        self.depend_on(caller, Address::Queue { namespace, name })
+    }
+
+    /// Notes the address without which a connection is useless.
+    pub(crate) fn depend_on(&self, caller: &Caller, home: Address) -> Result<(), Refusal> {
+        let row = self.row_of(caller);
+        // It is set first, so that a handover that begins now finds it.
+        if let Some(row) = &row {
+            row.home.get_or_init(|| Box::new(home.clone()));
+        }
+        eviction(&self.present_view(), &home).map_or(Ok(()), Err)
+    }
+
+    /// False while no handover keeps clients from anything.
+    pub(crate) fn has_handovers(&self) -> bool {
+        let table = self.connection_table();
+        table.has_handovers.load(Ordering::Relaxed)
+    }
+
+    /// The last step of an admission, so that only a caller with the right learns where an object
+    /// has gone.
+    pub(crate) fn pass<'a, O: Protected>(
+        &self,
+        admitted: Cow<'a, Caller>,
+        verbs: &[Verb],
+        object: &O,
+    ) -> Result<Cow<'a, Caller>, Refusal> {
+        self.check_taken_over(&admitted, verbs, object)?;
+        Ok(admitted)
+    }
+
+    /// Refuses the use of an object that another cluster has taken over.
+    fn check_taken_over<O: Protected>(
+        &self,
+        caller: &Caller,
+        verbs: &[Verb],
+        object: &O,
+    ) -> Result<(), Refusal> {
+        let is_use = |it: &Verb| matches!(it, Verb::Publish | Verb::Consume | Verb::Declare);
+        if !self.has_handovers() || !verbs.iter().any(is_use) {
+            return Ok(());
+        }
+        let (namespace, name) = (object.namespace().to_owned(), object.name().to_owned());
+        let address = match object.resource() {
+            Resource::Queues => Address::Queue { namespace, name },
+            Resource::Topics => Address::Topic { namespace, name },
+            Resource::Groups => return Ok(()),
+        };
+        let is_consumer = address.is_queue() && verbs == [Verb::Consume];
+        match self.check_handover(
+            &self.present_view(),
+            caller,
+            &address,
+            HandoverStage::Promoted,
+        ) {
+            Err(refusal) if is_consumer || refusal.code == ErrorCode::Draining => Err(refusal),
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses an address whose handover has reached a stage. The refusal is `DRAINING` if the
+    /// caller's connection is closed with it.
+    pub(crate) fn check_handover(
+        &self,
+        view: &CatalogueView,
+        caller: &Caller,
+        address: &Address,
+        stage: HandoverStage,
+    ) -> Result<(), Refusal> {
+        let Some(handover) = handover(view, address, stage) else {
+            return Ok(());
+        };
+        let mut refusal = handover.refusal(address);
+        if handover.stage == HandoverStage::Promoted
+            && let Some(row) = self.row_of(caller)
+            && matches!(
+                row.arrival.when_cut_off,
+                WhenCutOff::Refuse | WhenCutOff::Close
+            )
+        {
+            row.close(CloseRequest::HandedOver(refusal.message.clone()));
+            refusal.code = ErrorCode::Draining;
+        }
+        Err(refusal)
+    }
+
+    /// As `check_taken_over` for an open stream, whose connection is closed in every protocol.
+    pub(crate) fn check_stream<O: Protected>(
+        &self,
+        caller: &Caller,
+        verbs: &[Verb],
+        object: &O,
+    ) -> Result<(), Refusal> {
+        let Err(mut refusal) = self.check_taken_over(caller, verbs, object) else {
+            return Ok(());
+        };
+        if let Some(row) = self.row_of(caller) {
+            row.close(CloseRequest::HandedOver(refusal.message.clone()));
+        }
+        refusal.code = ErrorCode::Draining;
+        Err(refusal)
+    }
+
+    pub(crate) fn present_view(&self) -> Arc<CatalogueView> {
+        Arc::clone(&self.broker().catalogue().borrow())
+    }
+
+    fn row_of(&self, caller: &Caller) -> Option<Arc<ConnectionRow>> {
+        let client = caller.source().address.filter(|_| !caller.is_of_node())?;
+        let rows = lock(&self.connection_table().rows);
+        rows.by_client.get(&client)?.last().cloned()
+    }
+
+    /// Acts if the handovers in force are not the known ones.
+    fn obey_handovers(&self, view: &CatalogueView, known: &mut Vec<Handover>) {
+        let Ok(topology) = view.topology() else {
+            return;
+        };
+        let in_force = || topology.handovers().filter(|it| it.is_in_force());
+        if in_force().eq(known.iter()) {
+            return;
+        }
+        *known = in_force().cloned().collect();
+        let (table, has_any) = (self.connection_table(), !known.is_empty());
+        table.has_handovers.store(has_any, Ordering::Relaxed);
+        let rows = Vec::from_iter(lock(&table.rows).by_number.values().cloned());
+        for row in rows {
+            if let Some(refusal) = row.home.get().and_then(|home| eviction(view, home)) {
+                row.close(CloseRequest::HandedOver(refusal.message));
+            }
+        }
+        self.access().check_streams_again();
+    }
+}
+
+fn handover<'a>(
+    view: &'a CatalogueView,
+    address: &Address,
+    stage: HandoverStage,
+) -> Option<&'a Handover> {
+    let found = view.topology().ok()?.handover(address);
+    found.filter(|it| it.stage >= stage)
+}
+
+/// Why a connection with this home has to go. The sessions of an exchange must not change while
+/// they are copied for the last time, so their clients go before the promotion.
+fn eviction(view: &CatalogueView, home: &Address) -> Option<Refusal> {
+    let stage = match home.is_queue() {
+        true => HandoverStage::Promoted,
+        false => HandoverStage::Closed,
+    };
+    let mut refusal = handover(view, home, stage)?.refusal(home);
+    refusal.code = ErrorCode::Draining;
+    Some(refusal)
+}
