@@ -46,6 +46,9 @@ pub struct Pod {
     pub address: Option<IpAddr>,
     /// Why the pod does not serve, as far as Kubernetes says.
     pub trouble: Option<PodTrouble>,
+    /// Another container or a readiness gate that keeps the pod from being ready. That is normal
+    /// while the pod starts.
+    pub waits_for: Option<String>,
     /// Value of [`crate::labels::VOLUME_ID`]: uid of the pod's claim, once the pod was told.
     pub volume_id: Option<String>,
     /// Value of [`crate::labels::ACCESS_HASH`].

@@ -338,8 +338,8 @@ reasons! {
         "The broker exits again and again.",
         "Read its log with `kubectl logs --previous`.";
     POD_STUCK = "PodStuck", [STABLE, STALLED],
-        "For five minutes, a broker pod has been refused, has not started, has crashed or has not \
-         stopped.",
+        "For five minutes, a broker pod has been refused, has not started, has crashed, has \
+         waited for another container or a readiness gate, or has not stopped.",
         "The message has the cause, and `Ready` any further advice.";
     POD_STOPPING = "PodStopping", [READY],
         "The broker pod is stopping.",

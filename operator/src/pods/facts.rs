@@ -52,6 +52,7 @@ pub(super) fn pod_facts(pod: &KubePod) -> Pod {
             .as_ref()
             .and_then(|s| s.pod_ip.as_ref()?.parse().ok()),
         trouble: trouble(pod),
+        waits_for: waits_for(pod),
         volume_id: annotations.and_then(|a| a.get(labels::VOLUME_ID).cloned()),
         access_hash: annotations.and_then(|a| a.get(labels::ACCESS_HASH).cloned()),
     }
@@ -65,6 +66,31 @@ fn container(pod: &KubePod) -> BrokerContainer {
         Some(broker) if runs(broker) => BrokerContainer::Running,
         _ => BrokerContainer::Stopped,
     }
+}
+
+/// All containers but the broker's, in the order in which they start. Webhooks inject both kinds.
+fn other_containers(status: &PodStatus) -> impl Iterator<Item = &ContainerStatus> {
+    let first = status.init_container_statuses.iter().flatten();
+    let all = first.chain(status.container_statuses.iter().flatten());
+    all.filter(|it| it.name != names::BROKER_CONTAINER)
+}
+
+fn waits_for(pod: &KubePod) -> Option<String> {
+    // The others may be waiting for a broker that is still catching up.
+    if container(pod) == BrokerContainer::Running {
+        return None;
+    }
+    let status = pod.status.as_ref()?;
+    if let Some(other) = other_containers(status).find(|it| !it.ready) {
+        return Some(format!("container {}", other.name));
+    }
+    let is_open = |gate: &str| {
+        let mut conditions = status.conditions.iter().flatten();
+        conditions.any(|it| it.type_ == gate && it.status == "True")
+    };
+    let mut gates = pod.spec.as_ref()?.readiness_gates.iter().flatten();
+    let closed = gates.find(|it| !is_open(&it.condition_type))?;
+    Some(format!("readiness gate {}", closed.condition_type))
 }
 
 fn broker_image(pod: &KubePod) -> Option<String> {
@@ -104,10 +130,9 @@ fn trouble(pod: &KubePod) -> Option<PodTrouble> {
     }
     let mut containers = status.container_statuses.iter().flatten();
     let broker = containers.find(|c| c.name == names::BROKER_CONTAINER);
-    let others = status.init_container_statuses.iter().flatten();
     broker
         .into_iter()
-        .chain(others)
+        .chain(other_containers(status))
         .find_map(|it| container_trouble(name, it))
 }
 
@@ -154,8 +179,9 @@ fn container_trouble(pod: &str, container: &ContainerStatus) -> Option<PodTroubl
             let copied = lines.clone().find(|line| line.contains(COPIED));
             let said = copied.or(lines.next()).unwrap_or_default();
             let restarts = container.restart_count;
+            let colon = if said.is_empty() { "" } else { ": " };
             let message =
-                format!("pod {name} exited {restarts} times, last with code {code}: {said}");
+                format!("pod {name} exited {restarts} times, last with code {code}{colon}{said}");
             let reason = match code {
                 _ if !is_broker => reasons::POD_CRASHING,
                 _ if copied.is_some() => reasons::DISK_COPIED,
@@ -194,6 +220,57 @@ mod tests {
             let pod = pod_facts(&serde_json::from_value(pod).unwrap());
 
             assert_eq!((pod.container, pod.trouble.is_some()), (expected, true));
+        }
+    }
+
+    #[test]
+    fn an_injected_container_that_crashes_is_named() {
+        let proxy = json!({
+            "name": "proxy", "image": "a", "imageID": "", "ready": false, "restartCount": 2,
+            "lastState": { "terminated": { "exitCode": 1 } },
+        });
+        let pod = json!({
+            "metadata": { "name": "main-1" }, "status": { "containerStatuses": [proxy] },
+        });
+        let trouble = pod_facts(&serde_json::from_value(pod).unwrap()).trouble;
+
+        assert_eq!(
+            trouble.unwrap().message,
+            "pod main-1 (container proxy) exited 2 times, last with code 1"
+        );
+    }
+
+    #[test]
+    fn a_pod_waits_for_other_containers_and_gates_unless_its_broker_is_catching_up() {
+        let status = |name: &str, ready: bool, state: &str| {
+            json!({
+                "name": name, "image": "a", "imageID": "", "ready": ready, "restartCount": 0,
+                "state": { state: {} },
+            })
+        };
+        for (ready, gate, expected) in [
+            ([false, false, false], "False", Some("container vault")),
+            ([true, false, true], "False", Some("container proxy")),
+            ([true, false, false], "False", None),
+            ([true, true, true], "False", Some("readiness gate lb")),
+            ([true, true, true], "True", None),
+        ] {
+            let [vault, proxy, broker] = ready;
+            let state = if vault { "running" } else { "waiting" };
+            let pod = json!({
+                "metadata": {},
+                "spec": { "containers": [], "readinessGates": [{ "conditionType": "lb" }] },
+                "status": {
+                    "conditions": [{ "type": "lb", "status": gate }],
+                    "initContainerStatuses": [status("vault", vault, "running")],
+                    "containerStatuses": [
+                        status("proxy", proxy, state), status("broker", broker, state),
+                    ],
+                },
+            });
+            let pod = pod_facts(&serde_json::from_value(pod).unwrap());
+
+            assert_eq!(pod.waits_for.as_deref(), expected);
         }
     }
 

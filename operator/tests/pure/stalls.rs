@@ -53,11 +53,14 @@ fn one_pod_of_three_that_is_refused_unplaced_or_not_stopping_stalls_after_five_m
         .missing
         .insert(name, trouble(reasons::POD_NOT_CREATED));
     unplaced.pods[2].trouble = Some(trouble(reasons::POD_UNSCHEDULABLE));
+    let mut waiting = down.clone();
+    waiting.pods[2].waits_for = Some("container proxy".to_owned());
     (stopping.pods[2].leaving, stopping.pods[2].stops_by) = (true, Some(at(0)));
 
     for (observed, words) in [
         (&refused, reasons::POD_NOT_CREATED),
         (&unplaced, reasons::POD_UNSCHEDULABLE),
+        (&waiting, "pod orders-2 waits for its container proxy"),
         (&stopping, "pod orders-2 does not stop"),
     ] {
         assert_eq!(stalled(observed, 299), None, "{words}");

@@ -114,12 +114,14 @@ pub(super) fn remedy(inputs: Inputs<'_>) -> Option<String> {
     })
 }
 
-fn why(pod: &Pod) -> String {
+/// Why a pod does not serve.
+pub(super) fn why(pod: &Pod) -> String {
     let name = &pod.name;
-    match &pod.trouble {
+    match (&pod.trouble, &pod.waits_for) {
         _ if pod.leaving => format!("pod {name} is stopping"),
-        Some(trouble) => trouble.message.clone(),
-        None => format!("pod {name} is not ready"),
+        (Some(trouble), _) => trouble.message.clone(),
+        (None, Some(what)) => format!("pod {name} waits for its {what}"),
+        (None, None) => format!("pod {name} is not ready"),
     }
 }
 

@@ -3,6 +3,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
+use super::crew::why;
 use super::{Inputs, Outcome};
 use crate::cluster::facts::{Observed, Pod};
 use crate::condition::{PATIENCE, Truth, Verdict, stalls, untrue_for};
@@ -83,8 +84,9 @@ fn stuck_pod(inputs: Inputs<'_>, now: Timestamp) -> Option<String> {
     let of_pod = |pod: &Pod| match &pod.trouble {
         _ if is_long_ago(pod.stops_by) => Some(format!("pod {} does not stop", pod.name)),
         Some(_) if is_stranded(pod) => None,
-        Some(it) if !pod.leaving && is_long_ago(pod.created_at) => Some(it.message.clone()),
-        _ => None,
+        _ if pod.leaving || !is_long_ago(pod.created_at) => None,
+        None if pod.waits_for.is_none() => None,
+        _ => Some(why(pod)),
     };
     let missing = observed.missing.values().map(|it| it.message.clone());
     missing
