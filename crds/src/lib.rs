@@ -66,14 +66,14 @@ pub use millrace_types::{GROWTH_LEVEL, SHARDS_DEFAULT, SHARDS_MAX};
 pub use name_pattern::NamePattern;
 pub use policy::compile::compiled_policies;
 pub use policy::{
-    PolicyDelivery, PolicyExpiry, PolicyLimits, PolicySettings, PolicyTarget, QueuePolicy,
-    QueuePolicySpec, QueuePolicyStatus,
+    AmqpObjectType, PolicyDelivery, PolicyExpiry, PolicyLimits, PolicySettings, PolicyTarget,
+    QueuePolicy, QueuePolicySpec, QueuePolicyStatus,
 };
 pub use quantity::Quantity;
 pub use queue::{
-    Backoff, Binding, DeadLetter, DeadLetterLimits, Delivery, Expiry, ExpiryAction, HeaderMatch,
-    Match, OnFailure, Ordering, Overflow, Paused, Queue, QueueBacklog, QueueLimits, QueueSpec,
-    QueueStatus,
+    AmqpQueueType, Backoff, Binding, DeadLetter, DeadLetterLimits, Delivery, Expiry, ExpiryAction,
+    HeaderMatch, Match, OnFailure, Ordering, Overflow, Paused, Queue, QueueBacklog, QueueLimits,
+    QueueSpec, QueueStatus,
 };
 pub use queue::{OptionalVerdict, QueueAlerts, QueueMetrics, QueueObservability};
 pub use schema::{crds, to_yaml};

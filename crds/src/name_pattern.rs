@@ -1,17 +1,18 @@
 //! The regular expressions of policies, and of RabbitMQ's permissions. RabbitMQ searches the bytes
-//! of a name with PCRE. Of what only PCRE has, this reads a leading `^(?!…)`, the usual way to
-//! leave out `amq.*`.
+//! of a name with PCRE. Of what only PCRE has, this reads a leading `^(?!…)` and a final
+//! `(?<!…)$`, the usual ways to leave out `amq.*` and dead-letter queues.
 
 use regex::bytes::{Regex, RegexBuilder};
 
 /// Upper bound for the memory of a compiled expression, and for that of its cache.
 const COMPILED_BYTES_MAX: usize = 64 << 10;
 const EXCLUSION: &str = "^(?!";
+const END_EXCLUSION: &str = "(?<!";
 
 /// A regular expression that is searched for in a name, in linear time.
 #[derive(Clone, Debug)]
 pub struct NamePattern {
-    excluded: Option<Regex>,
+    excluded: Vec<Regex>,
     wanted: Regex,
 }
 
@@ -27,8 +28,25 @@ impl NamePattern {
                 at + 1
             ));
         }
+        let parts = text
+            .strip_suffix(")$")
+            .and_then(|it| it.rsplit_once(END_EXCLUSION));
+        // The exclusion would not hold for a second alternative, nor follow the flags before it.
+        let is_plain = |start: &str| {
+            let mut bars = start.match_indices('|');
+            let grouped = |at: usize| start[..at].replacen(EXCLUSION, "^(?:", 1);
+            !start.contains("(?i")
+                && !start.contains(END_EXCLUSION)
+                && Self::new(start).is_ok()
+                && bars.all(|(at, _)| compile(&grouped(at)).is_err())
+        };
+        if let Some((start, end)) = parts.filter(|it| is_plain(it.0) && compile(it.1).is_ok()) {
+            let mut pattern = Self::new(&format!("{start}$"))?;
+            pattern.excluded.push(compile(&format!("(?:{end})$"))?);
+            return Ok(pattern);
+        }
         let Some(rest) = text.strip_prefix(EXCLUSION) else {
-            let (excluded, wanted) = (None, compile(text)?);
+            let (excluded, wanted) = (Vec::new(), compile(text)?);
             return Ok(Self { excluded, wanted });
         };
         compile(&format!("^(?:{rest}"))?;
@@ -44,7 +62,7 @@ impl NamePattern {
             ));
         }
         Ok(Self {
-            excluded: Some(compile(&format!("^(?:{})", &rest[..end]))?),
+            excluded: vec![compile(&format!("^(?:{})", &rest[..end]))?],
             wanted: compile(&format!("^{}", &rest[end + 1..]))?,
         })
     }
@@ -53,7 +71,7 @@ impl NamePattern {
     #[must_use]
     pub fn matches(&self, name: &str) -> bool {
         let name = name.as_bytes();
-        self.wanted.is_match(name) && !self.excluded.as_ref().is_some_and(|it| it.is_match(name))
+        self.wanted.is_match(name) && !self.excluded.iter().any(|it| it.is_match(name))
     }
 
     /// A name that covers all that the expression can match, where a final `*` stands for any rest:
@@ -119,6 +137,21 @@ mod tests {
         let names = ["orders", "amq.s", "tmp.s", ")s", "order"];
         let found = names.map(|name| pattern.matches(name));
         assert_eq!(found, [true, false, false, false, false]);
+    }
+
+    #[test]
+    fn a_final_exclusion_is_understood() {
+        let pattern = NamePattern::new(r"^(?!amq\.)(a|b)?.*(?<!\.dlq|_error)$");
+        assert!(
+            pattern.is_err(),
+            "an alternative follows the leading exclusion"
+        );
+        let pattern = NamePattern::new(r"^(app|amq)\..*(?<!\.dlq|_error)$").unwrap();
+        let names = ["app.a", "app.a.dlq", "app.a_error", "app.dlq.a", "other"];
+        let found = names.map(|name| pattern.matches(name));
+        assert_eq!(found, [true, false, false, true, false]);
+        assert!(NamePattern::new(r"^(?!amq\.).*(?<!\.dlq)$").is_ok());
+        assert!(NamePattern::new("a|b(?<!c)$").is_err());
     }
 
     #[test]

@@ -18,7 +18,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::rules::{between, bytes_from};
 use crate::status::{conditions, not_reconciled, unknown};
-use crate::{ClusterRef, DeadLetter, ExpiryAction, Overflow, QueueAlerts, Size, Span};
+use crate::{
+    AmqpQueueType, ClusterRef, DeadLetter, ExpiryAction, Overflow, QueueAlerts, Size, Span,
+    TopicRef,
+};
 
 /// The desired state of a QueuePolicy.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -76,7 +79,7 @@ pub struct QueuePolicySpec {
     pub cluster_ref: Option<ClusterRef>,
 
     /// A regular expression that is searched for in each name, such as `^orders-`. At most 1024
-    /// bytes. The queues of Queue resources never match.
+    /// bytes. A Queue or Topic resource matches only with `takesPolicies`.
     #[schemars(length(max = 1024))]
     #[x_kube(validation = Rule::new("size(bytes(self)) <= 1024").message("at most 1024 bytes"))]
     pub pattern: String,
@@ -104,6 +107,30 @@ pub struct QueuePolicySpec {
     /// Alerts for groups and exchanges, and for queues that have none of their own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alerts: Option<QueueAlerts>,
+
+    /// Makes this a policy of RabbitMQ, in place of `applyTo`. It governs the objects of these types
+    /// that RabbitMQ's clients declare, and resources with `takesPolicies`: `Classic`, `Quorum`,
+    /// `Stream`, `Exchange`. Default: none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 4))]
+    pub amqp_types: Vec<AmqpObjectType>,
+
+    /// The type of new durable queues that RabbitMQ's clients declare without one. Default: Classic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_queue_type: Option<AmqpQueueType>,
+}
+
+/// The type of an object for RabbitMQ's clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum AmqpObjectType {
+    /// A classic queue.
+    Classic,
+    /// A quorum queue.
+    Quorum,
+    /// A stream.
+    Stream,
+    /// An exchange.
+    Exchange,
 }
 
 /// What a policy applies to.
@@ -148,6 +175,16 @@ pub struct PolicySettings {
     #[serde(default, rename = "unusedTTL", skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = between("1ms", "87600h"))]
     pub unused_ttl: Option<Span>,
+
+    /// With `amqpTypes`: how long a stream keeps messages, as a duration. 1s to 10 years. In
+    /// `defaults`, this and `limits.maxBytes` replace the stream's own retention.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = between("1s", "87600h"))]
+    pub max_age: Option<Span>,
+
+    /// With `amqpTypes`, in `defaults`: the alternate of exchanges that name none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alternate_ref: Option<TopicRef>,
 }
 
 /// How long messages are of use.
@@ -178,7 +215,8 @@ pub struct PolicyLimits {
     #[x_kube(validation = bytes_from("1"))]
     pub max_bytes: Option<Size>,
 
-    /// What happens to a publish when the queue is full: `Reject`, `DropOldest` or `DeadLetter`.
+    /// What happens to a publish when the queue is full: `Reject`, `DropOldest`, `DeadLetter` or
+    /// `DeadLetterNewest`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overflow: Option<Overflow>,
 }
@@ -192,6 +230,12 @@ pub struct PolicyDelivery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 1000))]
     pub max_deliveries: Option<u32>,
+
+    /// Time in which a consumer of AMQP 0-9-1 has to settle each message, as a duration. 1ms to 10
+    /// years.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = between("1ms", "87600h"))]
+    pub consumer_timeout: Option<Span>,
 }
 
 /// The observed state of a QueuePolicy.

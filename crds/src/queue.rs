@@ -23,7 +23,7 @@ mod rules;
 
 pub use alerts::{OptionalVerdict, QueueAlerts, QueueMetrics, QueueObservability};
 pub use backlog::QueueBacklog;
-pub use rules::{Expiry, ExpiryAction, OnFailure, Ordering, Overflow, Paused};
+pub use rules::{AmqpQueueType, Expiry, ExpiryAction, OnFailure, Ordering, Overflow, Paused};
 
 /// Rule for a pattern: words separated by dots, where a wildcard must be a whole word. The limit of
 /// 32 words bounds the cost of matching; 255 bytes is also the limit for subjects.
@@ -124,6 +124,14 @@ const START_MESSAGE: &str = "must be Earliest, Now, or a time like 2030-01-31T09
         .message("Park needs ordering: Key, because a parked message holds back its key")
         .field_path(".delivery.onFailure")
 )]
+#[x_kube(
+    validation = Rule::new(
+        "self.limits.overflow == 'Reject' || has(self.limits.maxMessages) || \
+         has(self.limits.maxBytes) || (has(self.takesPolicies) && self.takesPolicies)"
+    )
+    .message("needs a limit: maxMessages or maxBytes")
+    .field_path(".limits.overflow")
+)]
 pub struct QueueSpec {
     /// The BrokerCluster that holds the queue. Default: the only one in the namespace. Cannot be
     /// changed, added or removed once that cluster exists; a wrong name can be corrected.
@@ -192,6 +200,14 @@ pub struct QueueSpec {
     /// Whether the queue has time series of its own in the metrics.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observability: Option<QueueObservability>,
+    /// Gives the queue the habits of this type in RabbitMQ: `maxBytes` counts bodies, consumers of
+    /// AMQP 0-9-1 have 30m for a message, and `Quorum` without a delivery limit requeues to the
+    /// back. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub amqp_type: Option<AmqpQueueType>,
+    /// Whether policies govern the queue like one of a client. None deletes it. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub takes_policies: Option<bool>,
 }
 
 /// Copies the messages of a topic whose subject and headers match.
@@ -311,6 +327,11 @@ pub struct Delivery {
     /// cancel`. Default: Continue.
     #[serde(default)]
     pub on_failure: OnFailure,
+    /// Time in which a consumer of AMQP 0-9-1 has to settle each message, or its channel is closed.
+    /// A duration, 1ms to 10 years. Default: 30m with `amqpType`, otherwise no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = between("1ms", "87600h"))]
+    pub consumer_timeout: Option<Span>,
 }
 
 /// How long a failed message waits before it is delivered again.
@@ -422,13 +443,6 @@ pub struct DeadLetterLimits {
 /// Limits of a queue.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(
-    validation = Rule::new(
-        "self.overflow == 'Reject' || has(self.maxMessages) || has(self.maxBytes)"
-    )
-    .message("needs a limit: maxMessages or maxBytes")
-    .field_path(".overflow")
-)]
 pub struct QueueLimits {
     /// Upper bound for the number of messages that are not acknowledged. At least 1. Default: no
     /// limit.
@@ -445,7 +459,8 @@ pub struct QueueLimits {
     pub max_message_bytes: Size,
     /// What happens to a publish when `maxMessages` or `maxBytes` is reached. `Reject`: it is
     /// refused. `DropOldest` and `DeadLetter`: it is accepted, and the oldest messages that no
-    /// consumer holds are dropped or become dead letters. Default: Reject.
+    /// consumer holds are dropped or become dead letters. `DeadLetterNewest`: it is accepted, and
+    /// becomes a dead letter itself. Default: Reject.
     #[serde(default)]
     pub overflow: Overflow,
     /// Whether `maxMessages` and `maxBytes` leave out the messages that consumers hold, as in
@@ -527,6 +542,7 @@ impl Default for Delivery {
             priorities: None,
             default_priority: None,
             on_failure: OnFailure::default(),
+            consumer_timeout: None,
         }
     }
 }

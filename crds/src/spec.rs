@@ -6,11 +6,11 @@ mod resource;
 use std::time::Duration;
 
 use crate::{
-    Backoff, Binding, Compaction, DeadLetter, DeadLetterLimits, Dedup, DeletionPolicy, Delivery,
-    Durability, Expiry, ExpiryAction, HeaderMatch, Match, OnFailure, OptionalVerdict, Ordering,
-    Overflow, Partitioner, Paused, QueueAlerts, QueueLimits, QueueMetrics, QueueObservability,
-    QueueRef, QueueSpec, Retention, Size, SourceRef, Span, TopicBinding, TopicLimits, TopicRef,
-    TopicSpec, TopicStorage,
+    AmqpQueueType, Backoff, Binding, Compaction, DeadLetter, DeadLetterLimits, Dedup,
+    DeletionPolicy, Delivery, Durability, Expiry, ExpiryAction, HeaderMatch, Match, OnFailure,
+    OptionalVerdict, Ordering, Overflow, Partitioner, Paused, QueueAlerts, QueueLimits,
+    QueueMetrics, QueueObservability, QueueRef, QueueSpec, Retention, Size, SourceRef, Span,
+    TopicBinding, TopicLimits, TopicRef, TopicSpec, TopicStorage,
 };
 use millrace_proto::v1;
 use millrace_proto::v1::{queue_rules, queue_spec};
@@ -41,6 +41,7 @@ pub fn queue(wire: &v1::QueueSpec) -> QueueSpec {
         delivery: Delivery {
             delay: span(rules.delay),
             receive_wait: span(wire.receive_wait),
+            consumer_timeout: span(wire.consumer_timeout),
             single_consumer: rules.single_consumer,
             oldest_percent: rules.oldest_percent,
             priorities: rules.priorities,
@@ -61,13 +62,7 @@ pub fn queue(wire: &v1::QueueSpec) -> QueueSpec {
             max_bytes: size(limits.max_bytes),
             max_message_bytes: Size::of_bytes(limits.max_message_bytes),
             exclude_in_flight: rules.exclude_in_flight.then_some(true),
-            overflow: match rules.overflow() {
-                // A resource allows no other value without a limit, where it has no effect.
-                _ if limits.max_messages == 0 && limits.max_bytes == 0 => Overflow::Reject,
-                queue_rules::Overflow::Reject => Overflow::Reject,
-                queue_rules::Overflow::DropOldest => Overflow::DropOldest,
-                queue_rules::Overflow::DeadLetter => Overflow::DeadLetter,
-            },
+            overflow: overflow(wire),
         },
         ordering: match rules.ordering() {
             queue_rules::Ordering::None => Ordering::None,
@@ -92,6 +87,24 @@ pub fn queue(wire: &v1::QueueSpec) -> QueueSpec {
             disabled: alerts.disabled().filter_map(OptionalVerdict::of).collect(),
         }),
         observability: observability(wire.metrics()),
+        amqp_type: match wire.amqp_type() {
+            v1::AmqpType::Classic => Some(AmqpQueueType::Classic),
+            v1::AmqpType::Quorum => Some(AmqpQueueType::Quorum),
+            _ => None,
+        },
+        takes_policies: wire.takes_policies.then_some(true),
+    }
+}
+
+fn overflow(wire: &v1::QueueSpec) -> Overflow {
+    let is_limited = (wire.limits).is_some_and(|it| it.max_messages > 0 || it.max_bytes > 0);
+    match wire.rules.unwrap_or_default().overflow() {
+        // A resource allows no other value without a limit, where it has no effect.
+        _ if !is_limited && !wire.takes_policies => Overflow::Reject,
+        queue_rules::Overflow::Reject => Overflow::Reject,
+        queue_rules::Overflow::DropOldest => Overflow::DropOldest,
+        queue_rules::Overflow::DeadLetter => Overflow::DeadLetter,
+        queue_rules::Overflow::DeadLetterNewest => Overflow::DeadLetterNewest,
     }
 }
 
@@ -122,6 +135,7 @@ pub fn topic(wire: &v1::TopicSpec) -> TopicSpec {
     TopicSpec {
         cluster_ref: None,
         name: None,
+        takes_policies: wire.takes_policies.then_some(true),
         jms_topic: wire.jms_topic,
         amqp_stream: wire
             .labels

@@ -149,6 +149,10 @@ pub struct TopicSpec {
     /// false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub amqp_stream: Option<bool>,
+    /// Whether policies with `amqpTypes` govern this stream or exchange like one of a client. A
+    /// stream then leaves its name to an exchange. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub takes_policies: Option<bool>,
     /// Whether JMS clients reach this topic by its name. Otherwise that name is only a routing key
     /// of `amq.topic` to them. Default: true, but false for a topic from before feature level 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -9,7 +9,7 @@ use crate::v1::queue_spec::DeadLetter;
 use crate::v1::setting_source::Kind;
 use crate::v1::topology_object::Spec;
 use crate::v1::{
-    DeclaredBy, DescribeResponse, PolicySettings, QueueAlerts, QueuePolicy, QueueSpec,
+    AmqpType, DeclaredBy, DescribeResponse, PolicySettings, QueueAlerts, QueuePolicy, QueueSpec,
     SettingSource,
 };
 
@@ -30,6 +30,8 @@ impl PolicySettings {
             bury_expired: rules.bury_expired,
             overflow: Some(rules.overflow),
             dead_letter: spec.dead_letter.clone(),
+            consumer_timeout: spec.consumer_timeout,
+            ..Self::default()
         }
     }
 
@@ -54,6 +56,12 @@ impl PolicySettings {
             ("delivery.maxDeliveries", deliveries),
             ("deadLetter", self.dead_letter.as_ref().map(target)),
             ("unusedTTL", self.unused_ttl.map(span)),
+            ("delivery.consumerTimeout", self.consumer_timeout.map(span)),
+            ("maxAge", self.max_age.map(span)),
+            (
+                "alternateRef",
+                Some(self.alternate.clone()).filter(|it| !it.is_empty()),
+            ),
         ];
         all.into_iter()
             .filter_map(|(name, value)| Some((name, value?)))
@@ -147,7 +155,23 @@ impl QueuePolicy {
         let ceilings = self.ceilings.iter().flat_map(PolicySettings::fields);
         given
             .chain(ceilings.map(|(name, value)| format!("{name} at most {value}")))
+            .chain(
+                (self.default_queue_type != 0)
+                    .then(|| format!("defaultQueueType {:?}", self.default_queue_type())),
+            )
             .collect()
+    }
+
+    /// True if the policy has a field that brokers below feature level 6 do not know.
+    #[must_use]
+    pub fn has_rabbitmq_fields(&self) -> bool {
+        let is_new = |it: &PolicySettings| {
+            it.consumer_timeout.is_some() || it.overflow() == Overflow::DeadLetterNewest
+        };
+        let is_typed = !self.amqp_types.is_empty() || self.default_queue_type != 0;
+        is_typed
+            || self.pattern.contains("(?<!")
+            || self.defaults.iter().chain(&self.ceilings).any(is_new)
     }
 
     /// `resource`, `file` or `client`.
@@ -164,11 +188,78 @@ impl QueuePolicy {
     #[must_use]
     pub fn target_text(&self) -> &'static str {
         match self.apply_to() {
+            _ if !self.amqp_types.is_empty() => "RabbitMQ's objects",
             Target::Queues => "queues",
             Target::ClassicQueues => "classic queues",
             Target::QuorumQueues => "quorum queues",
             Target::Groups => "consumer groups",
             Target::Exchanges => "exchanges",
+        }
+    }
+}
+
+impl AmqpType {
+    /// The types that a policy of RabbitMQ governs. RabbitMQ passes over a whole policy for a type
+    /// of queue that lacks one of its keys.
+    #[must_use]
+    pub fn governed_by(apply_to: &str, keys: &[&str]) -> Vec<Self> {
+        let named: &[Self] = match apply_to {
+            "" | "all" => &[Self::Classic, Self::Quorum, Self::Stream, Self::Exchange],
+            "queues" => &[Self::Classic, Self::Quorum, Self::Stream],
+            "classic_queues" => &[Self::Classic],
+            "quorum_queues" => &[Self::Quorum],
+            "streams" => &[Self::Stream],
+            "exchanges" => &[Self::Exchange],
+            _ => &[],
+        };
+        let takes_all = |kind: &Self| keys.iter().all(|key| kind.takes(key));
+        named.iter().copied().filter(takes_all).collect()
+    }
+
+    fn takes(self, key: &str) -> bool {
+        match key {
+            _ if self == Self::Exchange => true,
+            "max-age" | "stream-max-segment-size-bytes" | "initial-cluster-size" => {
+                self == Self::Stream
+            }
+            "delivery-limit"
+            | "dead-letter-strategy"
+            | "max-in-memory-length"
+            | "max-in-memory-bytes"
+            | "target-group-size" => self == Self::Quorum,
+            "max-priority" | "queue-mode" | "queue-master-locator" => self == Self::Classic,
+            _ if key.starts_with("ha-") => self == Self::Classic,
+            "expires"
+            | "message-ttl"
+            | "dead-letter-exchange"
+            | "dead-letter-routing-key"
+            | "max-length"
+            | "overflow" => self != Self::Stream,
+            _ => true,
+        }
+    }
+}
+
+impl QueueSpec {
+    /// True if a client of RabbitMQ has declared the queue with an argument. `entry` is the start
+    /// of its entry in a table of AMQP: the length of its name, and the name.
+    #[must_use]
+    pub fn has_argument(&self, entry: &[u8]) -> bool {
+        let mut parts = self.client_arguments.windows(entry.len());
+        parts.any(|it| it == entry)
+    }
+
+    /// The type for RabbitMQ's clients; `None` for the queues of other protocols.
+    #[must_use]
+    pub fn rabbitmq_type(&self) -> Option<AmqpType> {
+        match self.amqp_type() {
+            AmqpType::Unspecified if self.has_argument(b"\x0cx-queue-typeS\0\0\0\x06quorum") => {
+                Some(AmqpType::Quorum)
+            }
+            AmqpType::Unspecified => {
+                (!self.client_arguments.is_empty()).then_some(AmqpType::Classic)
+            }
+            named => Some(named),
         }
     }
 }
@@ -223,6 +314,7 @@ fn target(dead: &DeadLetter) -> String {
     let target = match (dead.queue.as_str(), dead.topic.as_str()) {
         _ if dead.drop => "dropped",
         _ if dead.by_subject => "the queue that the subject names",
+        ("", "") if dead.subject.is_some() => "each queue's own target",
         ("", "") => "its own dead-letter queue",
         ("", address) | (address, _) => address,
     };

@@ -1,5 +1,6 @@
 //! Rules of a queue: optional behaviour beyond the delivery of messages in order of arrival.
 
+use millrace_types::rabbitmq::RABBITMQ_LEVEL;
 use millrace_types::{
     DELETED_OUTBOX_LEVEL, JMS_LEVEL, NodeId, PATTERNS_LEVEL, PRIORITY_MAX, RULES_LEVEL, Wall,
 };
@@ -64,6 +65,14 @@ pub struct QueueRules {
     /// True while the queue has a limit and its dead-letter exchange is missing. Its dead letters
     /// then take no room, and the oldest are dropped at `LEAVING_MAX` or `LEAVING_BYTES_MAX`.
     pub sheds_dead: bool,
+    /// Whether the limit of bytes counts only bodies. The leader then sets `BatchHeader::overheads`.
+    pub counts_bodies: bool,
+    /// Whether a message that a client of RabbitMQ requeues goes behind those that are there.
+    pub requeues_last: bool,
+    /// Whether a full queue displaces the messages that arrive, instead of its oldest.
+    pub displaces_newest: bool,
+    /// Whether policies govern the queue although YAML declares it.
+    pub takes_policies: bool,
 }
 
 /// Changes when a queue gets a verdict.
@@ -119,6 +128,10 @@ numbered! { struct QueueRules {
     200: alerts since RULES_LEVEL,
     201: observability since RULES_LEVEL,
     830: default_priority since JMS_LEVEL,
+    850: counts_bodies since RABBITMQ_LEVEL,
+    851: requeues_last since RABBITMQ_LEVEL,
+    852: displaces_newest since RABBITMQ_LEVEL,
+    853: takes_policies since RABBITMQ_LEVEL,
     860: drops_if_missing since DELETED_OUTBOX_LEVEL,
     861: sheds_dead since DELETED_OUTBOX_LEVEL,
 } }

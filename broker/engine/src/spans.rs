@@ -8,11 +8,13 @@
 
 mod browsing;
 mod gaps;
+mod overheads;
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use millrace_types::rabbitmq::RABBITMQ_LEVEL;
 use millrace_types::{Offset, PATTERNS_LEVEL, RULES_LEVEL, STREAMS_LEVEL, Wall};
 use serde::{Deserialize, Serialize};
 
@@ -40,6 +42,9 @@ pub(crate) struct Spans {
     /// Number of spans with order keys. Computed, not stored.
     #[serde(skip)]
     keyed: usize,
+    /// Sum of all `Span::overheads`. Computed, not stored.
+    #[serde(skip)]
+    overhead: u64,
 }
 
 numbered! { struct Spans { 1: by_first } }
@@ -66,12 +71,16 @@ pub(crate) struct Span {
     /// The value of `produced_last`; `None` if no producer has given a message a time.
     #[serde(skip)]
     pub(crate) produced: Option<Wall>,
+    /// Bytes of each message that no limit counts; 0 for a removed one, and beyond the list.
+    #[serde(skip)]
+    overheads: Option<Arc<Vec<u32>>>,
 }
 
 numbered! { struct Span {
     1: keys since PATTERNS_LEVEL,
     20: sizes since RULES_LEVEL,
     90: produced since STREAMS_LEVEL,
+    850: overheads since RABBITMQ_LEVEL,
 } }
 
 impl Span {
@@ -154,7 +163,8 @@ impl Spans {
         }
         if let Some((_, last)) = self.by_first.last_mut() {
             // The lists have grown by doubling, and get no more entries.
-            let lists = [&mut last.keys, &mut last.sizes].into_iter().flatten();
+            let lists = [&mut last.keys, &mut last.sizes, &mut last.overheads];
+            let lists = lists.into_iter().flatten();
             lists.filter_map(Arc::get_mut).for_each(Vec::shrink_to_fit);
         }
         let span = Span {
@@ -164,6 +174,7 @@ impl Spans {
             wall_first: wall,
             wall_last: wall,
             keys: None,
+            overheads: None,
             sizes: sizes.map(|sizes| Arc::new(sizes.to_vec())),
             produced: batch.produced.map(|times| times.latest_of_all(wall)),
         };
@@ -224,6 +235,9 @@ impl Spans {
             return;
         };
         let share = span.share(first.until(offset), 1);
+        self.overhead = self
+            .overhead
+            .minus(span.take_overhead(first.until(offset), 1));
         span.live = span.live.minus(1);
         span.bytes = span.bytes.saturating_sub(share);
         self.bytes = self.bytes.saturating_sub(share);
@@ -245,6 +259,9 @@ impl Spans {
             let end = first.plus(span.width).min(messages.end);
             let gone = at.until(end);
             let share = span.share(first.until(at), gone);
+            self.overhead = self
+                .overhead
+                .minus(span.take_overhead(first.until(at), gone));
             span.live = span.live.saturating_sub(gone);
             span.bytes = span.bytes.saturating_sub(share);
             self.bytes = self.bytes.saturating_sub(share);
@@ -275,6 +292,7 @@ impl Spans {
             let thinned = Span {
                 live,
                 bytes,
+                overheads: span.overheads_of(within.iter().map(|it| first.until(*it))),
                 ..span.clone()
             };
             left.by_first.push(first, thinned);
@@ -366,10 +384,15 @@ impl Spans {
         })
     }
 
-    /// Counts the spans with order keys, which is not stored.
+    /// Counts the spans with order keys, and adds up the overheads. Neither is stored.
     pub(crate) fn restore(&mut self) {
         let keyed = self.by_first.values().filter(|span| span.keys.is_some());
         self.keyed = keyed.count();
+        let lists = self
+            .by_first
+            .values()
+            .filter_map(|it| it.overheads.as_deref());
+        self.overhead = lists.flatten().copied().map(u64::from).sum();
     }
 
     /// Checks spans read from disk: there must be `messages` messages, all below `end`, and the

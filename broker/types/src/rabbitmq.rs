@@ -4,6 +4,8 @@ use alloc::string::String;
 
 use crate::Address;
 
+/// Feature level of RabbitMQ's own policies, of limits on bodies, and of its default timeout.
+pub const RABBITMQ_LEVEL: u32 = 6;
 /// The version that clients are told. They refuse one below 4, and expect further filters of AMQP
 /// 1.0 from 4.1 on.
 pub const VERSION: &str = "4.0.0";
@@ -11,8 +13,12 @@ pub const VERSION: &str = "4.0.0";
 pub const STREAM_LABEL: (&str, &str) = ("x-queue-type", "stream");
 /// Appended to the name of a stream, this names its topic if an exchange has the plain name.
 pub const STREAM_SUFFIX: &str = "--stream";
+/// Appended to the name of an exchange, this names its topic if a stream has the plain name.
+pub const EXCHANGE_SUFFIX: &str = "--amqp-exchange";
 /// Followed by a virtual host, this names the Topic by which a namespace claims that host.
 pub const HOST_PREFIX: &str = "vhost:";
+/// The `client_data` of an exchange that was declared as not durable. It is kept all the same.
+pub const TRANSIENT: &[u8] = b"transient";
 /// Upper bound of a DNS label.
 pub const LABEL_BYTES_MAX: usize = 63;
 
@@ -23,6 +29,20 @@ pub fn stream_topics(queue: &Address) -> [Address; 2] {
         namespace: queue.namespace().into(),
         name: [queue.name(), suffix].concat(),
     })
+}
+
+/// The name of a queue, stream or exchange for clients.
+#[must_use]
+pub fn plain_name(address: &Address, is_stream: bool) -> &str {
+    let suffix = if is_stream {
+        STREAM_SUFFIX
+    } else {
+        EXCHANGE_SUFFIX
+    };
+    let plain = address.name().strip_suffix(suffix);
+    plain
+        .filter(|_| !address.is_queue())
+        .unwrap_or(address.name())
 }
 
 /// The DNS label that is closest to a name; empty if the name has no ASCII letter or digit.

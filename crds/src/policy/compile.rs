@@ -4,9 +4,9 @@ use millrace_proto::v1::queue_policy::Target;
 use millrace_proto::{DELIVERIES_UNLIMITED, v1};
 use serde::Deserialize as _;
 
-use super::{PolicySettings, PolicyTarget, QueuePolicy};
+use super::{AmqpObjectType, PolicySettings, PolicyTarget, QueuePolicy};
 use crate::topology::{CompileError, Identity, bytes, count, dead_letter, duration};
-use crate::{ExpiryAction, Overflow, Report};
+use crate::{AmqpQueueType, ExpiryAction, Report};
 
 impl QueuePolicy {
     /// The policy in the protocol. Its pattern is not checked.
@@ -32,6 +32,15 @@ impl QueuePolicy {
             defaults: spec.defaults.as_ref().map(compiled).transpose()?,
             ceilings: spec.ceilings.as_ref().map(compiled).transpose()?,
             alerts: alerts.map(Option::unwrap_or_default),
+            amqp_types: Vec::from_iter(spec.amqp_types.iter().map(|it| {
+                i32::from(match it {
+                    AmqpObjectType::Classic => v1::AmqpType::Classic,
+                    AmqpObjectType::Quorum => v1::AmqpType::Quorum,
+                    AmqpObjectType::Stream => v1::AmqpType::Stream,
+                    AmqpObjectType::Exchange => v1::AmqpType::Exchange,
+                })
+            })),
+            default_queue_type: AmqpQueueType::wire(spec.default_queue_type),
             ..v1::QueuePolicy::default()
         })
     }
@@ -61,6 +70,7 @@ fn settings(
     let expiry = given.expiry.clone().unwrap_or_default();
     let limits = given.limits.clone().unwrap_or_default();
     let dead = given.dead_letter.as_ref();
+    let timeout = (given.delivery.as_ref()).and_then(|it| it.consumer_timeout.as_ref());
     Ok(v1::PolicySettings {
         ttl: duration("expiry.after", expiry.after.as_ref())?,
         max_messages: count("limits.maxMessages", limits.max_messages)?,
@@ -71,11 +81,10 @@ fn settings(
         },
         unused_ttl: duration("unusedTTL", given.unused_ttl.as_ref())?,
         bury_expired: expiry.action == Some(ExpiryAction::DeadLetter),
-        overflow: limits.overflow.map(|it| match it {
-            Overflow::Reject => Full::Reject.into(),
-            Overflow::DropOldest => Full::DropOldest.into(),
-            Overflow::DeadLetter => Full::DeadLetter.into(),
-        }),
+        overflow: limits.overflow.map(|it| Full::from(it).into()),
+        consumer_timeout: duration("delivery.consumerTimeout", timeout)?,
+        max_age: duration("maxAge", given.max_age.as_ref())?,
+        alternate: identity.topic(given.alternate_ref.as_ref()),
         dead_letter: dead.map(|it| dead_letter(it, identity)).transpose()?,
     })
 }

@@ -5,6 +5,7 @@
 )]
 
 use kube::KubeSchema;
+use millrace_proto::v1::{AmqpType, queue_rules};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -55,6 +56,38 @@ pub enum Overflow {
     DropOldest,
     /// It is accepted, and the oldest messages become dead letters.
     DeadLetter,
+    /// It is accepted, and what does not fit becomes a dead letter.
+    DeadLetterNewest,
+}
+
+/// The type of a queue for RabbitMQ's clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum AmqpQueueType {
+    /// A classic queue.
+    Classic,
+    /// A quorum queue.
+    Quorum,
+}
+
+impl AmqpQueueType {
+    pub(crate) fn wire(kind: Option<Self>) -> i32 {
+        i32::from(match kind {
+            None => AmqpType::Unspecified,
+            Some(Self::Classic) => AmqpType::Classic,
+            Some(Self::Quorum) => AmqpType::Quorum,
+        })
+    }
+}
+
+impl From<Overflow> for queue_rules::Overflow {
+    fn from(overflow: Overflow) -> Self {
+        match overflow {
+            Overflow::Reject => Self::Reject,
+            Overflow::DropOldest => Self::DropOldest,
+            Overflow::DeadLetter => Self::DeadLetter,
+            Overflow::DeadLetterNewest => Self::DeadLetterNewest,
+        }
+    }
 }
 
 /// What happens to a message whose time is over.

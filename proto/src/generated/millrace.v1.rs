@@ -3095,6 +3095,17 @@ pub struct QueueSpec {
     /// dead letters from a client's queue, unless a policy sends them.
     #[prost(string, repeated, tag = "22")]
     pub dead_letter_streams: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// `CLASSIC` or `QUORUM`: the queue has the habits of that type in RabbitMQ. `max_bytes` counts
+    /// bodies, consumers of AMQP 0-9-1 have 30 minutes for a message, and a quorum queue without a
+    /// delivery limit requeues to the back. This field and the next two need feature level 6.
+    #[prost(enumeration = "AmqpType", tag = "850")]
+    pub amqp_type: i32,
+    /// The time in which a consumer of AMQP 0-9-1 has to settle each message, in place of that default.
+    #[prost(message, optional, tag = "851")]
+    pub consumer_timeout: ::core::option::Option<::prost_types::Duration>,
+    /// Policies govern the queue although YAML declares it. None deletes it.
+    #[prost(bool, tag = "852")]
+    pub takes_policies: bool,
 }
 /// Nested message and enum types in `QueueSpec`.
 pub mod queue_spec {
@@ -3249,6 +3260,9 @@ pub mod queue_rules {
         DropOldest = 1,
         /// It is accepted, and the oldest messages that no consumer holds become dead letters.
         DeadLetter = 2,
+        /// It is accepted, and what does not fit becomes a dead letter. `REJECT` in a queue that drops its
+        /// dead letters. Needs feature level 6.
+        DeadLetterNewest = 850,
     }
     impl Overflow {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -3260,6 +3274,7 @@ pub mod queue_rules {
                 Self::Reject => "REJECT",
                 Self::DropOldest => "DROP_OLDEST",
                 Self::DeadLetter => "DEAD_LETTER",
+                Self::DeadLetterNewest => "DEAD_LETTER_NEWEST",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -3268,6 +3283,7 @@ pub mod queue_rules {
                 "REJECT" => Some(Self::Reject),
                 "DROP_OLDEST" => Some(Self::DropOldest),
                 "DEAD_LETTER" => Some(Self::DeadLetter),
+                "DEAD_LETTER_NEWEST" => Some(Self::DeadLetterNewest),
                 _ => None,
             }
         }
@@ -3501,6 +3517,10 @@ pub struct TopicSpec {
     /// start.
     #[prost(message, repeated, tag = "41")]
     pub bindings: ::prost::alloc::vec::Vec<Binding>,
+    /// The stream or exchange is RabbitMQ's: its policies govern it although YAML declares it, and a
+    /// stream leaves its name to an exchange.
+    #[prost(bool, tag = "850")]
+    pub takes_policies: bool,
     /// Whether the JMS topic of this name is this topic, and not only a routing key of `amq.topic`. Also
     /// for exchanges; ignored in the topics of clients. Unset: true if the topic was created at feature
     /// level 6.
@@ -3660,6 +3680,42 @@ pub mod topology_object {
         Queue(super::QueueSpec),
         #[prost(message, tag = "5")]
         Topic(super::TopicSpec),
+    }
+}
+/// The types of RabbitMQ's objects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum AmqpType {
+    Unspecified = 0,
+    Classic = 1,
+    Quorum = 2,
+    Stream = 3,
+    Exchange = 4,
+}
+impl AmqpType {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "AMQP_TYPE_UNSPECIFIED",
+            Self::Classic => "AMQP_TYPE_CLASSIC",
+            Self::Quorum => "AMQP_TYPE_QUORUM",
+            Self::Stream => "AMQP_TYPE_STREAM",
+            Self::Exchange => "AMQP_TYPE_EXCHANGE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "AMQP_TYPE_UNSPECIFIED" => Some(Self::Unspecified),
+            "AMQP_TYPE_CLASSIC" => Some(Self::Classic),
+            "AMQP_TYPE_QUORUM" => Some(Self::Quorum),
+            "AMQP_TYPE_STREAM" => Some(Self::Stream),
+            "AMQP_TYPE_EXCHANGE" => Some(Self::Exchange),
+            _ => None,
+        }
     }
 }
 /// Whether a queue has time series of its own in the metrics.
@@ -3859,6 +3915,14 @@ pub struct QueuePolicy {
     /// What the front of another protocol keeps with the policy; at most 2 KiB.
     #[prost(string, tag = "10")]
     pub client_data: ::prost::alloc::string::String,
+    /// Makes this a policy of RabbitMQ, in place of `apply_to`. It governs the objects of these types
+    /// that RabbitMQ's clients have declared, and those of YAML with `takes_policies`. Of such policies
+    /// with `ceilings`, only the highest counts. This field and the next need feature level 6.
+    #[prost(enumeration = "AmqpType", repeated, tag = "850")]
+    pub amqp_types: ::prost::alloc::vec::Vec<i32>,
+    /// `CLASSIC` or `QUORUM`, for new durable queues that a client of RabbitMQ declares without a type.
+    #[prost(enumeration = "AmqpType", tag = "851")]
+    pub default_queue_type: i32,
 }
 /// Nested message and enum types in `QueuePolicy`.
 pub mod queue_policy {
@@ -3932,6 +3996,15 @@ pub struct PolicySettings {
     /// For queues that name no target. Without a target here: each queue's own dead-letter queue.
     #[prost(message, optional, tag = "8")]
     pub dead_letter: ::core::option::Option<queue_spec::DeadLetter>,
+    /// This field and the next two need feature level 6.
+    #[prost(message, optional, tag = "850")]
+    pub consumer_timeout: ::core::option::Option<::prost_types::Duration>,
+    /// With `amqp_types`: the retention of streams, like `max_bytes`. Defaults replace a stream's own.
+    #[prost(message, optional, tag = "851")]
+    pub max_age: ::core::option::Option<::prost_types::Duration>,
+    /// With `amqp_types`: the address of the alternate for exchanges that name none.
+    #[prost(string, tag = "852")]
+    pub alternate: ::prost::alloc::string::String,
 }
 /// What policies make of a queue's declaration.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4049,6 +4122,10 @@ pub struct PolicyOutcome {
     /// At most 100 queues, those that lose most first.
     #[prost(message, repeated, tag = "6")]
     pub queues: ::prost::alloc::vec::Vec<PolicyImpact>,
+    /// Also without a dry run: a sentence for each kind of object that the pattern matches and the
+    /// policy leaves alone, with the first names.
+    #[prost(string, repeated, tag = "850")]
+    pub skipped: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// What a change would do to the messages that are stored now. A new `ttl` holds only for later ones.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

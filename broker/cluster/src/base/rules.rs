@@ -40,6 +40,10 @@ pub(crate) fn check_kept(spec: &v1::QueueSpec) -> Result<(), Refusal> {
     if bytes > max {
         return Err(argument::over("queue.client_arguments", max, bytes));
     }
+    millis("queue.consumer_timeout", spec.consumer_timeout.as_ref())?;
+    if !(0..=v1::AmqpType::Quorum as i32).contains(&spec.amqp_type) {
+        return Err(invalid("queue.amqp_type", "is neither CLASSIC nor QUORUM"));
+    }
     check_labels("queue.labels", &spec.labels)
 }
 
@@ -83,7 +87,17 @@ pub(crate) fn all_rules(spec: &v1::QueueSpec) -> Result<QueueRules, Refusal> {
         let text = "goes without a target for dead letters";
         return Err(invalid("queue.dead_letter.drop", text));
     }
+    let mut rules = queue_rules("queue.rules", spec.rules.as_ref())?;
+    if rules.displaces_newest && dropping.is_some() {
+        (rules.overflow, rules.displaces_newest) = (Overflow::Reject, false);
+    }
+    let deliveries = spec.delivery.as_ref().map(|it| it.max_deliveries);
     Ok(QueueRules {
+        counts_bodies: spec.amqp_type != 0 && spec.limits.is_some_and(|it| it.max_bytes > 0),
+        requeues_last: spec.amqp_type() == v1::AmqpType::Quorum
+            && deliveries == Some(millrace_proto::DELIVERIES_UNLIMITED)
+            && rules.ordering == Ordering::None,
+        takes_policies: spec.takes_policies,
         drops_dead: dropping.is_some(),
         drops_if_missing: (spec.dead_letter.as_ref()).and_then(|it| it.drop_if_missing),
         auto_delete: spec.auto_delete,
@@ -95,7 +109,7 @@ pub(crate) fn all_rules(spec: &v1::QueueSpec) -> Result<QueueRules, Refusal> {
         }),
         alerts: (spec.alerts.as_ref()).map_or(Ok(AlertRules::default()), alerts)?,
         observability: metrics_choice(spec.metrics)?,
-        ..queue_rules("queue.rules", spec.rules.as_ref())?
+        ..rules
     })
 }
 
@@ -183,7 +197,7 @@ fn queue_rules(field: &str, rules: Option<&v1::QueueRules>) -> Result<QueueRules
     let overflow = match Full::try_from(rules.overflow) {
         Ok(Full::Reject) => Overflow::Reject,
         Ok(Full::DropOldest) => Overflow::DropOldest,
-        Ok(Full::DeadLetter) => Overflow::DeadLetter,
+        Ok(Full::DeadLetter | Full::DeadLetterNewest) => Overflow::DeadLetter,
         Err(_) => return Err(unknown("overflow", rules.overflow)),
     };
     let ordering = match Order::try_from(rules.ordering) {
@@ -226,6 +240,7 @@ fn queue_rules(field: &str, rules: Option<&v1::QueueRules>) -> Result<QueueRules
         single_consumer: rules.single_consumer,
         ordering,
         parks_failed: rules.park_failed,
+        displaces_newest: rules.overflow() == Full::DeadLetterNewest,
         excludes_in_flight: rules.exclude_in_flight,
         priorities: priorities(&part("priorities"), rules.priorities)?,
         default_priority: priorities(&part("default_priority"), Some(rules.default_priority))?

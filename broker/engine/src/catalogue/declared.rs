@@ -273,6 +273,7 @@ impl DeclaredLimits {
         Capacity {
             messages: self.messages_max,
             bytes: self.bytes_max,
+            counts_bodies: false,
         }
     }
 }
@@ -325,10 +326,14 @@ impl DeclaredSpec {
     /// Upper bounds of a queue's content; a topic has no such limits.
     pub(super) const fn capacity(&self) -> Capacity {
         match self {
-            Self::Queue(queue) => queue.limits.capacity(),
+            Self::Queue(queue) => Capacity {
+                counts_bodies: queue.rules.counts_bodies,
+                ..queue.limits.capacity()
+            },
             Self::Topic(_) | Self::Exchange(_) => Capacity {
                 messages: None,
                 bytes: None,
+                counts_bodies: false,
             },
         }
     }

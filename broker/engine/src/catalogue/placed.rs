@@ -379,6 +379,8 @@ pub struct Capacity {
     pub messages: Option<u64>,
     /// Upper bound of the bytes of unsettled messages.
     pub bytes: Option<u64>,
+    /// True if `bytes` counts only the bodies.
+    pub counts_bodies: bool,
 }
 
 /// The kind of an object, and where it lives.

@@ -1,4 +1,4 @@
-//! Stores queue policies, and the settings that they give to the queues of clients. The catalogue
+//! Stores queue policies, and the settings that they give to queues and topics. The catalogue
 //! neither reads a policy nor matches a name: the proposer does. A queue's encoded declaration
 //! stays as its client made it, so later declarations are compared with that alone.
 
@@ -9,9 +9,11 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use millrace_types::rabbitmq::RABBITMQ_LEVEL;
 use millrace_types::{Address, ErrorCode, Refusal, Wall};
 use serde::{Deserialize, Serialize};
 
+use super::objects::Objects;
 use super::placed::Placed;
 use super::room::within;
 use super::{Catalogue, Declared, DeclaredSpec, Origin, Topology, check};
@@ -89,14 +91,18 @@ impl Topology {
         &self.policies
     }
 
-    /// The encoded declaration and the settings in force of a queue that policies apply to.
+    /// The encoded declaration and the settings in force of an object that policies may
+    /// change. For a topic, its declaration says whether they do.
     #[must_use]
     pub fn governable(&self, address: &Address) -> Option<(&Bytes, &Arc<DeclaredSpec>)> {
         let placed = self.objects.get(address)?;
         // A standby has the settings of its source.
         let is_standby = placed.role.as_ref().is_some_and(|it| it.mirror().is_some());
-        let is_governable = address.is_queue() && placed.origin == Origin::Client && !is_standby;
-        is_governable.then_some((&placed.wire, &placed.spec))
+        let is_open = match &*placed.spec {
+            DeclaredSpec::Queue(it) => placed.origin == Origin::Client || it.rules.takes_policies,
+            DeclaredSpec::Topic(_) | DeclaredSpec::Exchange(_) => true,
+        };
+        (is_open && !is_standby).then_some((&placed.wire, &placed.spec))
     }
 
     /// Leaves all policies to clients, so that they stay in force until their resources return.
@@ -106,6 +112,20 @@ impl Topology {
             *owner = PolicyOwner::Client;
         }
     }
+}
+
+fn has_objects(objects: &Objects, home: &str) -> bool {
+    let (namespace, name) = (String::from(home), String::new());
+    let topics = Address::Topic {
+        namespace: namespace.clone(),
+        name: name.clone(),
+    };
+    [Address::Queue { namespace, name }, topics]
+        .iter()
+        .any(|before| {
+            let first = objects.iter_after(before).next();
+            first.is_some_and(|it| it.address.namespace() == home)
+        })
 }
 
 impl Catalogue {
@@ -150,7 +170,11 @@ impl Catalogue {
         self.change_for_client(now, |change| change.rebound(core::iter::empty()));
         policies.revision = self.topology.revision;
         let (table, index) = (Arc::make_mut(&mut self.topology.policies), &self.index);
-        table.retain(|at, it| it.by_name.len() + index.by_clients(at) + index.groups(at) > 0);
+        let (objects, level) = (&self.topology.objects, self.roster.feature_level());
+        table.retain(|at, it| {
+            it.by_name.len() + index.by_clients(at) + index.groups(at) > 0
+                || (level >= RABBITMQ_LEVEL && has_objects(objects, at))
+        });
         table.insert(namespace.clone(), Arc::new(policies));
         Ok(true)
     }
@@ -171,7 +195,9 @@ impl Catalogue {
                 && topology
                     .governable(&one.address)
                     .is_some_and(|(wire, spec)| {
-                        *wire == one.wire && **spec != one.spec && one.spec.bindings().is_empty()
+                        *wire == one.wire
+                            && **spec != one.spec
+                            && one.spec.bindings() == spec.bindings()
                     })
         };
         let due: Vec<Declared> = queues.iter().filter(is_due).cloned().collect();

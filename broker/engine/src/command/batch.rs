@@ -1,7 +1,10 @@
 //! The header of a batch of records.
 
 use alloc::boxed::Box;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
 
+use millrace_types::rabbitmq::RABBITMQ_LEVEL;
 use millrace_types::{
     Count, DedupKey, JMS_LEVEL, PATTERNS_LEVEL, RULES_LEVEL, STREAMS_LEVEL, TRANSACTIONS_LEVEL,
 };
@@ -34,6 +37,9 @@ pub struct BatchHeader {
     /// In `AcceptDead`: the messages with dedup ids, by their ascending index in the batch.
     #[serde(skip)]
     pub dedup_ids: Box<[(Count, DedupKey)]>,
+    /// For a queue that limits the bytes of bodies: the bytes of each record beside its body.
+    #[serde(skip)]
+    pub overheads: Option<Arc<Vec<u32>>>,
     /// For a queue: the messages that belong to a message group, by their index in the batch.
     #[serde(skip)]
     pub groups: Box<[(Count, OrderKey)]>,
@@ -46,4 +52,20 @@ numbered! { struct BatchHeader {
     140: is_packed since STREAMS_LEVEL,
     420: dedup_ids since TRANSACTIONS_LEVEL,
     830: groups since JMS_LEVEL,
+    850: overheads since RABBITMQ_LEVEL,
 } }
+
+impl BatchHeader {
+    /// One number for each record, or none.
+    pub(crate) fn overheads(&self) -> &[u32] {
+        let all = self.overheads.as_deref();
+        all.filter(|it| it.len() == self.count as usize)
+            .map_or(&[], Vec::as_slice)
+    }
+
+    /// The bytes that count against a queue's limit.
+    pub(crate) fn counted_bytes(&self) -> u64 {
+        let overhead = self.overheads().iter().copied().map(u64::from).sum();
+        self.bytes.saturating_sub(overhead)
+    }
+}

@@ -3,6 +3,7 @@
 //! wait at their source.
 
 use alloc::format;
+use alloc::vec::Vec;
 
 use millrace_types::{LogId, Offset, Refusal, Stamp, Wall};
 
@@ -151,9 +152,12 @@ impl Queue {
         }
         let mut load = self.counted_load();
         if !self.spec.rules.excludes_in_flight {
-            for (_, lease) in accepted.iter().filter_map(|it| self.lease_of(*it)) {
-                let (messages, bytes) = (1, lease.weight);
-                load = load.without(Load { messages, bytes });
+            for offset in accepted {
+                if let Some((_, lease)) = self.lease_of(*offset) {
+                    let overhead = self.ledger.spans().overhead_of(*offset);
+                    let (messages, bytes) = (1, lease.weight.saturating_sub(overhead));
+                    load = load.without(Load { messages, bytes });
+                }
             }
         }
         self.check_fits(&load, copies)
@@ -256,9 +260,9 @@ impl Queue {
                 batch,
             })
         };
-        let count = batch.count.into();
+        let (count, bytes) = (batch.count.into(), batch.counted_bytes());
         over("messages", self.spec.messages_max, load.messages, count)
-            .or_else(|| over("bytes", self.spec.bytes_max, load.bytes, batch.bytes))
+            .or_else(|| over("bytes", self.spec.bytes_max, load.bytes, bytes))
     }
 
     /// Whether the queue ends old messages for new ones when it is full.
@@ -278,10 +282,12 @@ impl Queue {
     /// leaving count apart: otherwise a new dead letter would make no room. So do those that wait
     /// for a missing exchange.
     fn counted_load(&self) -> Load {
-        let staying = match self.displaces() || self.spec.rules.sheds_dead {
-            true => self.load().without(self.ledger.leaving()),
-            false => self.load(),
-        };
+        let (messages, bytes) = (0, self.ledger.spans().overhead());
+        let mut staying = self.load().without(Load { messages, bytes });
+        if self.displaces() || self.spec.rules.sheds_dead {
+            let bytes = self.ledger.leaving_overhead();
+            staying = staying.without(self.ledger.leaving().without(Load { messages, bytes }));
+        }
         match self.spec.rules.excludes_in_flight {
             true => staying.without(self.ledger.in_flight()),
             false => staying,
@@ -306,7 +312,7 @@ impl Queue {
 
     /// Displaces the oldest messages until an admitted batch fits.
     pub(super) fn make_room(&mut self, way: Way, batch: &BatchHeader, stamp: Stamp) {
-        if !self.displaces() {
+        if !self.displaces() || self.spec.rules.displaces_newest {
             return;
         }
         if self.semantics == Semantics::Legacy {
@@ -322,11 +328,42 @@ impl Queue {
         }
     }
 
+    /// Displaces those messages of a batch that do not fit, if the rules say so. The batch has just
+    /// entered at `first`.
+    pub(super) fn displace_newest(&mut self, first: Offset, stamp: Stamp) {
+        if !self.spec.rules.displaces_newest {
+            return;
+        }
+        let size = |offset: Offset| {
+            let spans = self.ledger.spans();
+            let bytes = spans
+                .weight(offset)
+                .saturating_sub(spans.overhead_of(offset));
+            (offset, bytes)
+        };
+        let entered = (first.get()..self.ledger.end().get()).map(Offset::new);
+        let sizes: Vec<_> = entered.map(size).collect();
+        let (messages, bytes) = (sizes.len() as u64, sizes.iter().map(|it| it.1).sum());
+        let mut load = self.counted_load().without(Load { messages, bytes });
+        for (offset, bytes) in sizes {
+            let one = BatchHeader {
+                count: 1,
+                bytes,
+                ..BatchHeader::default()
+            };
+            if self.fits(&load, &one) {
+                (load.messages, load.bytes) = (load.messages + 1, load.bytes + bytes);
+            } else {
+                self.end_unheld(offset, DeathCause::Displaced, stamp);
+            }
+        }
+    }
+
     /// The size of a batch without the copies whose time ran out in their topic. These end as soon
     /// as they have entered, and must not cost other messages.
     fn without_expired(&self, batch: &BatchHeader, now: Wall) -> BatchHeader {
-        let (mut count, mut bytes) = (batch.count, batch.bytes);
-        let average = bytes / u64::from(count.max(1));
+        let (mut count, mut bytes) = (batch.count, batch.counted_bytes());
+        let average = batch.bytes / u64::from(count.max(1));
         for at in 0..batch.count {
             let stored = batch.details.first_stored(at).unwrap_or(now);
             let expires = self
@@ -339,7 +376,9 @@ impl Queue {
                     .details
                     .sizes()
                     .and_then(|sizes| sizes.get(at as usize));
-                bytes = bytes.saturating_sub(size.map_or(average, |size| u64::from(*size)));
+                let size = size.map_or(average, |size| u64::from(*size));
+                let overhead = batch.overheads().get(at as usize).copied().unwrap_or(0);
+                bytes = bytes.saturating_sub(size.saturating_sub(overhead.into()));
                 count -= 1;
             }
         }

@@ -146,7 +146,9 @@ impl Queue {
         });
         self.notes().woken = true;
         changes.enter(self.address.namespace(), intake, batch.count.into());
-        log::stored(self.log, first..self.ledger.end(), changes)
+        let outcome = log::stored(self.log, first..self.ledger.end(), changes);
+        self.displace_newest(first, stamp);
+        outcome
     }
 }
 

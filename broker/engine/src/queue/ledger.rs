@@ -42,7 +42,7 @@ use crate::codec::fields::numbered;
 use crate::marks::OrderKey;
 use crate::outcome::{MessageState, MessageView};
 use crate::spans::Spans;
-use index::LedgerIndex;
+use index::{LedgerIndex, REQUEUED};
 
 pub(super) use entering::Entering;
 pub(crate) use exception::{DeliveryState, Exception, Lease, Sent};
@@ -107,7 +107,17 @@ impl Ledger {
     }
 
     fn front_ranked(&self) -> Option<(Rank, Offset)> {
-        let returned = self.index.returned.first_key();
+        let first = self.front_in_order();
+        match self.index.requeued.first_key() {
+            Some((behind, _, offset)) if first.is_none_or(|it| it.1 >= behind) => {
+                Some((LAST, offset))
+            }
+            _ => first,
+        }
+    }
+
+    fn front_in_order(&self) -> Option<(Rank, Offset)> {
+        let returned = self.index.returned.first_key().filter(|it| it.0 < REQUEUED);
         match &self.aside {
             None => returned.or_else(|| Some((LAST, self.front_plain()?))),
             Some(aside) => {
@@ -130,7 +140,7 @@ impl Ledger {
     /// The oldest message that is ready for delivery and not a suspect, whatever its priority.
     pub(crate) fn oldest(&self) -> Option<Offset> {
         let highest = self.index.returned.first_key().map_or(LAST, |it| it.0);
-        let returned = (highest..=LAST).filter_map(|rank| {
+        let returned = (highest..=REQUEUED).filter_map(|rank| {
             let from = self.index.returned.from((rank, Offset::default()));
             let first = from.map(|((at, offset), ())| (*at, *offset)).next();
             first
@@ -400,11 +410,17 @@ impl Ledger {
         self.index.leased
     }
 
+    /// The messages in flight, as limits count them.
     pub(super) const fn in_flight(&self) -> Load {
         Load {
             messages: self.index.leased,
-            bytes: self.index.leased_bytes,
+            bytes: (self.index.leased_bytes).saturating_sub(self.index.leased_overhead),
         }
+    }
+
+    /// The part of the bytes of `leaving` that no limit counts.
+    pub(super) const fn leaving_overhead(&self) -> u64 {
+        self.index.dying_overhead
     }
 
     /// The messages that are on their way to other queues.
@@ -544,6 +560,9 @@ impl Ledger {
         self.index = LedgerIndex::default();
         for (offset, exception) in self.exceptions.iter() {
             self.index.add(*offset, exception);
+            if let Some(sum) = self.index.overhead_in(exception) {
+                *sum += self.spans.overhead_of(*offset);
+            }
         }
         self.restore_keys();
         self.restore_followers();

@@ -106,6 +106,10 @@ impl Queue {
                 let exception = Exception {
                     is_suspect: false,
                     lapsed: (exception.policy == FailurePolicy::Count).then_some(*owner),
+                    behind: match self.spec.rules.requeues_last && delay_ms.is_none() {
+                        true if exception.policy == FailurePolicy::Requeue => self.ledger.end(),
+                        _ => Offset::default(),
+                    },
                     ..exception
                 };
                 self.fail(offset, exception, &failure, stamp);

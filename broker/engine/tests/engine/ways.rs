@@ -208,6 +208,78 @@ fn a_queue_knows_the_size_of_each_message() {
     );
 }
 
+/// Messages of 100 bytes, of which 10 are their bodies.
+fn with_bodies(count: u32) -> BatchHeader {
+    BatchHeader {
+        bytes: u64::from(count) * 100,
+        overheads: Some(vec![90; count as usize].into()),
+        ..batch(count)
+    }
+}
+
+#[test]
+fn a_limit_on_bodies_leaves_out_the_rest_in_each_state() {
+    for (overflow, excludes_in_flight) in [(Overflow::Reject, false), (Overflow::DeadLetter, true)]
+    {
+        let mut bench = bench(Current, |spec| {
+            spec.bytes_max = Some(50);
+            (spec.rules.overflow, spec.rules.excludes_in_flight) = (overflow, excludes_in_flight);
+        });
+        publish(&mut bench, with_bodies(5));
+        assert_eq!(bench.queue().stats().bytes, 500);
+        bench.acquire(7, 2);
+        bench.settled(7, held(0, 1), Settle::Accept);
+        let restored = Shard::restore(&bench.shard.snapshot()).unwrap();
+        assert!(restored == bench.shard);
+        let more = [0; 4].map(|_| publish(&mut bench, with_bodies(1)).outcome);
+        let taken = more.iter().filter(|it| matches!(it, Outcome::Appended(_)));
+        let stats = bench.queue().stats();
+        let right = if excludes_in_flight {
+            (4, 5, 2)
+        } else {
+            (1, 4, 0)
+        };
+        assert_eq!((taken.count(), stats.ready, stats.dying), right);
+    }
+}
+
+#[test]
+fn a_queue_can_displace_the_messages_that_arrive() {
+    let mut bench = bench(Current, |spec| {
+        displacing(Overflow::DeadLetter, 3)(spec);
+        spec.rules.displaces_newest = true;
+    });
+    bench.publish(2);
+    bench.publish(3);
+    assert_eq!(bench.queue().stats().dying, 2);
+    assert_eq!(drain(&mut bench), [0, 1, 2]);
+}
+
+#[test]
+fn a_requeued_message_goes_behind_those_that_are_there_and_before_later_ones() {
+    let mut bench = bench(Current, |spec| {
+        (
+            spec.rules.requeues_last,
+            spec.backoff_initial_ms,
+            spec.backoff_max_ms,
+        ) = (true, 0, 0);
+    });
+    bench.publish(3);
+    let mut open = crate::fields::open(None);
+    if let Command::OpenSession { policy, window, .. } = &mut open {
+        (*policy, window.messages) = (millrace_engine::FailurePolicy::Requeue, 1);
+    }
+    bench.apply(open);
+    let mut order = crate::support::delivered(&bench.settled(11, held(0, 1), retry()), 11);
+    bench.publish(1);
+    assert!(Shard::restore(&bench.shard.snapshot()).unwrap() == bench.shard);
+    for at in 0..3 {
+        let applied = bench.settled(11, held(order[at].0, order[at].1), Settle::Accept);
+        order.extend(crate::support::delivered(&applied, 11));
+    }
+    assert_eq!(order, [(1, 1), (2, 1), (0, 2), (3, 1)]);
+}
+
 #[test]
 fn each_way_of_leaving_is_counted() {
     let mut bench = bench(Current, |_| {});

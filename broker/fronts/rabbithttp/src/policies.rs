@@ -275,6 +275,7 @@ fn as_put(policy: &v1::QueuePolicy, given: &v1::PolicySettings) -> Value {
         },
         "overflow": given.overflow.map(|_| match given.overflow() {
             Overflow::Reject => "reject-publish",
+            Overflow::DeadLetterNewest => "reject-publish-dlx",
             Overflow::DropOldest | Overflow::DeadLetter => "drop-head",
         }),
         "dead-letter-exchange": name(&dead.topic).or(is_direct.then(String::new)),

@@ -388,7 +388,11 @@ fn check_capacity(address: &Address, capacity: Capacity, batch: &Batch) -> Resul
         // can recognise a retry of it.
         return Ok(());
     }
-    let (count, bytes) = (u64::from(batch.count), batch.records.len() as u64);
+    let (count, mut bytes) = (u64::from(batch.count), batch.records.len() as u64);
+    if capacity.counts_bodies && capacity.bytes.is_some_and(|limit| bytes > limit) {
+        let overheads = crate::base::marks::overheads(&batch.records);
+        bytes -= overheads.into_iter().map(u64::from).sum::<u64>().min(bytes);
+    }
     let limits = [
         ("messages", capacity.messages, count),
         ("bytes", capacity.bytes, bytes),

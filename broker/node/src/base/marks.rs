@@ -42,6 +42,12 @@ struct Keyed {
     binary_key: Option<Bytes>,
 }
 
+#[derive(Clone, PartialEq, prost::Message)]
+struct OnlyPayload {
+    #[prost(bytes = "bytes", tag = "1")]
+    payload: Bytes,
+}
+
 /// The result of one quick pass over a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Survey {
@@ -79,6 +85,19 @@ pub(crate) fn sizes(batch: &[u8]) -> Option<Vec<u32>> {
     let sizes: Vec<u32> = sizes.collect::<Option<_>>()?;
     let sum: u64 = sizes.iter().copied().map(u64::from).sum();
     (sum == batch.len() as u64).then_some(sizes)
+}
+
+/// The bytes of each record beside its payload.
+pub(crate) fn overheads(batch: &Bytes) -> Vec<u32> {
+    let overhead = |message: Bytes| {
+        let whole = framed_bytes(message.len()) as u64;
+        let body = OnlyPayload::decode(message).map_or(0, |it| it.payload.len() as u64);
+        u32::try_from(whole.saturating_sub(body)).unwrap_or(0)
+    };
+    records::split(batch.clone())
+        .flatten()
+        .map(overhead)
+        .collect()
 }
 
 /// The marks of a batch whose messages are stored for the first time, at `stored_at`, or are dead

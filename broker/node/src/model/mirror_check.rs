@@ -25,7 +25,7 @@ pub fn check_mirrored(
     for run in &mut append.runs {
         let (batch, first) = (&mut run.batch, run.first);
         let records = rest.split_to(size(batch));
-        (batch.details, batch.dedup_ids) = Default::default();
+        (batch.details, batch.dedup_ids, batch.overheads) = Default::default();
         let checked = match batch.is_packed {
             true => check_packed(batch, records, unpacked_bytes_max),
             false => check_messages(batch, records),
@@ -33,6 +33,15 @@ pub fn check_mirrored(
         checked.map_err(|why| wrong(&format!("a wrong batch at offset {first}: {why}")))?;
     }
     Ok(())
+}
+
+/// Prepares a checked append for a standby whose limit of bytes counts only bodies.
+pub(crate) fn add_overheads(append: &mut MirrorAppend, body: &Bytes) {
+    let mut rest = body.clone();
+    for run in &mut append.runs {
+        let records = rest.split_to(size(&run.batch));
+        run.batch.overheads = Some(marks::overheads(&records).into());
+    }
 }
 
 /// Checks that the body consists of the runs' records.

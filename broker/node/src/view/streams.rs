@@ -6,7 +6,7 @@ use millrace_engine::catalogue::{DeadRoute, Origin};
 use millrace_proto::v1;
 use millrace_proto::v1::topology_object::Spec;
 use millrace_types::Address;
-use millrace_types::rabbitmq::{STREAM_LABEL, stream_topics};
+use millrace_types::rabbitmq::{EXCHANGE_SUFFIX, STREAM_LABEL, stream_topics};
 use prost::Message as _;
 
 use super::catalogue_view::CatalogueView;
@@ -42,6 +42,28 @@ impl CatalogueView {
         let [plain, beside] = stream_topics(queue);
         let is_beside = self.is_stream(&beside) && !self.is_stream(&plain);
         match self.is_exchange(&plain) || is_beside {
+            true => beside,
+            false => plain,
+        }
+    }
+
+    /// The topic that an exchange of RabbitMQ's clients has or would get, by its plain address.
+    #[must_use]
+    pub fn exchange_topic(&self, plain: Address) -> Address {
+        let is_taken = match self.lookup(&plain) {
+            Some(it) if it.is_exchange() => return plain,
+            Some(_) => match self.declaration(&plain).and_then(|it| it.spec) {
+                Some(Spec::Topic(spec)) if spec.takes_policies && is_stream(&spec) => true,
+                _ => return plain,
+            },
+            None if plain.name().starts_with("amq.") => return plain,
+            None => false,
+        };
+        let beside = Address::Topic {
+            namespace: plain.namespace().to_owned(),
+            name: [plain.name(), EXCHANGE_SUFFIX].concat(),
+        };
+        match is_taken || self.is_exchange(&beside) {
             true => beside,
             false => plain,
         }

@@ -46,6 +46,7 @@ pub(super) fn exchange(
         max_message_bytes: 0,
         deletion_policy: 0,
         orphan_ttl: None,
+        takes_policies: false,
         jms_topic: None,
         bindings: Vec::new(),
         retention: spec.retention.filter(|it| *it != Default::default()),

@@ -275,8 +275,11 @@ mod tests {
 
     #[test]
     fn a_queue_that_is_full_for_one_message_still_gets_a_smaller_one() {
-        let (messages, bytes) = (None, Some(100));
-        let (mut lane, log) = (ShardLane::default(), (1, Capacity { messages, bytes }));
+        let capacity = Capacity {
+            bytes: Some(100),
+            ..Capacity::default()
+        };
+        let (mut lane, log) = (ShardLane::default(), (1, capacity));
         let mut sent = [60, 70, 5].map(|bytes| push(&mut lane, log, bytes, false));
 
         let first = lane.gather().remove(0);

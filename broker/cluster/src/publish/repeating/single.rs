@@ -268,7 +268,10 @@ impl SingleMessage<'_> {
         }
         rules.check_message(FIELD, address, message)?;
         // For these protocols, a message that exceeds the length of a queue is an overflow.
-        let bytes = record.len() as u64;
+        let bytes = match rules.capacity.counts_bodies {
+            true => message.payload.len() as u64,
+            false => record.len() as u64,
+        };
         if let Some(limit) = rules.capacity.bytes.filter(|limit| bytes > *limit) {
             let text = format!("{address} holds at most {limit} bytes, this message has {bytes}");
             return Err(

@@ -95,6 +95,7 @@ impl Ledger {
         };
         self.spans
             .append_sized(self.end, batch, sizes, now, SPAN_AGE_MS_MAX);
+        self.spans.add_overheads(batch.overheads());
     }
 
     /// Notes a message of an ordered queue that waits for the queue's delay, or behind others that

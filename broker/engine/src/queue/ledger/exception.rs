@@ -2,9 +2,10 @@
 
 use core::num::NonZeroU64;
 
+use millrace_types::rabbitmq::RABBITMQ_LEVEL;
 use millrace_types::{
-    Elapsed, JMS_LEVEL, PATTERNS_LEVEL, RECEIVE_ID_LEVEL, RULES_LEVEL, SUSPECTS_LEVEL, SessionId,
-    Wall,
+    Elapsed, JMS_LEVEL, Offset, PATTERNS_LEVEL, RECEIVE_ID_LEVEL, RULES_LEVEL, SUSPECTS_LEVEL,
+    SessionId, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -58,6 +59,9 @@ pub(crate) struct Exception {
     /// before all others.
     #[serde(skip)]
     pub(crate) goes_first: bool,
+    /// Above 0 if the message was requeued to the back: it follows the messages below this offset.
+    #[serde(skip)]
+    pub(crate) behind: Offset,
     /// A client that prefetches may have handled the message.
     #[serde(skip)]
     pub(crate) may_be_seen: bool,
@@ -80,6 +84,7 @@ numbered! { struct Exception {
     33: place since RULES_LEVEL,
     34: goes_first since RULES_LEVEL,
     830: may_be_seen since JMS_LEVEL,
+    850: behind since RABBITMQ_LEVEL,
     870: call since RECEIVE_ID_LEVEL,
 } }
 
@@ -102,6 +107,7 @@ impl Exception {
             first_delivered: Wall::from_millis(0),
             place: 0,
             goes_first: false,
+            behind: Offset::new(0),
             may_be_seen: false,
             call: None,
         }

@@ -9,16 +9,21 @@ use super::exception::{DeliveryState, Exception};
 use crate::chunks::{ChunkSet, Chunks};
 use crate::counter::Counter as _;
 use crate::marks::OrderKey;
-use crate::queue::aside::{Place, Rank, rank};
+use crate::queue::aside::{LAST, Place, Rank, rank};
 
 /// The deadline of a lease that does not end by time.
 const NEVER: Elapsed = Elapsed::from_millis(u64::MAX);
+
+/// The rank of messages that were requeued to the back. `LedgerIndex::requeued` has their turn.
+pub(super) const REQUEUED: Rank = LAST + 1;
 
 /// Sets and counts that are computed from the entries, not stored.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct LedgerIndex {
     /// Messages that are ready for delivery again, without suspects.
     pub(super) returned: ChunkSet<(Rank, Offset)>,
+    /// The returned messages that went to the back, by `Exception::behind` and their failures.
+    pub(super) requeued: ChunkSet<(Offset, u32, Offset)>,
     /// Suspects that are ready for delivery.
     pub(super) suspects: ChunkSet<Offset>,
     /// The same suspects by priority, for consumers that take them like any message.
@@ -45,6 +50,9 @@ pub(super) struct LedgerIndex {
     pub(super) backoff: ChunkSet<Offset>,
     pub(super) dying: u64,
     pub(super) dying_bytes: u64,
+    /// The parts of `leased_bytes` and `dying_bytes` that no limit counts.
+    pub(super) leased_overhead: u64,
+    pub(super) dying_overhead: u64,
     /// The order keys with touched messages that later ones have to wait for.
     pub(super) busy: Chunks<OrderKey, BusyKey>,
     /// The first blocked message of each key that is not busy: it is ready.
@@ -66,6 +74,15 @@ pub(super) struct BusyKey {
 }
 
 impl LedgerIndex {
+    /// The sum that has the overhead of a message in this state.
+    pub(super) const fn overhead_in(&mut self, exception: &Exception) -> Option<&mut u64> {
+        match exception.state {
+            DeliveryState::Leased(_) => Some(&mut self.leased_overhead),
+            DeliveryState::Dying => Some(&mut self.dying_overhead),
+            DeliveryState::Returned | DeliveryState::Delayed { .. } => None,
+        }
+    }
+
     pub(super) fn add(&mut self, offset: Offset, exception: &Exception) {
         let suspect = u64::from(exception.is_suspect);
         self.suspects_all = self.suspects_all.saturating_add(suspect);
@@ -74,6 +91,11 @@ impl LedgerIndex {
                 self.parked.add(offset);
             }
             DeliveryState::Returned if exception.place > 0 => self.followers_waiting += 1,
+            DeliveryState::Returned if exception.behind > Offset::default() => {
+                self.returned.add((REQUEUED, offset));
+                self.requeued
+                    .add((exception.behind, exception.attempts, offset));
+            }
             DeliveryState::Returned => {
                 let ranked = (rank(exception.priority), offset);
                 if exception.is_suspect {
@@ -137,6 +159,11 @@ impl LedgerIndex {
             }
             DeliveryState::Returned if exception.place > 0 => {
                 self.followers_waiting = self.followers_waiting.minus(1);
+            }
+            DeliveryState::Returned if exception.behind > Offset::default() => {
+                self.returned.remove(&(REQUEUED, offset));
+                self.requeued
+                    .remove(&(exception.behind, exception.attempts, offset));
             }
             DeliveryState::Returned => {
                 let ranked = (rank(exception.priority), offset);

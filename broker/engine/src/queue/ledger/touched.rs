@@ -6,6 +6,7 @@ use millrace_types::{Offset, Wall};
 
 use super::{DeliveryState, Exception, Lease, Ledger};
 use crate::command::Blame;
+use crate::counter::Counter as _;
 use crate::policy::FailurePolicy;
 
 impl Ledger {
@@ -37,6 +38,7 @@ impl Ledger {
             lapsed: None,
             policy,
             goes_first: false,
+            behind: Offset::default(),
             call: None,
             ..old
         };
@@ -57,6 +59,7 @@ impl Ledger {
             Some(old) => self.index.replace(offset, old, &exception),
             None => self.index.add(offset, &exception),
         }
+        self.move_overhead(offset, old.as_ref(), Some(&exception));
         self.update_claim(offset);
         if old.is_some_and(|old| old.is_parked) && !exception.is_parked {
             self.parked_notes.remove(&offset);
@@ -69,12 +72,27 @@ impl Ledger {
         }
     }
 
+    /// Keeps the sums of the overheads in flight and leaving, when a message changes its state.
+    fn move_overhead(&mut self, offset: Offset, old: Option<&Exception>, new: Option<&Exception>) {
+        let bytes = self.spans.overhead_of(offset);
+        if bytes == 0 {
+            return;
+        }
+        if let Some(sum) = old.and_then(|it| self.index.overhead_in(it)) {
+            *sum = sum.minus(bytes);
+        }
+        if let Some(sum) = new.and_then(|it| self.index.overhead_in(it)) {
+            *sum += bytes;
+        }
+    }
+
     /// Removes the entry of a message, if it has one.
     pub(super) fn remove(&mut self, offset: Offset) {
         let Some(old) = self.exceptions.remove(&offset) else {
             return;
         };
         self.index.take(offset, &old);
+        self.move_overhead(offset, Some(&old), None);
         self.update_claim(offset);
         if old.is_parked {
             self.parked_notes.remove(&offset);

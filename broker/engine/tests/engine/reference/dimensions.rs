@@ -159,6 +159,11 @@ impl Row {
                 drops_if_missing: None,
                 // Only for routed dead letters, which the model does not have.
                 sheds_dead: false,
+                takes_policies: false,
+                // The habits of RabbitMQ have their stories in `ways.rs`.
+                counts_bodies: false,
+                requeues_last: false,
+                displaces_newest: false,
                 default_priority: 0,
             },
         }

@@ -16,6 +16,11 @@ const FOR_EXCHANGES: Needs = Needs {
     field: "a policy for exchanges",
 };
 
+const OF_RABBITMQ: Needs = Needs {
+    level: millrace_types::rabbitmq::RABBITMQ_LEVEL,
+    field: "a policy with RabbitMQ's types or settings",
+};
+
 impl Broker {
     /// Stores a change of a policy, and returns when every node that serves clients knows it.
     ///
@@ -25,9 +30,10 @@ impl Broker {
     pub async fn change_policy(&self, change: PolicyChange) -> Result<(), Refusal> {
         let command = CatalogueCommand::Policy(Box::new(change.clone()));
         let policy = QueuePolicy::decode(change.wire.clone().unwrap_or_default());
-        let needs = match policy.is_ok_and(|it| it.apply_to() == Target::Exchanges) {
-            true => Some(FOR_EXCHANGES),
-            false => command.needs(),
+        let needs = match policy {
+            Ok(it) if it.apply_to() == Target::Exchanges => Some(FOR_EXCHANGES),
+            Ok(it) if it.has_rabbitmq_fields() => Some(OF_RABBITMQ),
+            _ => command.needs(),
         };
         self.core.await_level(needs).await?;
         let attempts = Attempts::new(&self.core);

@@ -8,6 +8,7 @@ use millrace_engine::command::{BatchHeader, Command};
 use millrace_engine::marks::{Details, StreamId};
 use millrace_engine::mirror::MirrorChange;
 use millrace_engine::spec::{Ordering, QueueRules};
+use millrace_types::rabbitmq::RABBITMQ_LEVEL;
 use millrace_types::{
     Address, ErrorCode, JMS_LEVEL, PATTERNS_LEVEL, PRIORITY_MAX, RULES_LEVEL, Refusal, Stamp,
 };
@@ -78,6 +79,9 @@ impl DataShard {
                 return Err(out_of_order(queue.address()));
             }
             return Ok(());
+        }
+        if queue.spec().rules.counts_bodies && self.core.has_level(RABBITMQ_LEVEL) {
+            batch.overheads = Some(marks::overheads(&proposal.body).into());
         }
         let needs_sizes = survey.has_mixed_sizes() || queue.spec().bytes_max.is_some();
         let needs_sizes = needs_sizes && batch.count > 1;

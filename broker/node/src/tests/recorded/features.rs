@@ -282,7 +282,7 @@ fn arguments(kinds: &mut Kinds, command: &Command) {
 fn marks(kinds: &mut Kinds, way: &'static str, batch: &BatchHeader) {
     settings!(kinds, BatchHeader = batch,
         1: [count, bytes], 3: [marks], 4: [details, produced, is_packed], 5: [dedup_ids],
-        6: [groups],
+        6: [groups, overheads],
     );
     kinds.note(way, 3, 2, Some(marks));
     for at in 0..*count {
@@ -313,7 +313,8 @@ fn queue_spec(kinds: &mut Kinds, spec: &QueueSpec) {
     ], 4: [
         drops_dead, priorities, auto_delete, unused_ttl_ms, owner, excludes_in_flight, alerts,
         observability,
-    ], 6: [default_priority, drops_if_missing, sheds_dead]);
+    ], 6: [default_priority, drops_if_missing, sheds_dead, counts_bodies, requeues_last,
+        displaces_newest, takes_policies]);
     variants!(kinds, paused, 3: [
         Paused::Nothing, Paused::Publishing, Paused::Delivery, Paused::Everything,
     ]);

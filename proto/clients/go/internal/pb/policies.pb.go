@@ -152,9 +152,15 @@ type QueuePolicy struct {
 	// Set by the broker alone.
 	DeclaredBy DeclaredBy `protobuf:"varint,9,opt,name=declared_by,json=declaredBy,proto3,enum=millrace_go_client.v1.DeclaredBy" json:"declared_by,omitempty"`
 	// What the front of another protocol keeps with the policy; at most 2 KiB.
-	ClientData    string `protobuf:"bytes,10,opt,name=client_data,json=clientData,proto3" json:"client_data,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ClientData string `protobuf:"bytes,10,opt,name=client_data,json=clientData,proto3" json:"client_data,omitempty"`
+	// Makes this a policy of RabbitMQ, in place of `apply_to`. It governs the objects of these types
+	// that RabbitMQ's clients have declared, and those of YAML with `takes_policies`. Of such policies
+	// with `ceilings`, only the highest counts. This field and the next need feature level 6.
+	AmqpTypes []AmqpType `protobuf:"varint,850,rep,packed,name=amqp_types,json=amqpTypes,proto3,enum=millrace_go_client.v1.AmqpType" json:"amqp_types,omitempty"`
+	// `CLASSIC` or `QUORUM`, for new durable queues that a client of RabbitMQ declares without a type.
+	DefaultQueueType AmqpType `protobuf:"varint,851,opt,name=default_queue_type,json=defaultQueueType,proto3,enum=millrace_go_client.v1.AmqpType" json:"default_queue_type,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *QueuePolicy) Reset() {
@@ -257,6 +263,20 @@ func (x *QueuePolicy) GetClientData() string {
 	return ""
 }
 
+func (x *QueuePolicy) GetAmqpTypes() []AmqpType {
+	if x != nil {
+		return x.AmqpTypes
+	}
+	return nil
+}
+
+func (x *QueuePolicy) GetDefaultQueueType() AmqpType {
+	if x != nil {
+		return x.DefaultQueueType
+	}
+	return AmqpType_AMQP_TYPE_UNSPECIFIED
+}
+
 // The fields mean the same as in `QueueSpec`. Unset or 0: the policy says nothing.
 type PolicySettings struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -269,7 +289,13 @@ type PolicySettings struct {
 	BuryExpired bool                 `protobuf:"varint,6,opt,name=bury_expired,json=buryExpired,proto3" json:"bury_expired,omitempty"`
 	Overflow    *QueueRules_Overflow `protobuf:"varint,7,opt,name=overflow,proto3,enum=millrace_go_client.v1.QueueRules_Overflow,oneof" json:"overflow,omitempty"`
 	// For queues that name no target. Without a target here: each queue's own dead-letter queue.
-	DeadLetter    *QueueSpec_DeadLetter `protobuf:"bytes,8,opt,name=dead_letter,json=deadLetter,proto3" json:"dead_letter,omitempty"`
+	DeadLetter *QueueSpec_DeadLetter `protobuf:"bytes,8,opt,name=dead_letter,json=deadLetter,proto3" json:"dead_letter,omitempty"`
+	// This field and the next two need feature level 6.
+	ConsumerTimeout *durationpb.Duration `protobuf:"bytes,850,opt,name=consumer_timeout,json=consumerTimeout,proto3" json:"consumer_timeout,omitempty"`
+	// With `amqp_types`: the retention of streams, like `max_bytes`. Defaults replace a stream's own.
+	MaxAge *durationpb.Duration `protobuf:"bytes,851,opt,name=max_age,json=maxAge,proto3" json:"max_age,omitempty"`
+	// With `amqp_types`: the address of the alternate for exchanges that name none.
+	Alternate     string `protobuf:"bytes,852,opt,name=alternate,proto3" json:"alternate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -358,6 +384,27 @@ func (x *PolicySettings) GetDeadLetter() *QueueSpec_DeadLetter {
 		return x.DeadLetter
 	}
 	return nil
+}
+
+func (x *PolicySettings) GetConsumerTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.ConsumerTimeout
+	}
+	return nil
+}
+
+func (x *PolicySettings) GetMaxAge() *durationpb.Duration {
+	if x != nil {
+		return x.MaxAge
+	}
+	return nil
+}
+
+func (x *PolicySettings) GetAlternate() string {
+	if x != nil {
+		return x.Alternate
+	}
+	return ""
 }
 
 // What policies make of a queue's declaration.
@@ -706,7 +753,10 @@ type PolicyOutcome struct {
 	UncountedQueues uint64        `protobuf:"varint,4,opt,name=uncounted_queues,json=uncountedQueues,proto3" json:"uncounted_queues,omitempty"`
 	Total           *PolicyImpact `protobuf:"bytes,5,opt,name=total,proto3" json:"total,omitempty"`
 	// At most 100 queues, those that lose most first.
-	Queues        []*PolicyImpact `protobuf:"bytes,6,rep,name=queues,proto3" json:"queues,omitempty"`
+	Queues []*PolicyImpact `protobuf:"bytes,6,rep,name=queues,proto3" json:"queues,omitempty"`
+	// Also without a dry run: a sentence for each kind of object that the pattern matches and the
+	// policy leaves alone, with the first names.
+	Skipped       []string `protobuf:"bytes,850,rep,name=skipped,proto3" json:"skipped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -779,6 +829,13 @@ func (x *PolicyOutcome) GetTotal() *PolicyImpact {
 func (x *PolicyOutcome) GetQueues() []*PolicyImpact {
 	if x != nil {
 		return x.Queues
+	}
+	return nil
+}
+
+func (x *PolicyOutcome) GetSkipped() []string {
+	if x != nil {
+		return x.Skipped
 	}
 	return nil
 }
@@ -868,7 +925,7 @@ var File_millrace_go_client_v1_policies_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_policies_proto_rawDesc = "" +
 	"\n" +
-	"$millrace_go_client/v1/policies.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a$millrace_go_client/v1/topology.proto\"\xba\x04\n" +
+	"$millrace_go_client/v1/policies.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a$millrace_go_client/v1/topology.proto\"\xcb\x05\n" +
 	"\vQueuePolicy\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -882,7 +939,10 @@ const file_millrace_go_client_v1_policies_proto_rawDesc = "" +
 	"declaredBy\x12\x1f\n" +
 	"\vclient_data\x18\n" +
 	" \x01(\tR\n" +
-	"clientData\"V\n" +
+	"clientData\x12?\n" +
+	"\n" +
+	"amqp_types\x18\xd2\x06 \x03(\x0e2\x1f.millrace_go_client.v1.AmqpTypeR\tamqpTypes\x12N\n" +
+	"\x12default_queue_type\x18\xd3\x06 \x01(\x0e2\x1f.millrace_go_client.v1.AmqpTypeR\x10defaultQueueType\"V\n" +
 	"\x06Target\x12\n" +
 	"\n" +
 	"\x06QUEUES\x10\x00\x12\x12\n" +
@@ -890,7 +950,7 @@ const file_millrace_go_client_v1_policies_proto_rawDesc = "" +
 	"\rQUORUM_QUEUES\x10\x02\x12\n" +
 	"\n" +
 	"\x06GROUPS\x10\x03\x12\r\n" +
-	"\tEXCHANGES\x10\x04\"\xa9\x03\n" +
+	"\tEXCHANGES\x10\x04\"\xc4\x04\n" +
 	"\x0ePolicySettings\x12+\n" +
 	"\x03ttl\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12!\n" +
 	"\fmax_messages\x18\x02 \x01(\x04R\vmaxMessages\x12\x1b\n" +
@@ -901,7 +961,10 @@ const file_millrace_go_client_v1_policies_proto_rawDesc = "" +
 	"\fbury_expired\x18\x06 \x01(\bR\vburyExpired\x12K\n" +
 	"\boverflow\x18\a \x01(\x0e2*.millrace_go_client.v1.QueueRules.OverflowH\x00R\boverflow\x88\x01\x01\x12L\n" +
 	"\vdead_letter\x18\b \x01(\v2+.millrace_go_client.v1.QueueSpec.DeadLetterR\n" +
-	"deadLetterB\v\n" +
+	"deadLetter\x12E\n" +
+	"\x10consumer_timeout\x18\xd2\x06 \x01(\v2\x19.google.protobuf.DurationR\x0fconsumerTimeout\x123\n" +
+	"\amax_age\x18\xd3\x06 \x01(\v2\x19.google.protobuf.DurationR\x06maxAge\x12\x1d\n" +
+	"\talternate\x18\xd4\x06 \x01(\tR\talternateB\v\n" +
 	"\t_overflow\"\xcb\x01\n" +
 	"\rGovernedQueue\x12>\n" +
 	"\teffective\x18\x01 \x01(\v2 .millrace_go_client.v1.QueueSpecR\teffective\x12>\n" +
@@ -928,14 +991,15 @@ const file_millrace_go_client_v1_policies_proto_rawDesc = "" +
 	"\x13DeletePolicyRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\x8d\x02\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\xa8\x02\n" +
 	"\rPolicyOutcome\x12\x18\n" +
 	"\aexisted\x18\x01 \x01(\bR\aexisted\x12\x18\n" +
 	"\apending\x18\x02 \x01(\bR\apending\x12%\n" +
 	"\x0echanged_queues\x18\x03 \x01(\x04R\rchangedQueues\x12)\n" +
 	"\x10uncounted_queues\x18\x04 \x01(\x04R\x0funcountedQueues\x129\n" +
 	"\x05total\x18\x05 \x01(\v2#.millrace_go_client.v1.PolicyImpactR\x05total\x12;\n" +
-	"\x06queues\x18\x06 \x03(\v2#.millrace_go_client.v1.PolicyImpactR\x06queues\"\xaf\x01\n" +
+	"\x06queues\x18\x06 \x03(\v2#.millrace_go_client.v1.PolicyImpactR\x06queues\x12\x19\n" +
+	"\askipped\x18\xd2\x06 \x03(\tR\askipped\"\xaf\x01\n" +
 	"\fPolicyImpact\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1a\n" +
 	"\bmessages\x18\x02 \x01(\x04R\bmessages\x12\x18\n" +
@@ -976,10 +1040,11 @@ var file_millrace_go_client_v1_policies_proto_goTypes = []any{
 	(*PolicyImpact)(nil),         // 11: millrace_go_client.v1.PolicyImpact
 	(*QueueAlerts)(nil),          // 12: millrace_go_client.v1.QueueAlerts
 	(DeclaredBy)(0),              // 13: millrace_go_client.v1.DeclaredBy
-	(*durationpb.Duration)(nil),  // 14: google.protobuf.Duration
-	(QueueRules_Overflow)(0),     // 15: millrace_go_client.v1.QueueRules.Overflow
-	(*QueueSpec_DeadLetter)(nil), // 16: millrace_go_client.v1.QueueSpec.DeadLetter
-	(*QueueSpec)(nil),            // 17: millrace_go_client.v1.QueueSpec
+	(AmqpType)(0),                // 14: millrace_go_client.v1.AmqpType
+	(*durationpb.Duration)(nil),  // 15: google.protobuf.Duration
+	(QueueRules_Overflow)(0),     // 16: millrace_go_client.v1.QueueRules.Overflow
+	(*QueueSpec_DeadLetter)(nil), // 17: millrace_go_client.v1.QueueSpec.DeadLetter
+	(*QueueSpec)(nil),            // 18: millrace_go_client.v1.QueueSpec
 }
 var file_millrace_go_client_v1_policies_proto_depIdxs = []int32{
 	0,  // 0: millrace_go_client.v1.QueuePolicy.apply_to:type_name -> millrace_go_client.v1.QueuePolicy.Target
@@ -987,29 +1052,33 @@ var file_millrace_go_client_v1_policies_proto_depIdxs = []int32{
 	3,  // 2: millrace_go_client.v1.QueuePolicy.ceilings:type_name -> millrace_go_client.v1.PolicySettings
 	12, // 3: millrace_go_client.v1.QueuePolicy.alerts:type_name -> millrace_go_client.v1.QueueAlerts
 	13, // 4: millrace_go_client.v1.QueuePolicy.declared_by:type_name -> millrace_go_client.v1.DeclaredBy
-	14, // 5: millrace_go_client.v1.PolicySettings.ttl:type_name -> google.protobuf.Duration
-	14, // 6: millrace_go_client.v1.PolicySettings.unused_ttl:type_name -> google.protobuf.Duration
-	15, // 7: millrace_go_client.v1.PolicySettings.overflow:type_name -> millrace_go_client.v1.QueueRules.Overflow
-	16, // 8: millrace_go_client.v1.PolicySettings.dead_letter:type_name -> millrace_go_client.v1.QueueSpec.DeadLetter
-	17, // 9: millrace_go_client.v1.GovernedQueue.effective:type_name -> millrace_go_client.v1.QueueSpec
-	5,  // 10: millrace_go_client.v1.GovernedQueue.sources:type_name -> millrace_go_client.v1.SettingSource
-	2,  // 11: millrace_go_client.v1.GovernedQueue.policy:type_name -> millrace_go_client.v1.QueuePolicy
-	1,  // 12: millrace_go_client.v1.SettingSource.kind:type_name -> millrace_go_client.v1.SettingSource.Kind
-	2,  // 13: millrace_go_client.v1.ListPoliciesResponse.policies:type_name -> millrace_go_client.v1.QueuePolicy
-	2,  // 14: millrace_go_client.v1.PutPolicyRequest.policy:type_name -> millrace_go_client.v1.QueuePolicy
-	11, // 15: millrace_go_client.v1.PolicyOutcome.total:type_name -> millrace_go_client.v1.PolicyImpact
-	11, // 16: millrace_go_client.v1.PolicyOutcome.queues:type_name -> millrace_go_client.v1.PolicyImpact
-	6,  // 17: millrace_go_client.v1.Policies.List:input_type -> millrace_go_client.v1.ListPoliciesRequest
-	8,  // 18: millrace_go_client.v1.Policies.Put:input_type -> millrace_go_client.v1.PutPolicyRequest
-	9,  // 19: millrace_go_client.v1.Policies.Delete:input_type -> millrace_go_client.v1.DeletePolicyRequest
-	7,  // 20: millrace_go_client.v1.Policies.List:output_type -> millrace_go_client.v1.ListPoliciesResponse
-	10, // 21: millrace_go_client.v1.Policies.Put:output_type -> millrace_go_client.v1.PolicyOutcome
-	10, // 22: millrace_go_client.v1.Policies.Delete:output_type -> millrace_go_client.v1.PolicyOutcome
-	20, // [20:23] is the sub-list for method output_type
-	17, // [17:20] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	14, // 5: millrace_go_client.v1.QueuePolicy.amqp_types:type_name -> millrace_go_client.v1.AmqpType
+	14, // 6: millrace_go_client.v1.QueuePolicy.default_queue_type:type_name -> millrace_go_client.v1.AmqpType
+	15, // 7: millrace_go_client.v1.PolicySettings.ttl:type_name -> google.protobuf.Duration
+	15, // 8: millrace_go_client.v1.PolicySettings.unused_ttl:type_name -> google.protobuf.Duration
+	16, // 9: millrace_go_client.v1.PolicySettings.overflow:type_name -> millrace_go_client.v1.QueueRules.Overflow
+	17, // 10: millrace_go_client.v1.PolicySettings.dead_letter:type_name -> millrace_go_client.v1.QueueSpec.DeadLetter
+	15, // 11: millrace_go_client.v1.PolicySettings.consumer_timeout:type_name -> google.protobuf.Duration
+	15, // 12: millrace_go_client.v1.PolicySettings.max_age:type_name -> google.protobuf.Duration
+	18, // 13: millrace_go_client.v1.GovernedQueue.effective:type_name -> millrace_go_client.v1.QueueSpec
+	5,  // 14: millrace_go_client.v1.GovernedQueue.sources:type_name -> millrace_go_client.v1.SettingSource
+	2,  // 15: millrace_go_client.v1.GovernedQueue.policy:type_name -> millrace_go_client.v1.QueuePolicy
+	1,  // 16: millrace_go_client.v1.SettingSource.kind:type_name -> millrace_go_client.v1.SettingSource.Kind
+	2,  // 17: millrace_go_client.v1.ListPoliciesResponse.policies:type_name -> millrace_go_client.v1.QueuePolicy
+	2,  // 18: millrace_go_client.v1.PutPolicyRequest.policy:type_name -> millrace_go_client.v1.QueuePolicy
+	11, // 19: millrace_go_client.v1.PolicyOutcome.total:type_name -> millrace_go_client.v1.PolicyImpact
+	11, // 20: millrace_go_client.v1.PolicyOutcome.queues:type_name -> millrace_go_client.v1.PolicyImpact
+	6,  // 21: millrace_go_client.v1.Policies.List:input_type -> millrace_go_client.v1.ListPoliciesRequest
+	8,  // 22: millrace_go_client.v1.Policies.Put:input_type -> millrace_go_client.v1.PutPolicyRequest
+	9,  // 23: millrace_go_client.v1.Policies.Delete:input_type -> millrace_go_client.v1.DeletePolicyRequest
+	7,  // 24: millrace_go_client.v1.Policies.List:output_type -> millrace_go_client.v1.ListPoliciesResponse
+	10, // 25: millrace_go_client.v1.Policies.Put:output_type -> millrace_go_client.v1.PolicyOutcome
+	10, // 26: millrace_go_client.v1.Policies.Delete:output_type -> millrace_go_client.v1.PolicyOutcome
+	24, // [24:27] is the sub-list for method output_type
+	21, // [21:24] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_policies_proto_init() }

@@ -23,6 +23,62 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// The types of RabbitMQ's objects.
+type AmqpType int32
+
+const (
+	AmqpType_AMQP_TYPE_UNSPECIFIED AmqpType = 0
+	AmqpType_AMQP_TYPE_CLASSIC     AmqpType = 1
+	AmqpType_AMQP_TYPE_QUORUM      AmqpType = 2
+	AmqpType_AMQP_TYPE_STREAM      AmqpType = 3
+	AmqpType_AMQP_TYPE_EXCHANGE    AmqpType = 4
+)
+
+// Enum value maps for AmqpType.
+var (
+	AmqpType_name = map[int32]string{
+		0: "AMQP_TYPE_UNSPECIFIED",
+		1: "AMQP_TYPE_CLASSIC",
+		2: "AMQP_TYPE_QUORUM",
+		3: "AMQP_TYPE_STREAM",
+		4: "AMQP_TYPE_EXCHANGE",
+	}
+	AmqpType_value = map[string]int32{
+		"AMQP_TYPE_UNSPECIFIED": 0,
+		"AMQP_TYPE_CLASSIC":     1,
+		"AMQP_TYPE_QUORUM":      2,
+		"AMQP_TYPE_STREAM":      3,
+		"AMQP_TYPE_EXCHANGE":    4,
+	}
+)
+
+func (x AmqpType) Enum() *AmqpType {
+	p := new(AmqpType)
+	*p = x
+	return p
+}
+
+func (x AmqpType) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (AmqpType) Descriptor() protoreflect.EnumDescriptor {
+	return file_millrace_go_client_v1_topology_proto_enumTypes[0].Descriptor()
+}
+
+func (AmqpType) Type() protoreflect.EnumType {
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[0]
+}
+
+func (x AmqpType) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use AmqpType.Descriptor instead.
+func (AmqpType) EnumDescriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{0}
+}
+
 // Whether a queue has time series of its own in the metrics.
 type QueueMetrics int32
 
@@ -58,11 +114,11 @@ func (x QueueMetrics) String() string {
 }
 
 func (QueueMetrics) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[0].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[1].Descriptor()
 }
 
 func (QueueMetrics) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[0]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[1]
 }
 
 func (x QueueMetrics) Number() protoreflect.EnumNumber {
@@ -71,7 +127,7 @@ func (x QueueMetrics) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use QueueMetrics.Descriptor instead.
 func (QueueMetrics) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{0}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{1}
 }
 
 // What is stopped in a queue.
@@ -113,11 +169,11 @@ func (x Paused) String() string {
 }
 
 func (Paused) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[1].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[2].Descriptor()
 }
 
 func (Paused) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[1]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[2]
 }
 
 func (x Paused) Number() protoreflect.EnumNumber {
@@ -126,7 +182,7 @@ func (x Paused) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Paused.Descriptor instead.
 func (Paused) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{1}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{2}
 }
 
 // The hash of a key's bytes that, modulo the number of partitions, is the key's partition.
@@ -166,11 +222,11 @@ func (x Partitioner) String() string {
 }
 
 func (Partitioner) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[2].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[3].Descriptor()
 }
 
 func (Partitioner) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[2]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[3]
 }
 
 func (x Partitioner) Number() protoreflect.EnumNumber {
@@ -179,7 +235,7 @@ func (x Partitioner) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Partitioner.Descriptor instead.
 func (Partitioner) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{2}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{3}
 }
 
 // What becomes of the messages when the resource is removed.
@@ -217,11 +273,11 @@ func (x DeletionPolicy) String() string {
 }
 
 func (DeletionPolicy) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[3].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[4].Descriptor()
 }
 
 func (DeletionPolicy) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[3]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[4]
 }
 
 func (x DeletionPolicy) Number() protoreflect.EnumNumber {
@@ -230,7 +286,7 @@ func (x DeletionPolicy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DeletionPolicy.Descriptor instead.
 func (DeletionPolicy) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{3}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{4}
 }
 
 // Who declared a queue or topic.
@@ -273,11 +329,11 @@ func (x DeclaredBy) String() string {
 }
 
 func (DeclaredBy) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[4].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[5].Descriptor()
 }
 
 func (DeclaredBy) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[4]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[5]
 }
 
 func (x DeclaredBy) Number() protoreflect.EnumNumber {
@@ -286,7 +342,7 @@ func (x DeclaredBy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DeclaredBy.Descriptor instead.
 func (DeclaredBy) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{4}
+	return file_millrace_go_client_v1_topology_proto_rawDescGZIP(), []int{5}
 }
 
 // What happens to a publish when the queue is full.
@@ -299,19 +355,24 @@ const (
 	QueueRules_DROP_OLDEST QueueRules_Overflow = 1
 	// It is accepted, and the oldest messages that no consumer holds become dead letters.
 	QueueRules_DEAD_LETTER QueueRules_Overflow = 2
+	// It is accepted, and what does not fit becomes a dead letter. `REJECT` in a queue that drops its
+	// dead letters. Needs feature level 6.
+	QueueRules_DEAD_LETTER_NEWEST QueueRules_Overflow = 850
 )
 
 // Enum value maps for QueueRules_Overflow.
 var (
 	QueueRules_Overflow_name = map[int32]string{
-		0: "REJECT",
-		1: "DROP_OLDEST",
-		2: "DEAD_LETTER",
+		0:   "REJECT",
+		1:   "DROP_OLDEST",
+		2:   "DEAD_LETTER",
+		850: "DEAD_LETTER_NEWEST",
 	}
 	QueueRules_Overflow_value = map[string]int32{
-		"REJECT":      0,
-		"DROP_OLDEST": 1,
-		"DEAD_LETTER": 2,
+		"REJECT":             0,
+		"DROP_OLDEST":        1,
+		"DEAD_LETTER":        2,
+		"DEAD_LETTER_NEWEST": 850,
 	}
 )
 
@@ -326,11 +387,11 @@ func (x QueueRules_Overflow) String() string {
 }
 
 func (QueueRules_Overflow) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[5].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[6].Descriptor()
 }
 
 func (QueueRules_Overflow) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[5]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[6]
 }
 
 func (x QueueRules_Overflow) Number() protoreflect.EnumNumber {
@@ -374,11 +435,11 @@ func (x QueueRules_Ordering) String() string {
 }
 
 func (QueueRules_Ordering) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[6].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[7].Descriptor()
 }
 
 func (QueueRules_Ordering) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[6]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[7]
 }
 
 func (x QueueRules_Ordering) Number() protoreflect.EnumNumber {
@@ -425,11 +486,11 @@ func (x Binding_Start) String() string {
 }
 
 func (Binding_Start) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[7].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[8].Descriptor()
 }
 
 func (Binding_Start) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[7]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[8]
 }
 
 func (x Binding_Start) Number() protoreflect.EnumNumber {
@@ -486,11 +547,11 @@ func (x Binding_Match) String() string {
 }
 
 func (Binding_Match) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[8].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[9].Descriptor()
 }
 
 func (Binding_Match) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[8]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[9]
 }
 
 func (x Binding_Match) Number() protoreflect.EnumNumber {
@@ -547,11 +608,11 @@ func (x Exchange_Type) String() string {
 }
 
 func (Exchange_Type) Descriptor() protoreflect.EnumDescriptor {
-	return file_millrace_go_client_v1_topology_proto_enumTypes[9].Descriptor()
+	return file_millrace_go_client_v1_topology_proto_enumTypes[10].Descriptor()
 }
 
 func (Exchange_Type) Type() protoreflect.EnumType {
-	return &file_millrace_go_client_v1_topology_proto_enumTypes[9]
+	return &file_millrace_go_client_v1_topology_proto_enumTypes[10]
 }
 
 func (x Exchange_Type) Number() protoreflect.EnumNumber {
@@ -613,8 +674,16 @@ type QueueSpec struct {
 	// to, as far as `dead_letter.by_subject` can lead there; `*` stands for all. Other streams get no
 	// dead letters from a client's queue, unless a policy sends them.
 	DeadLetterStreams []string `protobuf:"bytes,22,rep,name=dead_letter_streams,json=deadLetterStreams,proto3" json:"dead_letter_streams,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// `CLASSIC` or `QUORUM`: the queue has the habits of that type in RabbitMQ. `max_bytes` counts
+	// bodies, consumers of AMQP 0-9-1 have 30 minutes for a message, and a quorum queue without a
+	// delivery limit requeues to the back. This field and the next two need feature level 6.
+	AmqpType AmqpType `protobuf:"varint,850,opt,name=amqp_type,json=amqpType,proto3,enum=millrace_go_client.v1.AmqpType" json:"amqp_type,omitempty"`
+	// The time in which a consumer of AMQP 0-9-1 has to settle each message, in place of that default.
+	ConsumerTimeout *durationpb.Duration `protobuf:"bytes,851,opt,name=consumer_timeout,json=consumerTimeout,proto3" json:"consumer_timeout,omitempty"`
+	// Policies govern the queue although YAML declares it. None deletes it.
+	TakesPolicies bool `protobuf:"varint,852,opt,name=takes_policies,json=takesPolicies,proto3" json:"takes_policies,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueueSpec) Reset() {
@@ -785,6 +854,27 @@ func (x *QueueSpec) GetDeadLetterStreams() []string {
 		return x.DeadLetterStreams
 	}
 	return nil
+}
+
+func (x *QueueSpec) GetAmqpType() AmqpType {
+	if x != nil {
+		return x.AmqpType
+	}
+	return AmqpType_AMQP_TYPE_UNSPECIFIED
+}
+
+func (x *QueueSpec) GetConsumerTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.ConsumerTimeout
+	}
+	return nil
+}
+
+func (x *QueueSpec) GetTakesPolicies() bool {
+	if x != nil {
+		return x.TakesPolicies
+	}
+	return false
 }
 
 // With `oldest` or `backlog`, a growing backlog alone is no reason for `FALLS_BEHIND`.
@@ -1373,6 +1463,9 @@ type TopicSpec struct {
 	// The exchanges of the same namespace that pass messages on to this topic, at most 32; without a
 	// start.
 	Bindings []*Binding `protobuf:"bytes,41,rep,name=bindings,proto3" json:"bindings,omitempty"`
+	// The stream or exchange is RabbitMQ's: its policies govern it although YAML declares it, and a
+	// stream leaves its name to an exchange.
+	TakesPolicies bool `protobuf:"varint,850,opt,name=takes_policies,json=takesPolicies,proto3" json:"takes_policies,omitempty"`
 	// Whether the JMS topic of this name is this topic, and not only a routing key of `amq.topic`. Also
 	// for exchanges; ignored in the topics of clients. Unset: true if the topic was created at feature
 	// level 6.
@@ -1507,6 +1600,13 @@ func (x *TopicSpec) GetBindings() []*Binding {
 		return x.Bindings
 	}
 	return nil
+}
+
+func (x *TopicSpec) GetTakesPolicies() bool {
+	if x != nil {
+		return x.TakesPolicies
+	}
+	return false
 }
 
 func (x *TopicSpec) GetJmsTopic() bool {
@@ -2184,7 +2284,7 @@ var File_millrace_go_client_v1_topology_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\n" +
-	"$millrace_go_client/v1/topology.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\"\x8c\x0e\n" +
+	"$millrace_go_client/v1/topology.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\"\xba\x0f\n" +
 	"\tQueueSpec\x12:\n" +
 	"\bbindings\x18\x01 \x03(\v2\x1e.millrace_go_client.v1.BindingR\bbindings\x12E\n" +
 	"\bdelivery\x18\x02 \x01(\v2).millrace_go_client.v1.QueueSpec.DeliveryR\bdelivery\x12:\n" +
@@ -2211,7 +2311,10 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\x06alerts\x18\x13 \x01(\v2\".millrace_go_client.v1.QueueAlertsR\x06alerts\x12=\n" +
 	"\ametrics\x18\x14 \x01(\x0e2#.millrace_go_client.v1.QueueMetricsR\ametrics\x12\x18\n" +
 	"\acreator\x18\x15 \x01(\tR\acreator\x12.\n" +
-	"\x13dead_letter_streams\x18\x16 \x03(\tR\x11deadLetterStreams\x1a\xd7\x01\n" +
+	"\x13dead_letter_streams\x18\x16 \x03(\tR\x11deadLetterStreams\x12=\n" +
+	"\tamqp_type\x18\xd2\x06 \x01(\x0e2\x1f.millrace_go_client.v1.AmqpTypeR\bamqpType\x12E\n" +
+	"\x10consumer_timeout\x18\xd3\x06 \x01(\v2\x19.google.protobuf.DurationR\x0fconsumerTimeout\x12&\n" +
+	"\x0etakes_policies\x18\xd4\x06 \x01(\bR\rtakesPolicies\x1a\xd7\x01\n" +
 	"\bDelivery\x12<\n" +
 	"\fack_deadline\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\vackDeadline\x12\"\n" +
 	"\rmax_in_flight\x18\x02 \x01(\rR\vmaxInFlight\x12%\n" +
@@ -2248,7 +2351,7 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"connection\"1\n" +
 	"\x05Label\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value\"\xaa\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\"\xc3\x05\n" +
 	"\n" +
 	"QueueRules\x125\n" +
 	"\x06paused\x18\x01 \x01(\x0e2\x1d.millrace_go_client.v1.PausedR\x06paused\x12/\n" +
@@ -2266,12 +2369,13 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	" \x01(\rH\x00R\n" +
 	"priorities\x88\x01\x01\x12*\n" +
 	"\x11exclude_in_flight\x18\v \x01(\bR\x0fexcludeInFlight\x12*\n" +
-	"\x10default_priority\x18\xbe\x06 \x01(\rR\x0fdefaultPriority\"8\n" +
+	"\x10default_priority\x18\xbe\x06 \x01(\rR\x0fdefaultPriority\"Q\n" +
 	"\bOverflow\x12\n" +
 	"\n" +
 	"\x06REJECT\x10\x00\x12\x0f\n" +
 	"\vDROP_OLDEST\x10\x01\x12\x0f\n" +
-	"\vDEAD_LETTER\x10\x02\"\x1d\n" +
+	"\vDEAD_LETTER\x10\x02\x12\x17\n" +
+	"\x12DEAD_LETTER_NEWEST\x10\xd2\x06\"\x1d\n" +
 	"\bOrdering\x12\b\n" +
 	"\x04NONE\x10\x00\x12\a\n" +
 	"\x03KEY\x10\x01B\r\n" +
@@ -2303,7 +2407,7 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\x05value\x18\x02 \x01(\tH\x00R\x05value\x88\x01\x01\x123\n" +
 	"\x05typed\x18\x03 \x01(\v2\x1d.millrace_go_client.v1.HeaderR\x05typedB\b\n" +
-	"\x06_value\"\xbc\n" +
+	"\x06_value\"\xe4\n" +
 	"\n" +
 	"\tTopicSpec\x12\x1e\n" +
 	"\n" +
@@ -2327,7 +2431,8 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"compaction\x18\x1e \x01(\v2+.millrace_go_client.v1.TopicSpec.CompactionR\n" +
 	"compaction\x123\n" +
 	"\x15subscriber_namespaces\x18( \x03(\tR\x14subscriberNamespaces\x12:\n" +
-	"\bbindings\x18) \x03(\v2\x1e.millrace_go_client.v1.BindingR\bbindings\x12!\n" +
+	"\bbindings\x18) \x03(\v2\x1e.millrace_go_client.v1.BindingR\bbindings\x12&\n" +
+	"\x0etakes_policies\x18\xd2\x06 \x01(\bR\rtakesPolicies\x12!\n" +
 	"\tjms_topic\x18\xbe\x06 \x01(\bH\x01R\bjmsTopic\x88\x01\x01\x1a\xeb\x01\n" +
 	"\n" +
 	"Compaction\x129\n" +
@@ -2378,7 +2483,13 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"generation\x128\n" +
 	"\x05queue\x18\x04 \x01(\v2 .millrace_go_client.v1.QueueSpecH\x00R\x05queue\x128\n" +
 	"\x05topic\x18\x05 \x01(\v2 .millrace_go_client.v1.TopicSpecH\x00R\x05topicB\x06\n" +
-	"\x04spec*D\n" +
+	"\x04spec*\x80\x01\n" +
+	"\bAmqpType\x12\x19\n" +
+	"\x15AMQP_TYPE_UNSPECIFIED\x10\x00\x12\x15\n" +
+	"\x11AMQP_TYPE_CLASSIC\x10\x01\x12\x14\n" +
+	"\x10AMQP_TYPE_QUORUM\x10\x02\x12\x14\n" +
+	"\x10AMQP_TYPE_STREAM\x10\x03\x12\x16\n" +
+	"\x12AMQP_TYPE_EXCHANGE\x10\x04*D\n" +
 	"\fQueueMetrics\x12\x1d\n" +
 	"\x19QUEUE_METRICS_UNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
@@ -2418,98 +2529,101 @@ func file_millrace_go_client_v1_topology_proto_rawDescGZIP() []byte {
 	return file_millrace_go_client_v1_topology_proto_rawDescData
 }
 
-var file_millrace_go_client_v1_topology_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
+var file_millrace_go_client_v1_topology_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
 var file_millrace_go_client_v1_topology_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_millrace_go_client_v1_topology_proto_goTypes = []any{
-	(QueueMetrics)(0),             // 0: millrace_go_client.v1.QueueMetrics
-	(Paused)(0),                   // 1: millrace_go_client.v1.Paused
-	(Partitioner)(0),              // 2: millrace_go_client.v1.Partitioner
-	(DeletionPolicy)(0),           // 3: millrace_go_client.v1.DeletionPolicy
-	(DeclaredBy)(0),               // 4: millrace_go_client.v1.DeclaredBy
-	(QueueRules_Overflow)(0),      // 5: millrace_go_client.v1.QueueRules.Overflow
-	(QueueRules_Ordering)(0),      // 6: millrace_go_client.v1.QueueRules.Ordering
-	(Binding_Start)(0),            // 7: millrace_go_client.v1.Binding.Start
-	(Binding_Match)(0),            // 8: millrace_go_client.v1.Binding.Match
-	(Exchange_Type)(0),            // 9: millrace_go_client.v1.Exchange.Type
-	(*QueueSpec)(nil),             // 10: millrace_go_client.v1.QueueSpec
-	(*QueueAlerts)(nil),           // 11: millrace_go_client.v1.QueueAlerts
-	(*QueueOwner)(nil),            // 12: millrace_go_client.v1.QueueOwner
-	(*Label)(nil),                 // 13: millrace_go_client.v1.Label
-	(*QueueRules)(nil),            // 14: millrace_go_client.v1.QueueRules
-	(*QueueLimits)(nil),           // 15: millrace_go_client.v1.QueueLimits
-	(*Binding)(nil),               // 16: millrace_go_client.v1.Binding
-	(*HeaderMatch)(nil),           // 17: millrace_go_client.v1.HeaderMatch
-	(*TopicSpec)(nil),             // 18: millrace_go_client.v1.TopicSpec
-	(*Exchange)(nil),              // 19: millrace_go_client.v1.Exchange
-	(*SubjectRule)(nil),           // 20: millrace_go_client.v1.SubjectRule
-	(*TopologyObject)(nil),        // 21: millrace_go_client.v1.TopologyObject
-	(*QueueSpec_Delivery)(nil),    // 22: millrace_go_client.v1.QueueSpec.Delivery
-	(*QueueSpec_Backoff)(nil),     // 23: millrace_go_client.v1.QueueSpec.Backoff
-	(*QueueSpec_DeadLetter)(nil),  // 24: millrace_go_client.v1.QueueSpec.DeadLetter
-	(*TopicSpec_Compaction)(nil),  // 25: millrace_go_client.v1.TopicSpec.Compaction
-	(*TopicSpec_Retention)(nil),   // 26: millrace_go_client.v1.TopicSpec.Retention
-	(*durationpb.Duration)(nil),   // 27: google.protobuf.Duration
-	(Durability)(0),               // 28: millrace_go_client.v1.Durability
-	(Verdict_Kind)(0),             // 29: millrace_go_client.v1.Verdict.Kind
-	(*timestamppb.Timestamp)(nil), // 30: google.protobuf.Timestamp
-	(*Header)(nil),                // 31: millrace_go_client.v1.Header
+	(AmqpType)(0),                 // 0: millrace_go_client.v1.AmqpType
+	(QueueMetrics)(0),             // 1: millrace_go_client.v1.QueueMetrics
+	(Paused)(0),                   // 2: millrace_go_client.v1.Paused
+	(Partitioner)(0),              // 3: millrace_go_client.v1.Partitioner
+	(DeletionPolicy)(0),           // 4: millrace_go_client.v1.DeletionPolicy
+	(DeclaredBy)(0),               // 5: millrace_go_client.v1.DeclaredBy
+	(QueueRules_Overflow)(0),      // 6: millrace_go_client.v1.QueueRules.Overflow
+	(QueueRules_Ordering)(0),      // 7: millrace_go_client.v1.QueueRules.Ordering
+	(Binding_Start)(0),            // 8: millrace_go_client.v1.Binding.Start
+	(Binding_Match)(0),            // 9: millrace_go_client.v1.Binding.Match
+	(Exchange_Type)(0),            // 10: millrace_go_client.v1.Exchange.Type
+	(*QueueSpec)(nil),             // 11: millrace_go_client.v1.QueueSpec
+	(*QueueAlerts)(nil),           // 12: millrace_go_client.v1.QueueAlerts
+	(*QueueOwner)(nil),            // 13: millrace_go_client.v1.QueueOwner
+	(*Label)(nil),                 // 14: millrace_go_client.v1.Label
+	(*QueueRules)(nil),            // 15: millrace_go_client.v1.QueueRules
+	(*QueueLimits)(nil),           // 16: millrace_go_client.v1.QueueLimits
+	(*Binding)(nil),               // 17: millrace_go_client.v1.Binding
+	(*HeaderMatch)(nil),           // 18: millrace_go_client.v1.HeaderMatch
+	(*TopicSpec)(nil),             // 19: millrace_go_client.v1.TopicSpec
+	(*Exchange)(nil),              // 20: millrace_go_client.v1.Exchange
+	(*SubjectRule)(nil),           // 21: millrace_go_client.v1.SubjectRule
+	(*TopologyObject)(nil),        // 22: millrace_go_client.v1.TopologyObject
+	(*QueueSpec_Delivery)(nil),    // 23: millrace_go_client.v1.QueueSpec.Delivery
+	(*QueueSpec_Backoff)(nil),     // 24: millrace_go_client.v1.QueueSpec.Backoff
+	(*QueueSpec_DeadLetter)(nil),  // 25: millrace_go_client.v1.QueueSpec.DeadLetter
+	(*TopicSpec_Compaction)(nil),  // 26: millrace_go_client.v1.TopicSpec.Compaction
+	(*TopicSpec_Retention)(nil),   // 27: millrace_go_client.v1.TopicSpec.Retention
+	(*durationpb.Duration)(nil),   // 28: google.protobuf.Duration
+	(Durability)(0),               // 29: millrace_go_client.v1.Durability
+	(Verdict_Kind)(0),             // 30: millrace_go_client.v1.Verdict.Kind
+	(*timestamppb.Timestamp)(nil), // 31: google.protobuf.Timestamp
+	(*Header)(nil),                // 32: millrace_go_client.v1.Header
 }
 var file_millrace_go_client_v1_topology_proto_depIdxs = []int32{
-	16, // 0: millrace_go_client.v1.QueueSpec.bindings:type_name -> millrace_go_client.v1.Binding
-	22, // 1: millrace_go_client.v1.QueueSpec.delivery:type_name -> millrace_go_client.v1.QueueSpec.Delivery
-	15, // 2: millrace_go_client.v1.QueueSpec.limits:type_name -> millrace_go_client.v1.QueueLimits
-	24, // 3: millrace_go_client.v1.QueueSpec.dead_letter:type_name -> millrace_go_client.v1.QueueSpec.DeadLetter
-	3,  // 4: millrace_go_client.v1.QueueSpec.deletion_policy:type_name -> millrace_go_client.v1.DeletionPolicy
-	27, // 5: millrace_go_client.v1.QueueSpec.dedup_window:type_name -> google.protobuf.Duration
-	28, // 6: millrace_go_client.v1.QueueSpec.durability:type_name -> millrace_go_client.v1.Durability
-	27, // 7: millrace_go_client.v1.QueueSpec.orphan_ttl:type_name -> google.protobuf.Duration
-	14, // 8: millrace_go_client.v1.QueueSpec.rules:type_name -> millrace_go_client.v1.QueueRules
-	27, // 9: millrace_go_client.v1.QueueSpec.receive_wait:type_name -> google.protobuf.Duration
-	13, // 10: millrace_go_client.v1.QueueSpec.labels:type_name -> millrace_go_client.v1.Label
-	27, // 11: millrace_go_client.v1.QueueSpec.unused_ttl:type_name -> google.protobuf.Duration
-	12, // 12: millrace_go_client.v1.QueueSpec.owner:type_name -> millrace_go_client.v1.QueueOwner
-	11, // 13: millrace_go_client.v1.QueueSpec.alerts:type_name -> millrace_go_client.v1.QueueAlerts
-	0,  // 14: millrace_go_client.v1.QueueSpec.metrics:type_name -> millrace_go_client.v1.QueueMetrics
-	27, // 15: millrace_go_client.v1.QueueAlerts.oldest:type_name -> google.protobuf.Duration
-	29, // 16: millrace_go_client.v1.QueueAlerts.disabled:type_name -> millrace_go_client.v1.Verdict.Kind
-	1,  // 17: millrace_go_client.v1.QueueRules.paused:type_name -> millrace_go_client.v1.Paused
-	27, // 18: millrace_go_client.v1.QueueRules.delay:type_name -> google.protobuf.Duration
-	27, // 19: millrace_go_client.v1.QueueRules.ttl:type_name -> google.protobuf.Duration
-	5,  // 20: millrace_go_client.v1.QueueRules.overflow:type_name -> millrace_go_client.v1.QueueRules.Overflow
-	6,  // 21: millrace_go_client.v1.QueueRules.ordering:type_name -> millrace_go_client.v1.QueueRules.Ordering
-	17, // 22: millrace_go_client.v1.Binding.headers:type_name -> millrace_go_client.v1.HeaderMatch
-	8,  // 23: millrace_go_client.v1.Binding.match:type_name -> millrace_go_client.v1.Binding.Match
-	7,  // 24: millrace_go_client.v1.Binding.start:type_name -> millrace_go_client.v1.Binding.Start
-	30, // 25: millrace_go_client.v1.Binding.start_at:type_name -> google.protobuf.Timestamp
-	31, // 26: millrace_go_client.v1.HeaderMatch.typed:type_name -> millrace_go_client.v1.Header
-	26, // 27: millrace_go_client.v1.TopicSpec.retention:type_name -> millrace_go_client.v1.TopicSpec.Retention
-	3,  // 28: millrace_go_client.v1.TopicSpec.deletion_policy:type_name -> millrace_go_client.v1.DeletionPolicy
-	27, // 29: millrace_go_client.v1.TopicSpec.dedup_window:type_name -> google.protobuf.Duration
-	28, // 30: millrace_go_client.v1.TopicSpec.durability:type_name -> millrace_go_client.v1.Durability
-	27, // 31: millrace_go_client.v1.TopicSpec.orphan_ttl:type_name -> google.protobuf.Duration
-	2,  // 32: millrace_go_client.v1.TopicSpec.partitioner:type_name -> millrace_go_client.v1.Partitioner
-	13, // 33: millrace_go_client.v1.TopicSpec.labels:type_name -> millrace_go_client.v1.Label
-	19, // 34: millrace_go_client.v1.TopicSpec.exchange:type_name -> millrace_go_client.v1.Exchange
-	25, // 35: millrace_go_client.v1.TopicSpec.compaction:type_name -> millrace_go_client.v1.TopicSpec.Compaction
-	16, // 36: millrace_go_client.v1.TopicSpec.bindings:type_name -> millrace_go_client.v1.Binding
-	9,  // 37: millrace_go_client.v1.Exchange.type:type_name -> millrace_go_client.v1.Exchange.Type
-	20, // 38: millrace_go_client.v1.Exchange.subjects:type_name -> millrace_go_client.v1.SubjectRule
-	10, // 39: millrace_go_client.v1.TopologyObject.queue:type_name -> millrace_go_client.v1.QueueSpec
-	18, // 40: millrace_go_client.v1.TopologyObject.topic:type_name -> millrace_go_client.v1.TopicSpec
-	27, // 41: millrace_go_client.v1.QueueSpec.Delivery.ack_deadline:type_name -> google.protobuf.Duration
-	23, // 42: millrace_go_client.v1.QueueSpec.Delivery.backoff:type_name -> millrace_go_client.v1.QueueSpec.Backoff
-	27, // 43: millrace_go_client.v1.QueueSpec.Backoff.initial:type_name -> google.protobuf.Duration
-	27, // 44: millrace_go_client.v1.QueueSpec.Backoff.max:type_name -> google.protobuf.Duration
-	15, // 45: millrace_go_client.v1.QueueSpec.DeadLetter.limits:type_name -> millrace_go_client.v1.QueueLimits
-	27, // 46: millrace_go_client.v1.TopicSpec.Compaction.tombstones:type_name -> google.protobuf.Duration
-	27, // 47: millrace_go_client.v1.TopicSpec.Compaction.min_lag:type_name -> google.protobuf.Duration
-	27, // 48: millrace_go_client.v1.TopicSpec.Compaction.max_lag:type_name -> google.protobuf.Duration
-	27, // 49: millrace_go_client.v1.TopicSpec.Retention.age:type_name -> google.protobuf.Duration
-	50, // [50:50] is the sub-list for method output_type
-	50, // [50:50] is the sub-list for method input_type
-	50, // [50:50] is the sub-list for extension type_name
-	50, // [50:50] is the sub-list for extension extendee
-	0,  // [0:50] is the sub-list for field type_name
+	17, // 0: millrace_go_client.v1.QueueSpec.bindings:type_name -> millrace_go_client.v1.Binding
+	23, // 1: millrace_go_client.v1.QueueSpec.delivery:type_name -> millrace_go_client.v1.QueueSpec.Delivery
+	16, // 2: millrace_go_client.v1.QueueSpec.limits:type_name -> millrace_go_client.v1.QueueLimits
+	25, // 3: millrace_go_client.v1.QueueSpec.dead_letter:type_name -> millrace_go_client.v1.QueueSpec.DeadLetter
+	4,  // 4: millrace_go_client.v1.QueueSpec.deletion_policy:type_name -> millrace_go_client.v1.DeletionPolicy
+	28, // 5: millrace_go_client.v1.QueueSpec.dedup_window:type_name -> google.protobuf.Duration
+	29, // 6: millrace_go_client.v1.QueueSpec.durability:type_name -> millrace_go_client.v1.Durability
+	28, // 7: millrace_go_client.v1.QueueSpec.orphan_ttl:type_name -> google.protobuf.Duration
+	15, // 8: millrace_go_client.v1.QueueSpec.rules:type_name -> millrace_go_client.v1.QueueRules
+	28, // 9: millrace_go_client.v1.QueueSpec.receive_wait:type_name -> google.protobuf.Duration
+	14, // 10: millrace_go_client.v1.QueueSpec.labels:type_name -> millrace_go_client.v1.Label
+	28, // 11: millrace_go_client.v1.QueueSpec.unused_ttl:type_name -> google.protobuf.Duration
+	13, // 12: millrace_go_client.v1.QueueSpec.owner:type_name -> millrace_go_client.v1.QueueOwner
+	12, // 13: millrace_go_client.v1.QueueSpec.alerts:type_name -> millrace_go_client.v1.QueueAlerts
+	1,  // 14: millrace_go_client.v1.QueueSpec.metrics:type_name -> millrace_go_client.v1.QueueMetrics
+	0,  // 15: millrace_go_client.v1.QueueSpec.amqp_type:type_name -> millrace_go_client.v1.AmqpType
+	28, // 16: millrace_go_client.v1.QueueSpec.consumer_timeout:type_name -> google.protobuf.Duration
+	28, // 17: millrace_go_client.v1.QueueAlerts.oldest:type_name -> google.protobuf.Duration
+	30, // 18: millrace_go_client.v1.QueueAlerts.disabled:type_name -> millrace_go_client.v1.Verdict.Kind
+	2,  // 19: millrace_go_client.v1.QueueRules.paused:type_name -> millrace_go_client.v1.Paused
+	28, // 20: millrace_go_client.v1.QueueRules.delay:type_name -> google.protobuf.Duration
+	28, // 21: millrace_go_client.v1.QueueRules.ttl:type_name -> google.protobuf.Duration
+	6,  // 22: millrace_go_client.v1.QueueRules.overflow:type_name -> millrace_go_client.v1.QueueRules.Overflow
+	7,  // 23: millrace_go_client.v1.QueueRules.ordering:type_name -> millrace_go_client.v1.QueueRules.Ordering
+	18, // 24: millrace_go_client.v1.Binding.headers:type_name -> millrace_go_client.v1.HeaderMatch
+	9,  // 25: millrace_go_client.v1.Binding.match:type_name -> millrace_go_client.v1.Binding.Match
+	8,  // 26: millrace_go_client.v1.Binding.start:type_name -> millrace_go_client.v1.Binding.Start
+	31, // 27: millrace_go_client.v1.Binding.start_at:type_name -> google.protobuf.Timestamp
+	32, // 28: millrace_go_client.v1.HeaderMatch.typed:type_name -> millrace_go_client.v1.Header
+	27, // 29: millrace_go_client.v1.TopicSpec.retention:type_name -> millrace_go_client.v1.TopicSpec.Retention
+	4,  // 30: millrace_go_client.v1.TopicSpec.deletion_policy:type_name -> millrace_go_client.v1.DeletionPolicy
+	28, // 31: millrace_go_client.v1.TopicSpec.dedup_window:type_name -> google.protobuf.Duration
+	29, // 32: millrace_go_client.v1.TopicSpec.durability:type_name -> millrace_go_client.v1.Durability
+	28, // 33: millrace_go_client.v1.TopicSpec.orphan_ttl:type_name -> google.protobuf.Duration
+	3,  // 34: millrace_go_client.v1.TopicSpec.partitioner:type_name -> millrace_go_client.v1.Partitioner
+	14, // 35: millrace_go_client.v1.TopicSpec.labels:type_name -> millrace_go_client.v1.Label
+	20, // 36: millrace_go_client.v1.TopicSpec.exchange:type_name -> millrace_go_client.v1.Exchange
+	26, // 37: millrace_go_client.v1.TopicSpec.compaction:type_name -> millrace_go_client.v1.TopicSpec.Compaction
+	17, // 38: millrace_go_client.v1.TopicSpec.bindings:type_name -> millrace_go_client.v1.Binding
+	10, // 39: millrace_go_client.v1.Exchange.type:type_name -> millrace_go_client.v1.Exchange.Type
+	21, // 40: millrace_go_client.v1.Exchange.subjects:type_name -> millrace_go_client.v1.SubjectRule
+	11, // 41: millrace_go_client.v1.TopologyObject.queue:type_name -> millrace_go_client.v1.QueueSpec
+	19, // 42: millrace_go_client.v1.TopologyObject.topic:type_name -> millrace_go_client.v1.TopicSpec
+	28, // 43: millrace_go_client.v1.QueueSpec.Delivery.ack_deadline:type_name -> google.protobuf.Duration
+	24, // 44: millrace_go_client.v1.QueueSpec.Delivery.backoff:type_name -> millrace_go_client.v1.QueueSpec.Backoff
+	28, // 45: millrace_go_client.v1.QueueSpec.Backoff.initial:type_name -> google.protobuf.Duration
+	28, // 46: millrace_go_client.v1.QueueSpec.Backoff.max:type_name -> google.protobuf.Duration
+	16, // 47: millrace_go_client.v1.QueueSpec.DeadLetter.limits:type_name -> millrace_go_client.v1.QueueLimits
+	28, // 48: millrace_go_client.v1.TopicSpec.Compaction.tombstones:type_name -> google.protobuf.Duration
+	28, // 49: millrace_go_client.v1.TopicSpec.Compaction.min_lag:type_name -> google.protobuf.Duration
+	28, // 50: millrace_go_client.v1.TopicSpec.Compaction.max_lag:type_name -> google.protobuf.Duration
+	28, // 51: millrace_go_client.v1.TopicSpec.Retention.age:type_name -> google.protobuf.Duration
+	52, // [52:52] is the sub-list for method output_type
+	52, // [52:52] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_topology_proto_init() }
@@ -2536,7 +2650,7 @@ func file_millrace_go_client_v1_topology_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_topology_proto_rawDesc), len(file_millrace_go_client_v1_topology_proto_rawDesc)),
-			NumEnums:      10,
+			NumEnums:      11,
 			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   0,
