@@ -34,6 +34,8 @@ const RESYNC: Duration = Duration::from_secs(60);
 /// Pause while the cluster is missing or does not answer.
 const AGAIN: Duration = Duration::from_secs(5);
 
+const IN_FORCE: &str = "the brokers have the policy";
+
 /// Reconciles a QueuePolicy.
 ///
 /// # Errors
@@ -66,17 +68,18 @@ pub(crate) async fn reconcile(
         .as_ref()
         .err()
         .is_none_or(|it| it.reason == reasons::REFUSED);
-    let ready = match sent {
-        Ok(()) => Verdict::new(
-            condition::READY,
-            Truth::True,
-            reasons::IN_FORCE,
-            "the brokers have the policy",
-        ),
-        Err(it) => Verdict::new(condition::READY, Truth::False, it.reason, it.message),
-    };
     let (before, generation) = (policy.status.as_ref(), policy.metadata.generation);
     let earlier = before.map_or(&[][..], |it| &it.conditions);
+    let ready = match sent {
+        Ok(said) => {
+            // The brokers name what they skip only when they get the policy.
+            let kept = earlier.iter().find(|it| it.reason == reasons::IN_FORCE);
+            let message = said.or_else(|| kept.map(|it| it.message.clone()));
+            let message = message.unwrap_or_else(|| IN_FORCE.to_owned());
+            Verdict::new(condition::READY, Truth::True, reasons::IN_FORCE, message)
+        }
+        Err(it) => Verdict::new(condition::READY, Truth::False, it.reason, it.message),
+    };
     let status = QueuePolicyStatus {
         observed_generation: generation,
         conditions: conditions(
@@ -132,24 +135,31 @@ fn cluster_of(ctx: &Context, policy: &QueuePolicy) -> Result<ClusterKey, Hindran
     found.map_err(|no| Hindrance::new(no.reason, no.message))
 }
 
+/// Returns the message for the condition, unless the brokers had the policy already.
 async fn send(
     ctx: &Context,
     policy: &QueuePolicy,
     cluster: Option<&BrokerCluster>,
-) -> Result<(), Hindrance> {
+) -> Result<Option<String>, Hindrance> {
     let compiled = policy.compile();
     let mut wanted = compiled.map_err(|it| Hindrance::new(reasons::INVALID, crate::report(&it)))?;
     wanted.set_declared_by(v1::DeclaredBy::Resource);
-    let Some(cluster) = cluster.filter(|it| has_policies(it)) else {
-        let message = format!("waiting for brokers at feature level {POLICIES_LEVEL}");
+    // An earlier broker would ignore these fields, and give the policy another reach.
+    let level = POLICIES_LEVEL + i32::from(wanted.has_rabbitmq_fields());
+    let has_level =
+        |it: &&BrokerCluster| it.status.as_ref().and_then(|it| it.feature_level) >= Some(level);
+    let Some(cluster) = cluster.filter(has_level) else {
+        let message = format!("waiting for brokers at feature level {level}");
         return Err(Hindrance::new(reasons::BROKER_UNAVAILABLE, message));
     };
     let ReadyBrokers { addresses, token } = ReadyBrokers::of(ctx, cluster).await?;
     let list = |at| ctx.wire.policies(at, &token, &wanted.namespace);
-    if !first_reply(&addresses, list).await?.contains(&wanted) {
-        first_reply(&addresses, |at| ctx.wire.put_policy(at, &token, &wanted)).await?;
+    if first_reply(&addresses, list).await?.contains(&wanted) {
+        return Ok(None);
     }
-    Ok(())
+    let mut said = first_reply(&addresses, |at| ctx.wire.put_policy(at, &token, &wanted)).await?;
+    said.insert(0, IN_FORCE.to_owned());
+    Ok(Some(said.join("; it ")))
 }
 
 async fn remove_left(ctx: &Context, cluster: &BrokerCluster) -> Result<(), Hindrance> {

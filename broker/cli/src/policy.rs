@@ -181,6 +181,7 @@ fn as_json(policy: &v1::QueuePolicy) -> Value {
         "name": policy.name,
         "pattern": policy.pattern,
         "apply_to": format!("{:?}", policy.apply_to()),
+        "amqp_types": Vec::from_iter(policy.amqp_types().map(|it| format!("{it:?}"))),
         "priority": policy.priority,
         "declared_by": policy.owner_text(),
         "defaults": policy.defaults.as_ref().map(|it| object(it.fields())),
@@ -192,6 +193,9 @@ fn as_json(policy: &v1::QueuePolicy) -> Value {
 /// Prints the outcome for one policy; as JSON, on one line.
 fn report(args: &Args, id: &str, done: &str, outcome: &v1::PolicyOutcome) -> Result<(), Failure> {
     let total = outcome.total.clone().unwrap_or_default();
+    for what in &outcome.skipped {
+        tell::line(format_args!("policy {id} {}", terminal::inline(what)));
+    }
     if args.output == ListFormat::Json {
         let impact = |it: &v1::PolicyImpact| {
             json!({
@@ -202,6 +206,9 @@ fn report(args: &Args, id: &str, done: &str, outcome: &v1::PolicyOutcome) -> Res
             })
         };
         let mut all = json!({"policy": id, "existed": outcome.existed, "pending": outcome.pending});
+        if !outcome.skipped.is_empty() {
+            all["skipped"] = json!(outcome.skipped);
+        }
         if args.dry_run {
             all["changed_queues"] = outcome.changed_queues.into();
             all["uncounted_queues"] = outcome.uncounted_queues.into();

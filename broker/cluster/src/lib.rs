@@ -69,6 +69,7 @@ pub use catalogue::layout::{Layout, NodeDirectory};
 pub use catalogue::lookup::{QueueDeclaration, QueueSearch};
 pub use catalogue::owner::QueueOwner;
 pub use catalogue::policies::checked::CheckedPolicy;
+pub use catalogue::policies::govern_upserts;
 pub use catalogue::virtual_hosts::VirtualHosts;
 pub use consume::ConsumeLayer;
 pub use consume::client_sessions::ClientSession;

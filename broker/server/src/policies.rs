@@ -10,6 +10,7 @@ use millrace_node::Broker;
 use millrace_proto::v1;
 use millrace_proto::v1::policies_server::Policies;
 use millrace_types::{NAME_BYTES_MAX, Refusal};
+use prost::Message as _;
 use tonic::{Request, Response, Status};
 
 /// Implements `Policies` on the control port, for the operator.
@@ -46,7 +47,10 @@ impl Policies for ResourcePolicies {
             return Err(no_dry_run());
         };
         let policy = CheckedPolicy::new(policy.unwrap_or_default()).map_err(status)?;
-        self.store(policy.change(PolicyOwner::Resource)).await
+        let mut reply = self.store(policy.change(PolicyOwner::Resource)).await?;
+        let view = self.broker.catalogue().borrow().clone();
+        reply.get_mut().skipped = policy.skipped(view.topology().map_err(status)?);
+        Ok(reply)
     }
 
     async fn delete(
@@ -87,6 +91,21 @@ impl ResourcePolicies {
             pending: true,
             ..v1::PolicyOutcome::default()
         }))
+    }
+}
+
+/// Logs what the changed policies of a file match and leave alone.
+pub(crate) fn warn_about_skipped(broker: &Broker, changes: &[PolicyChange]) {
+    let view = broker.catalogue().borrow().clone();
+    for change in changes {
+        if let Some(Ok(given)) = change.wire.clone().map(v1::QueuePolicy::decode)
+            && let (Ok(policy), Ok(topology)) = (CheckedPolicy::new(given), view.topology())
+        {
+            for what in policy.skipped(topology) {
+                let (namespace, name) = (&change.namespace, &change.name);
+                tracing::warn!(%namespace, %name, %what, "a policy leaves out objects that it matches");
+            }
+        }
     }
 }
 

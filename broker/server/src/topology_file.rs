@@ -274,6 +274,10 @@ impl TopologyFile {
             if record.is_some() && applied.last() != Some(&self.digest) {
                 broker.note_topology_file(self.digest).await?;
             }
+            // An object that takes policies has them from its first message on.
+            for change in &policies {
+                broker.change_policy(change.clone()).await?;
+            }
             for delta in deltas(upserts, removals) {
                 let base_revision = revision;
                 let delta = TopologyDelta {
@@ -281,9 +285,6 @@ impl TopologyFile {
                     ..delta
                 };
                 revision = topology_log::apply(broker, delta).await?;
-            }
-            for change in policies {
-                broker.change_policy(change).await?;
             }
             if differences > 0 {
                 info!(revision, "the topology file is applied");
@@ -293,6 +294,7 @@ impl TopologyFile {
             record.write(self.digest).await;
         }
         wait_applied(broker, revision).await;
+        crate::policies::warn_about_skipped(broker, &policies);
         warn_about_waiting(broker);
         topology_log::warn_about(broker, revision, &addresses).await;
         Ok(())

@@ -28,9 +28,12 @@ struct Removal {
 ///
 /// # Errors
 /// As `Broker::apply_topology` and `check_hides_nothing`.
-pub(crate) async fn apply(broker: &Broker, delta: TopologyDelta) -> Result<u64, Refusal> {
+pub(crate) async fn apply(broker: &Broker, mut delta: TopologyDelta) -> Result<u64, Refusal> {
     millrace_cluster::check_hides_nothing(broker, &delta).await?;
     let view = broker.catalogue().borrow().clone();
+    if let Ok(topology) = view.topology() {
+        millrace_cluster::govern_upserts(topology, &mut delta.upserts)?;
+    }
     let removed = delta.removals.iter();
     let removals = join_all(removed.map(|one| removal(broker, &view, &one.address))).await;
     let revision = broker.apply_topology(delta).await?;

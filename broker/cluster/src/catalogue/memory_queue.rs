@@ -105,7 +105,8 @@ impl CatalogueLayer {
         let (true, Some(owner)) = (may_be_in_memory, caller.owner()) else {
             return Ok(None);
         };
-        let (declared, queues) = (topology::declared_by_client(object)?, self.memory_queues());
+        let declared = self.govern(topology::declared_by_client(object)?)?;
+        let queues = self.memory_queues();
         let state = MemoryState::new(&declared).filter(|_| !self.is_in_catalogue(address));
         let Some((state, memory)) = state.zip(queues.lend_for_queue(owner.get())) else {
             return Ok(None);

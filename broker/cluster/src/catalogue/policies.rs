@@ -7,9 +7,12 @@ mod forecast;
 mod merge;
 mod rollout;
 mod set;
+mod skipped;
+mod topics;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use millrace_engine::catalogue::{Declared, Origin, Topology};
 use millrace_engine::spec::AlertRules;
@@ -21,12 +24,70 @@ use parking_lot::Mutex;
 
 use crate::base::rules;
 use crate::catalogue::CatalogueLayer;
+use crate::catalogue::lookup::QueueDeclaration;
+use checked::Reach;
+use merge::QueueFlavour;
 use set::PolicySet;
+use topics::AmqpTopic;
 
 /// The newest compiled policies of each namespace that this node has needed.
 pub(crate) type CompiledPolicies = Mutex<BTreeMap<String, Arc<PolicySet>>>;
 
+/// Gives objects of YAML the settings of their policies, so that they are never without them.
+///
+/// # Errors
+/// If a stored policy cannot be read.
+pub fn govern_upserts(topology: &Topology, upserts: &mut [Declared]) -> Result<(), Refusal> {
+    for (namespace, stored) in topology.policies() {
+        let mut own = upserts
+            .iter_mut()
+            .filter(|it| it.address.namespace() == namespace)
+            .peekable();
+        if own.peek().is_some() {
+            let set = PolicySet::new(stored, &PolicySet::default())?;
+            for one in own {
+                one.spec = set.settings(&one.address, &one.wire, &one.spec)?;
+            }
+        }
+    }
+    Ok(())
+}
+
 impl CatalogueLayer {
+    /// The policy that gives a stream or exchange its defaults. Checks no right.
+    #[must_use]
+    pub fn topic_policy(&self, address: &Address) -> Option<v1::QueuePolicy> {
+        let set = self.local_policies(address.namespace())?;
+        let view = self.broker().catalogue().borrow().clone();
+        let topic = AmqpTopic::decode(view.lookup(address)?.wire)?;
+        let matching = topic.policies(&set, address);
+        matching
+            .into_iter()
+            .find(|it| it.defaults.is_some())
+            .cloned()
+    }
+
+    /// The type that a policy gives a new queue of RabbitMQ's clients.
+    #[must_use]
+    pub fn default_queue_type(&self, queue: &Address) -> Option<v1::AmqpType> {
+        self.local_policies(queue.namespace())?
+            .default_queue_type(queue.name())
+    }
+
+    /// The consumer timeout of a queue's declaration or policies, whichever is shorter.
+    #[must_use]
+    pub fn consumer_timeout(&self, queue: &QueueDeclaration) -> Option<Duration> {
+        let (address, mut timeout) = (&queue.address, queue.spec.consumer_timeout);
+        if (queue.by_client || queue.spec.takes_policies)
+            && let Some(set) = self.local_policies(address.namespace())
+        {
+            let mut spec = queue.spec.clone();
+            set.apply(address, QueueFlavour::of(&spec), &mut spec, |_, _, _| {});
+            timeout = spec.consumer_timeout;
+        }
+        timeout?.try_into().ok()
+    }
+
     /// What policies make of a queue; `None` if none applies. Checks no right.
     #[must_use]
     pub fn governed(&self, address: &Address) -> Option<v1::GovernedQueue> {
@@ -50,7 +111,8 @@ impl CatalogueLayer {
     #[must_use]
     pub fn policy_alerts(&self, target: Target, namespace: &str, name: &str) -> AlertRules {
         let found = self.local_policies(namespace).and_then(|set| {
-            let mut matching = set.matching(target, name).into_iter();
+            let (target, amqp) = (Some(target), None);
+            let mut matching = set.matching(Reach { target, amqp }, name).into_iter();
             rules::alerts(matching.find_map(|it| it.alerts.as_ref())?).ok()
         });
         found.unwrap_or_default()
@@ -59,9 +121,7 @@ impl CatalogueLayer {
     /// Gives a client's declaration the settings of its policies, so that they hold from the first
     /// message on.
     pub(crate) fn govern(&self, mut object: Declared) -> Result<Declared, Refusal> {
-        if object.address.is_queue()
-            && let Some(set) = self.local_policies(object.address.namespace())
-        {
+        if let Some(set) = self.local_policies(object.address.namespace()) {
             object.spec = set.settings(&object.address, &object.wire, &object.spec)?;
         }
         Ok(object)
@@ -74,9 +134,9 @@ impl CatalogueLayer {
         if let Some(Spec::Queue(asked)) = &mut asked.spec
             && let Some(set) = self.local_policies(address.namespace())
             && self.origin(address).is_some_and(|it| it != Origin::Client)
-            && let Some((_, flavour)) = set::declaration(&object.wire, &object.spec)
+            && let Some((spec, flavour)) = set::declaration(&object.wire, &object.spec)
         {
-            for policy in set.matching(flavour.target(), address.name()) {
+            for policy in set.matching(set::reach(address, &spec, flavour), address.name()) {
                 let given = policy.defaults.iter().chain(&policy.ceilings);
                 given.for_each(|it| merge::waive(asked, it));
             }

@@ -19,6 +19,12 @@ impl CatalogueLayer {
         self.broker().catalogue().borrow().stream_topic(queue)
     }
 
+    /// The topic that an exchange of RabbitMQ's clients has or would get, by its plain address.
+    #[must_use]
+    pub fn exchange_topic(&self, plain: Address) -> Address {
+        self.broker().catalogue().borrow().exchange_topic(plain)
+    }
+
     /// True if this node knows the topic as a stream.
     #[must_use]
     pub fn knows_stream(&self, topic: &Address) -> bool {

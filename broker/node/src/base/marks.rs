@@ -42,12 +42,6 @@ struct Keyed {
     binary_key: Option<Bytes>,
 }
 
-#[derive(Clone, PartialEq, prost::Message)]
-struct OnlyPayload {
-    #[prost(bytes = "bytes", tag = "1")]
-    payload: Bytes,
-}
-
 /// The result of one quick pass over a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Survey {
@@ -88,16 +82,26 @@ pub(crate) fn sizes(batch: &[u8]) -> Option<Vec<u32>> {
 }
 
 /// The bytes of each record beside its payload.
-pub(crate) fn overheads(batch: &Bytes) -> Vec<u32> {
-    let overhead = |message: Bytes| {
+pub(crate) fn overheads(batch: &[u8]) -> Vec<u32> {
+    let overhead = |message: &[u8]| {
         let whole = framed_bytes(message.len()) as u64;
-        let body = OnlyPayload::decode(message).map_or(0, |it| it.payload.len() as u64);
-        u32::try_from(whole.saturating_sub(body)).unwrap_or(0)
+        u32::try_from(whole.saturating_sub(payload_bytes(message).unwrap_or(0))).unwrap_or(0)
     };
-    records::split(batch.clone())
-        .flatten()
-        .map(overhead)
-        .collect()
+    records::borrowed(batch).map(overhead).collect()
+}
+
+/// The payload is field 1, so it usually comes first.
+fn payload_bytes(mut message: &[u8]) -> Option<u64> {
+    use prost::encoding::{DecodeContext, decode_key, skip_field};
+    while !message.is_empty() {
+        match decode_key(&mut message).ok()? {
+            (1, _) => return decode_varint(&mut message).ok(),
+            (field, kind) => {
+                skip_field(kind, field, &mut message, DecodeContext::default()).ok()?
+            }
+        }
+    }
+    None
 }
 
 /// The marks of a batch whose messages are stored for the first time, at `stored_at`, or are dead

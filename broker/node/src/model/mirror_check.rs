@@ -35,15 +35,6 @@ pub fn check_mirrored(
     Ok(())
 }
 
-/// Prepares a checked append for a standby whose limit of bytes counts only bodies.
-pub(crate) fn add_overheads(append: &mut MirrorAppend, body: &Bytes) {
-    let mut rest = body.clone();
-    for run in &mut append.runs {
-        let records = rest.split_to(size(&run.batch));
-        run.batch.overheads = Some(marks::overheads(&records).into());
-    }
-}
-
 /// Checks that the body consists of the runs' records.
 pub(crate) fn check_framing(append: &MirrorAppend, body: &[u8]) -> Result<(), Refusal> {
     append.check()?;

@@ -31,16 +31,17 @@ impl Wire {
         Ok(reply.map_err(failure)?.into_inner().policies)
     }
 
+    /// Returns a sentence for each kind of object that the policy matches and leaves alone.
     pub(crate) async fn put_policy(
         &self,
         at: IpAddr,
         token: &Token,
         policy: &QueuePolicy,
-    ) -> Result<(), BackupRefusal> {
+    ) -> Result<Vec<String>, BackupRefusal> {
         let (policy, dry_run) = (Some(policy.clone()), false);
         let request = authorized(PutPolicyRequest { policy, dry_run }, token)?;
         let reply = self.policies_at(at, token).await?.put(request).await;
-        reply.map(drop).map_err(failure)
+        Ok(reply.map_err(failure)?.into_inner().skipped)
     }
 
     pub(crate) async fn delete_policy(

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use millrace_access::Mode;
+use millrace_access::{Mode, Verb};
 use millrace_engine::catalogue::{DeclaredSpec, Origin, QueueBinding, Reference};
 use millrace_node::{Wanted, Warning};
 use millrace_proto::v1;
@@ -129,7 +129,7 @@ impl CatalogueLayer {
             spec.creator = self.known_user(caller).unwrap_or_default();
             spec.dead_letter_streams.clear();
             for topic in possible_streams(&one.spec) {
-                if self.may_send(caller, &topic).await? {
+                if self.may_use(caller, &SENDING, &topic).await? {
                     spec.dead_letter_streams.push(topic.name().to_owned());
                 }
             }
@@ -139,16 +139,21 @@ impl CatalogueLayer {
     }
 
     /// Decides without recording a refusal, because the caller has not asked for this.
-    async fn may_send(&self, caller: &Caller, topic: &Address) -> Result<bool, Refusal> {
+    pub(crate) async fn may_use(
+        &self,
+        caller: &Caller,
+        verbs: &[Verb; 2],
+        topic: &Address,
+    ) -> Result<bool, Refusal> {
         if self.access().mode() != Mode::Enforce || caller.was_decided(Mode::Enforce) {
             return Ok(true);
         }
         let principal = self.identity(caller).await?;
-        match self.decide(caller, &principal, &SENDING, topic).await {
+        match self.decide(caller, &principal, verbs, topic).await {
             Err(unknown) if unknown.code.is_retryable() => Err(unknown),
             Err(_) => Ok(false),
             allowed => {
-                self.record(caller, &principal, &SENDING, topic, &allowed);
+                self.record(caller, &principal, verbs, topic, &allowed);
                 Ok(true)
             }
         }

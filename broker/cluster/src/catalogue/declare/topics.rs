@@ -34,7 +34,7 @@ impl CatalogueLayer {
     ) -> Result<(), Refusal> {
         let caller = &caller.doing("change");
         self.admit_change(caller, address).await?;
-        let changed = |existing: &Bytes| changed(existing, change);
+        let changed = |existing: &Bytes| self.govern(changed(existing, change)?);
         let quota = Some(self.quota(address.namespace())?);
         let redeclare = || self.broker().redeclare_within(address, &changed, quota);
         self.awaiting_catalogue(caller, redeclare).await?;

@@ -55,6 +55,28 @@ impl CatalogueLayer {
         error.map_or(Ok(reply.is_listed), Err)
     }
 
+    /// Lists the queues of this node whose settings are no longer those of their policies.
+    pub(crate) async fn list_governed_queues(&self) {
+        let all = Vec::from_iter(
+            self.memory_queues()
+                .table
+                .indexes()
+                .by_address
+                .values()
+                .cloned(),
+        );
+        for queue in all {
+            let governed = self.govern(queue.declared.clone());
+            if governed.is_ok_and(|it| it.spec != queue.declared.spec)
+                && let Err(refusal) = self.list_here(Arc::clone(&queue)).await
+            {
+                let (queue, why) = (queue.address(), &refusal.message);
+                tracing::warn!(%queue, %why, "a policy has not reached a reply queue");
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+
     async fn list_here(&self, queue: Arc<MemoryQueue>) -> Result<(), Refusal> {
         let turn = Arc::clone(&queue.listing).lock_owned().await;
         if matches!(queue.state().phase, Phase::Listed | Phase::Deleted) {
@@ -95,7 +117,7 @@ impl CatalogueLayer {
             false => Err(in_use(&address, "exists with other settings")),
         };
         let wanted = [Wanted {
-            object: queue.declared.clone(),
+            object: self.govern(queue.declared.clone())?,
             compare: Arc::new(compare),
         }];
         self.claim_for(queue.owner, queue.address());

@@ -4,12 +4,13 @@
 use std::time::Duration;
 
 use millrace_access::{ConsumerGroup, Verb, forbidden};
-use millrace_engine::catalogue::{POLICIES_LEVEL, PolicyChange, PolicyOwner};
-use millrace_proto::v1::{self, queue_policy::Target};
+use millrace_engine::catalogue::{POLICIES_LEVEL, PolicyChange, PolicyOwner, Reference};
+use millrace_proto::v1::{self, AmqpType, queue_policy::Target};
 use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::time::timeout;
 
 use super::checked::{CheckedPolicy, check_name};
+use super::merge::is_only_subject;
 use super::rollout::VerifiedQueues;
 use crate::auth::authorize::{DECLARING, OBSERVING, SENDING, TAKING};
 use crate::base::caller::Caller;
@@ -78,21 +79,77 @@ impl CatalogueLayer {
     ) -> Result<v1::PolicyOutcome, Refusal> {
         let caller = &caller.doing("set policy");
         self.admit_known(caller).await?;
-        let policy = CheckedPolicy::new(request.policy.unwrap_or_default())?;
-        let change = policy.change(PolicyOwner::Client);
-        if request.dry_run {
+        let mut policy = CheckedPolicy::new(request.policy.unwrap_or_default())?;
+        let mut skipped = Vec::new();
+        let mut outcome = if request.dry_run {
             self.admit_scope(caller, &OBSERVING, &policy).await?;
-            return self.try_policy(caller, &change).await;
+            if policy.changes(AmqpType::Stream) {
+                skipped.push("may also shorten streams, which are not counted".to_owned());
+            }
+            let change = policy.change(PolicyOwner::Client);
+            self.try_policy(caller, &change).await?
+        } else {
+            if let Some(narrow) = self.without_topics(caller, &policy).await? {
+                let text = "governs no streams and exchanges, because the caller lacks `declare` \
+                            or `consume` on the topics that it matches";
+                if policy.changes(AmqpType::Stream) || policy.changes(AmqpType::Exchange) {
+                    skipped.push(text.to_owned());
+                }
+                policy = narrow;
+            }
+            self.admit_policy(caller, &policy).await?;
+            self.admit_targets(caller, &policy).await?;
+            self.quota(&policy.given.namespace)?;
+            self.store_policy(caller, policy.change(PolicyOwner::Client))
+                .await?
+        };
+        let view = self.broker().catalogue().borrow().clone();
+        skipped.extend(policy.skipped(view.topology()?));
+        outcome.skipped = skipped;
+        Ok(outcome)
+    }
+
+    /// The policy for queues alone, if the caller has no rights to the topics that it matches.
+    /// RabbitMQ's tools put most policies for `all`, and mean only queues.
+    async fn without_topics(
+        &self,
+        caller: &Caller,
+        policy: &CheckedPolicy,
+    ) -> Result<Option<CheckedPolicy>, Refusal> {
+        let mut topics = policy.scopes();
+        topics.retain(|it| !it.is_queue() && policy.is_for_queues());
+        for topic in &topics {
+            for verbs in [&DECLARING, &TAKING] {
+                if !self.may_use(caller, verbs, topic).await? {
+                    let mut given = policy.given.clone();
+                    given.amqp_types.retain(|it| *it <= AmqpType::Quorum as i32);
+                    return CheckedPolicy::new(given).map(Some);
+                }
+            }
         }
-        self.admit_policy(caller, &policy).await?;
+        Ok(None)
+    }
+
+    /// Checks that the caller may publish wherever the policy sends messages.
+    async fn admit_targets(&self, caller: &Caller, policy: &CheckedPolicy) -> Result<(), Refusal> {
+        let given = policy.given.defaults.clone().unwrap_or_default();
+        if let Ok(alternate) = given.alternate.parse::<Address>() {
+            self.admit_reference(caller, Reference::Alternate(&alternate))
+                .await?;
+        }
+        // A subject alone goes to whichever exchange a queue names.
+        if given.dead_letter.as_ref().is_some_and(is_only_subject) {
+            let (namespace, name) = (policy.given.namespace.clone(), "*".to_owned());
+            self.admit_by(caller, &SENDING, &Address::Topic { namespace, name })
+                .await?;
+        }
         for reference in policy.sample.spec.references(&[]) {
             self.admit_reference(caller, reference).await?;
         }
         for topic in possible_streams(&policy.sample.spec) {
             self.admit_by(caller, &SENDING, &topic).await?;
         }
-        self.quota(&change.namespace)?;
-        self.store_policy(caller, change).await
+        Ok(())
     }
 
     /// Deletes a client's policy. Its queues get the settings that they would have without it.
@@ -177,7 +234,8 @@ impl CatalogueLayer {
             self.admit_scope(caller, &DECLARING, policy).await?;
         }
         // Even empty defaults hide those of other policies, and with them a target of dead letters.
-        if is_for_groups || given.defaults.is_some() || given.ceilings.is_some() {
+        let has_settings = given.defaults.is_some() || given.ceilings.is_some();
+        if is_for_groups || has_settings || given.default_queue_type != 0 {
             self.admit_scope(caller, &TAKING, policy).await?;
         }
         Ok(())
@@ -195,17 +253,16 @@ impl CatalogueLayer {
             let groups = ConsumerGroup { namespace, name };
             return self.admit_to(caller, verbs, &groups).await.map(drop);
         }
-        let objects = match policy.given.apply_to() {
-            Target::Exchanges => Address::Topic { namespace, name },
-            _ => Address::Queue { namespace, name },
-        };
-        match self.admit_by(caller, verbs, &objects).await {
-            Err(it) if matches!(it.code, ErrorCode::NoSuchQueue | ErrorCode::NoSuchTopic) => {
-                let principal = self.identity(caller).await?;
-                Err(forbidden(&principal, verbs[0], &objects))
+        for objects in policy.scopes() {
+            match self.admit_by(caller, verbs, &objects).await {
+                Err(it) if matches!(it.code, ErrorCode::NoSuchQueue | ErrorCode::NoSuchTopic) => {
+                    let principal = self.identity(caller).await?;
+                    return Err(forbidden(&principal, verbs[0], &objects));
+                }
+                admitted => drop(admitted?),
             }
-            admitted => admitted.map(drop),
         }
+        Ok(())
     }
 
     async fn may_know_policy(
@@ -214,19 +271,16 @@ impl CatalogueLayer {
         policy: &CheckedPolicy,
     ) -> Result<bool, Refusal> {
         let (namespace, name) = (policy.given.namespace.clone(), policy.pattern.scope());
-        match policy.given.apply_to() {
-            Target::Groups => {
-                self.may_know(caller, &ConsumerGroup { namespace, name })
-                    .await
-            }
-            Target::Exchanges => {
-                self.may_know(caller, &Address::Topic { namespace, name })
-                    .await
-            }
-            _ => {
-                self.may_know(caller, &Address::Queue { namespace, name })
-                    .await
+        if policy.given.apply_to() == Target::Groups {
+            return self
+                .may_know(caller, &ConsumerGroup { namespace, name })
+                .await;
+        }
+        for objects in policy.scopes() {
+            if self.may_know(caller, &objects).await? {
+                return Ok(true);
             }
         }
+        Ok(false)
     }
 }

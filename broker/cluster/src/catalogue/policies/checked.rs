@@ -1,19 +1,33 @@
 //! Checks a policy, whoever owns it. Its settings pass the checks of a queue's declaration.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use millrace_access::NamePattern;
 use millrace_engine::catalogue::{Declared, PolicyChange, PolicyOwner};
 use millrace_proto::v1::queue_policy::Target;
-use millrace_proto::v1::{self, topology_object::Spec};
+use millrace_proto::v1::{self, AmqpType, topology_object::Spec};
+use millrace_types::rabbitmq::{EXCHANGE_SUFFIX, STREAM_SUFFIX};
 use millrace_types::{Address, NAME_BYTES_MAX, Refusal};
 use prost::Message as _;
 
 use super::merge::{self, QueueFlavour};
-use crate::base::argument::{invalid, length};
+use crate::base::argument::{invalid, length, millis};
 use crate::base::topology;
 
 const PATTERN_BYTES_MAX: usize = 1024;
 const CLIENT_DATA_BYTES_MAX: usize = 2048;
+
+const AGE_MAX: Duration = Duration::from_secs(87_600 * 3_600);
+
+/// The policies that reach an object, if they match its name.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reach {
+    /// The narrowest `apply_to` that covers the object.
+    pub(super) target: Option<Target>,
+    /// Its type for the policies that have `amqp_types`.
+    pub(super) amqp: Option<AmqpType>,
+}
 
 /// A valid policy with its compiled pattern.
 #[derive(Debug)]
@@ -60,11 +74,50 @@ impl CheckedPolicy {
         }
     }
 
-    /// `target` is the narrowest one that covers the object.
-    pub(super) fn matches(&self, target: Target, name: &str) -> bool {
+    pub(super) fn matches(&self, reach: Reach, name: &str) -> bool {
         let own = self.given.apply_to();
-        (own == target || (own == Target::Queues && target.is_for_queues()))
-            && self.pattern.matches(name)
+        let covers = |it: Target| own == it || (own == Target::Queues && it.is_for_queues());
+        let is_reached = match self.given.amqp_types.is_empty() {
+            true => reach.target.is_some_and(covers),
+            false => reach.amqp.is_some_and(|it| self.has_type(it)),
+        };
+        is_reached && self.pattern.matches(name)
+    }
+
+    pub(super) fn has_type(&self, kind: AmqpType) -> bool {
+        self.given.amqp_types.contains(&i32::from(kind))
+    }
+
+    pub(super) fn is_for_queues(&self) -> bool {
+        match self.given.amqp_types.is_empty() {
+            true => self.given.apply_to().is_for_queues(),
+            false => self.has_type(AmqpType::Classic) || self.has_type(AmqpType::Quorum),
+        }
+    }
+
+    /// Addresses that cover all queues and topics that the policy can match.
+    pub(super) fn scopes(&self) -> Vec<Address> {
+        let (namespace, name) = (self.given.namespace.clone(), self.pattern.scope());
+        let topic = |suffix: &str| Address::Topic {
+            namespace: namespace.clone(),
+            name: format!("{name}{}", if name.ends_with('*') { "" } else { suffix }),
+        };
+        let mut all =
+            Vec::from_iter((self.given.apply_to() == Target::Exchanges).then(|| topic("")));
+        for (kind, suffix) in [
+            (AmqpType::Stream, STREAM_SUFFIX),
+            (AmqpType::Exchange, EXCHANGE_SUFFIX),
+        ] {
+            if self.has_type(kind) {
+                all.extend([topic(""), topic(suffix)]);
+            }
+        }
+        if self.is_for_queues() || self.given.default_queue_type != 0 {
+            all.push(Address::Queue { namespace, name });
+        }
+        all.sort();
+        all.dedup();
+        all
     }
 }
 
@@ -91,8 +144,13 @@ fn check(given: &v1::QueuePolicy) -> Result<(NamePattern, Declared), Refusal> {
         Ok(Target::Exchanges) => check_for_exchanges(given)?,
         Ok(_) => {}
     }
+    check_for_rabbitmq(given)?;
     if let Some(it) = &given.ceilings {
-        if it.bury_expired || it.overflow.is_some() || it.dead_letter.is_some() {
+        if it.bury_expired
+            || it.overflow.is_some()
+            || it.dead_letter.is_some()
+            || !it.alternate.is_empty()
+        {
             return Err(invalid("ceilings", "are limits only"));
         }
         sample(given, it)?;
@@ -106,6 +164,45 @@ fn check(given: &v1::QueuePolicy) -> Result<(NamePattern, Declared), Refusal> {
         return Err(invalid("defaults.dead_letter", "is in another namespace"));
     }
     Ok((pattern, sample))
+}
+
+fn check_for_rabbitmq(given: &v1::QueuePolicy) -> Result<(), Refusal> {
+    let types = AmqpType::Classic as i32..=AmqpType::Exchange as i32;
+    if given.amqp_types.len() > 4 || !given.amqp_types.iter().all(|it| types.contains(it)) {
+        return Err(invalid("amqp_types", "are not known"));
+    }
+    if !(0..=AmqpType::Quorum as i32).contains(&given.default_queue_type) {
+        return Err(invalid(
+            "default_queue_type",
+            "is neither CLASSIC nor QUORUM",
+        ));
+    }
+    let is_typed = !given.amqp_types.is_empty() || given.default_queue_type != 0;
+    if is_typed && given.apply_to() != Target::Queues {
+        return Err(invalid(
+            "apply_to",
+            "goes without amqp_types and default_queue_type",
+        ));
+    }
+    for it in given.defaults.iter().chain(&given.ceilings) {
+        let has_subject = it.dead_letter.as_ref().is_some_and(merge::is_only_subject);
+        if given.amqp_types.is_empty()
+            && (it.max_age.is_some() || !it.alternate.is_empty() || has_subject)
+        {
+            let text = "are needed for max_age, alternate, and a subject without a target";
+            return Err(invalid("amqp_types", text));
+        }
+        if let Some(age) = &it.max_age
+            && millis("max_age", age, AGE_MAX)? == 0
+        {
+            return Err(invalid("max_age", "is 0"));
+        }
+        let is_own = |it: Address| !it.is_queue() && it.namespace() == given.namespace;
+        if !it.alternate.is_empty() && !it.alternate.parse().is_ok_and(is_own) {
+            return Err(invalid("alternate", "is no topic of this namespace"));
+        }
+    }
+    Ok(())
 }
 
 /// An exchange has no other health status that a policy could change.
@@ -122,10 +219,12 @@ fn check_for_exchanges(given: &v1::QueuePolicy) -> Result<(), Refusal> {
 
 fn sample(given: &v1::QueuePolicy, settings: &v1::PolicySettings) -> Result<Declared, Refusal> {
     // The namespace is another one, so that no valid target of dead letters is this queue itself.
-    let by_subject = settings
-        .dead_letter
-        .as_ref()
-        .is_some_and(|it| it.by_subject);
+    let mut dead_letter = settings.dead_letter.clone();
+    // A subject alone can lead to the queue of that name.
+    if let Some(it) = dead_letter.as_mut().filter(|it| merge::is_only_subject(it)) {
+        it.by_subject = true;
+    }
+    let by_subject = dead_letter.as_ref().is_some_and(|it| it.by_subject);
     let namespace = match given.namespace.as_str() {
         own if by_subject => own,
         "a" => "b",
@@ -134,7 +233,7 @@ fn sample(given: &v1::QueuePolicy, settings: &v1::PolicySettings) -> Result<Decl
     let address = topology::declarable(&format!("queue/{namespace}/any"))?;
     let mut spec = v1::QueueSpec {
         alerts: given.alerts.clone(),
-        dead_letter: settings.dead_letter.clone(),
+        dead_letter,
         ..v1::QueueSpec::default()
     };
     merge::apply_defaults(&mut spec, &address, QueueFlavour::Native, settings);

@@ -12,7 +12,7 @@ use millrace_node::SummaryKind;
 use millrace_proto::v1;
 use millrace_types::{Address, Refusal};
 
-use super::rollout::queues_of;
+use super::rollout::objects_of;
 use super::set::PolicySet;
 use crate::catalogue::CatalogueLayer;
 
@@ -41,7 +41,7 @@ impl CatalogueLayer {
         }
         let before = self.policy_set(topology, &change.namespace)?;
         let after = PolicySet::new(&stored, &before)?;
-        for page in queues_of(topology, &change.namespace).chunks(PAGE_QUEUES) {
+        for page in objects_of(topology, &change.namespace).chunks(PAGE_QUEUES) {
             let mut changed = BTreeMap::new();
             for address in page {
                 if let Some((wire, present)) = topology.governable(address)
@@ -103,6 +103,7 @@ fn impact(
     let excess = kept.map_or(0, |kept| counted.saturating_sub(kept).min(waiting));
     let (displaced, dead_lettered) = match rules.overflow {
         Overflow::Reject => (0, 0),
+        Overflow::DeadLetter if rules.displaces_newest => (0, 0),
         Overflow::DeadLetter if !rules.drops_dead => (0, excess),
         Overflow::DeadLetter | Overflow::DropOldest => (excess, 0),
     };

@@ -5,7 +5,7 @@ use millrace_proto::DELIVERIES_UNLIMITED;
 use millrace_proto::v1::queue_policy::Target;
 use millrace_proto::v1::queue_rules::{Ordering, Overflow};
 use millrace_proto::v1::queue_spec::DeadLetter;
-use millrace_proto::v1::{DeletionPolicy, PolicySettings, QueueRules, QueueSpec};
+use millrace_proto::v1::{AmqpType, DeletionPolicy, PolicySettings, QueueRules, QueueSpec};
 use millrace_types::{Address, IN_FLIGHT_MAX};
 use prost_types::Duration;
 
@@ -15,6 +15,9 @@ const DELIVERIES_DEFAULT: u32 = 20;
 const JMS_DELIVERIES: u32 = 10;
 /// Their default priority, from feature level 6 on.
 const JMS_PRIORITY: u32 = 4;
+
+/// The delivery limit of a quorum queue that names none.
+const QUORUM_DELIVERIES: u32 = 21;
 
 /// How a queue was declared, which decides its defaults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,11 +41,11 @@ impl QueueFlavour {
             && delivery.max_in_flight == IN_FLIGHT_MAX
             && spec.deletion_policy() == DeletionPolicy::Delete
             && spec.rules.is_none_or(|it| it == jms_rules);
-        match spec.client_arguments.is_empty() {
-            true if has_jms_defaults => Self::Jms,
-            true => Self::Native,
-            false if has_argument(spec, b"\x0cx-queue-typeS\0\0\0\x06quorum") => Self::Quorum,
-            false => Self::Classic,
+        match spec.rabbitmq_type() {
+            None if has_jms_defaults => Self::Jms,
+            None => Self::Native,
+            Some(AmqpType::Quorum) => Self::Quorum,
+            Some(_) => Self::Classic,
         }
     }
 
@@ -57,13 +60,6 @@ impl QueueFlavour {
     const fn is_amqp(self) -> bool {
         matches!(self, Self::Classic | Self::Quorum)
     }
-}
-
-/// `field` is the beginning of an entry in a table of AMQP: the length of its name, and the name.
-fn has_argument(spec: &QueueSpec, field: &[u8]) -> bool {
-    spec.client_arguments
-        .windows(field.len())
-        .any(|it| it == field)
 }
 
 /// The values that the client has chosen. Unless the arguments were kept, one that equals the
@@ -82,9 +78,16 @@ pub(super) fn chosen(spec: &QueueSpec, flavour: QueueFlavour) -> PolicySettings 
             own.max_deliveries != DELIVERIES_DEFAULT || own.dead_letter.is_some(),
             own.overflow() != Overflow::Reject,
         ),
+        QueueFlavour::Classic | QueueFlavour::Quorum if spec.client_arguments.is_empty() => (
+            flavour == QueueFlavour::Classic || own.max_deliveries != QUORUM_DELIVERIES,
+            matches!(
+                own.overflow(),
+                Overflow::Reject | Overflow::DeadLetterNewest
+            ),
+        ),
         QueueFlavour::Classic | QueueFlavour::Quorum => (
-            has_argument(spec, b"\x10x-delivery-limit"),
-            has_argument(spec, b"\x0ax-overflow"),
+            spec.has_argument(b"\x10x-delivery-limit"),
+            spec.has_argument(b"\x0ax-overflow"),
         ),
     };
     if !has_deliveries || own.max_deliveries == DELIVERIES_UNLIMITED {
@@ -108,7 +111,7 @@ pub(super) fn apply_defaults(
     let is_other = |it: &&DeadLetter| it.queue.parse::<Address>().ok().as_ref() != Some(address);
     if let (None, Some(dead)) = (
         &own.dead_letter,
-        (given.dead_letter.as_ref()).filter(|it| is_other(it) && !is_only_opt_in(it)),
+        (given.dead_letter.as_ref()).filter(|it| is_other(it) && !names_no_target(it)),
     ) {
         spec.dead_letter = Some(dead.clone());
     }
@@ -116,8 +119,9 @@ pub(super) fn apply_defaults(
     if let (Some(dead), Some(offered)) = (&mut spec.dead_letter, &given.dead_letter)
         && flavour.is_amqp()
         && dead.subject.is_none()
-        && dead.topic == offered.topic
-        && dead.by_subject == offered.by_subject
+        && ((dead.topic == offered.topic && dead.by_subject == offered.by_subject)
+            || is_only_subject(offered))
+        && (dead.by_subject || !dead.topic.is_empty())
     {
         dead.subject.clone_from(&offered.subject);
     }
@@ -147,10 +151,15 @@ pub(super) fn apply_defaults(
 }
 
 /// True if the setting names no place for dead letters, and so must not replace a queue's own.
-fn is_only_opt_in(it: &DeadLetter) -> bool {
+fn names_no_target(it: &DeadLetter) -> bool {
     let has_limits = it.limits.unwrap_or_default() != Default::default();
     let has_target = it.by_subject || !it.queue.is_empty() || !it.topic.is_empty();
-    it.drop_if_missing.is_some() && !(has_target || has_limits || it.drop)
+    (it.drop_if_missing.is_some() || it.subject.is_some()) && !(has_target || has_limits || it.drop)
+}
+
+/// True for a routing key without an exchange, which is for the queues that name their own.
+pub(super) fn is_only_subject(it: &DeadLetter) -> bool {
+    it.subject.is_some() && names_no_target(it)
 }
 
 /// Lowers each limit of a declaration to that of a policy.
@@ -163,7 +172,8 @@ pub(super) fn apply_limits(spec: &mut QueueSpec, flavour: QueueFlavour, given: &
     let rules = spec.rules.get_or_insert_default();
     rules.ttl = shorter(rules.ttl, given.ttl);
     rules.exclude_in_flight |= flavour.is_amqp() && (given.max_messages > 0 || given.max_bytes > 0);
-    if flavour != QueueFlavour::Shared {
+    spec.consumer_timeout = shorter(spec.consumer_timeout, given.consumer_timeout);
+    if flavour != QueueFlavour::Shared && !spec.takes_policies {
         spec.unused_ttl = shorter(spec.unused_ttl, given.unused_ttl);
     }
 }
@@ -185,12 +195,12 @@ pub(super) fn waive(asked: &mut QueueSpec, given: &PolicySettings) {
 }
 
 /// The lower of two limits, where 0 stands for none.
-fn lower<T: Default + Ord>(one: T, other: T) -> T {
+pub(super) fn lower<T: Default + Ord>(one: T, other: T) -> T {
     let set = [one, other].into_iter().filter(|it| *it != T::default());
     set.min().unwrap_or_default()
 }
 
-fn shorter(one: Option<Duration>, other: Option<Duration>) -> Option<Duration> {
+pub(super) fn shorter(one: Option<Duration>, other: Option<Duration>) -> Option<Duration> {
     one.into_iter()
         .chain(other)
         .min_by_key(|it| (it.seconds, it.nanos))

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_engine::catalogue::{Declared, DeclaredSpec, Topology};
 use millrace_node::Route;
+use millrace_types::rabbitmq::RABBITMQ_LEVEL;
 use millrace_types::{Address, Refusal, ShardId};
 use tokio::task::yield_now;
 use tokio::time::sleep;
@@ -38,6 +39,7 @@ impl CatalogueLayer {
                     biased;
                     () = cluster.tasks().stop().draining() => Ok::<(), Infallible>(()),
                     () = cluster.follow_policies() => Ok(()),
+                    () = cluster.follow_in_memory() => Ok(()),
                 }
             });
     }
@@ -67,6 +69,21 @@ impl CatalogueLayer {
         }
     }
 
+    /// Lists those queues in this node's memory that a changed policy gives other settings.
+    async fn follow_in_memory(&self) {
+        let mut done = None;
+        loop {
+            sleep(COMPARE_EVERY).await;
+            let view = self.broker().catalogue().borrow().clone();
+            let all = view.topology().ok().map(|it| it.policies().values());
+            let newest = all.and_then(|all| all.map(|it| it.revision).max());
+            drop(view);
+            if std::mem::replace(&mut done, newest) != newest {
+                self.list_governed_queues().await;
+            }
+        }
+    }
+
     /// Corrects the queues of a namespace. Ends early if its policies change again.
     pub(super) async fn roll_out(
         &self,
@@ -79,7 +96,11 @@ impl CatalogueLayer {
         if std::mem::replace(&mut verified.revision, set.revision) != set.revision {
             known.clear();
         }
-        for batch in queues_of(view.topology()?, namespace).chunks(BATCH_QUEUES) {
+        let mut objects = objects_of(view.topology()?, namespace);
+        // Earlier brokers would not apply the change of a topic.
+        let has_topics = self.broker().feature_level() >= RABBITMQ_LEVEL;
+        objects.retain(|it| it.is_queue() || has_topics);
+        for batch in objects.chunks(BATCH_QUEUES) {
             // Another node may be doing the same work.
             let view = self.broker().catalogue().borrow().clone();
             let (topology, mut due) = (view.topology()?, Vec::new());
@@ -117,13 +138,19 @@ impl CatalogueLayer {
     }
 }
 
-pub(super) fn queues_of(topology: &Topology, namespace: &str) -> Vec<Arc<Address>> {
-    let first = Address::Queue {
-        namespace: namespace.to_owned(),
-        name: String::new(),
+/// The queues of a namespace, and then its topics.
+pub(super) fn objects_of(topology: &Topology, home: &str) -> Vec<Arc<Address>> {
+    let (namespace, name) = (home.to_owned(), String::new());
+    let topics = Address::Topic {
+        namespace: namespace.clone(),
+        name: name.clone(),
     };
-    let all = topology.iter_after(&first);
-    let own = all.take_while(|(it, _)| it.is_queue() && it.namespace() == namespace);
-    own.filter_map(|(_, queue)| queue.address.cloned())
-        .collect()
+    let mut found = Vec::new();
+    for first in [Address::Queue { namespace, name }, topics] {
+        let all = topology.iter_after(&first);
+        let own =
+            all.take_while(|(it, _)| it.is_queue() == first.is_queue() && it.namespace() == home);
+        found.extend(own.filter_map(|(_, object)| object.address.cloned()));
+    }
+    found
 }

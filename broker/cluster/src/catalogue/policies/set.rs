@@ -1,4 +1,4 @@
-//! Decides what the policies of one namespace make of a queue or group. Pure.
+//! Decides what the policies of one namespace make of a queue, topic or group. Pure.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -6,14 +6,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use millrace_engine::catalogue::{DeclaredSpec, NamespacePolicies};
 use millrace_engine::shared_subscription::GROUP_UNUSED_MS;
-use millrace_proto::v1::queue_policy::Target;
 use millrace_proto::v1::setting_source::Kind;
-use millrace_proto::v1::{self, topology_object::Spec};
+use millrace_proto::v1::{self, AmqpType, topology_object::Spec};
 use millrace_types::{Address, Refusal};
 use prost::Message as _;
 
-use super::checked::CheckedPolicy;
+use super::checked::{CheckedPolicy, Reach};
 use super::merge::{self, QueueFlavour};
+use super::topics;
 use crate::base::topology::{self, defaults::unreadable};
 use crate::catalogue::memory_queue::home_of;
 
@@ -46,18 +46,30 @@ impl PolicySet {
         self.ranked.iter().find(|it| it.given.name == name)
     }
 
-    pub(super) fn matching(&self, target: Target, name: &str) -> Vec<&v1::QueuePolicy> {
-        let matching = self.ranked.iter().filter(|it| it.matches(target, name));
+    pub(super) fn matching(&self, reach: Reach, name: &str) -> Vec<&v1::QueuePolicy> {
+        let matching = self.ranked.iter().filter(|it| it.matches(reach, name));
         matching.map(|it| &it.given).collect()
     }
 
-    /// The settings that a client's queue should have. `present` are those that it has.
+    pub(super) fn default_queue_type(&self, name: &str) -> Option<AmqpType> {
+        let mut typed = self
+            .ranked
+            .iter()
+            .filter(|it| it.given.default_queue_type != 0);
+        let found = typed.find(|it| it.pattern.matches(name))?;
+        Some(found.given.default_queue_type())
+    }
+
+    /// The settings that an object should have. `present` are those that it has.
     pub(super) fn settings(
         &self,
         address: &Address,
         wire: &Bytes,
         present: &DeclaredSpec,
     ) -> Result<DeclaredSpec, Refusal> {
+        if !address.is_queue() {
+            return Ok(topics::settings(self, address, wire, present));
+        }
         let Some((mut spec, flavour)) = declaration(wire, present) else {
             return Ok(present.clone());
         };
@@ -99,24 +111,25 @@ impl PolicySet {
     }
 
     /// Applies the defaults, the ceilings and the alerts, and calls `step` after each policy.
-    fn apply<'a>(
+    pub(super) fn apply<'a>(
         &'a self,
         address: &Address,
         flavour: QueueFlavour,
         spec: &mut v1::QueueSpec,
         mut step: impl FnMut(&v1::QueueSpec, Kind, &'a v1::QueuePolicy),
     ) {
-        // A reply queue behaves the same in memory and in the catalogue.
-        if spec.owner.is_some() && home_of(address).is_some() {
-            return;
-        }
-        let matching = self.matching(flavour.target(), address.name());
+        let matching = self.matching(reach(address, spec, flavour), address.name());
         let all = || matching.iter().copied();
+        if let Some(kind) = spec.rabbitmq_type()
+            && all().any(|it| !it.amqp_types.is_empty())
+        {
+            spec.set_amqp_type(kind);
+        }
         if let Some((policy, given)) = all().find_map(|it| Some((it, it.defaults.as_ref()?))) {
             merge::apply_defaults(spec, address, flavour, given);
             step(spec, Kind::Policy, policy);
         }
-        for (policy, given) in all().filter_map(|it| Some((it, it.ceilings.as_ref()?))) {
+        for (policy, given) in ceilings(&matching) {
             merge::apply_limits(spec, flavour, given);
             step(spec, Kind::Ceiling, policy);
         }
@@ -127,14 +140,36 @@ impl PolicySet {
     }
 }
 
-/// `None` for a promoted standby that a resource declared at its source.
+/// The ceilings that hold: of RabbitMQ's operator policies, only the highest.
+pub(super) fn ceilings<'a>(
+    matching: &[&'a v1::QueuePolicy],
+) -> Vec<(&'a v1::QueuePolicy, &'a v1::PolicySettings)> {
+    let all = matching
+        .iter()
+        .filter_map(|it| Some((*it, it.ceilings.as_ref()?)));
+    let (mut holding, typed): (Vec<_>, Vec<_>) = all.partition(|it| it.0.amqp_types.is_empty());
+    holding.extend(typed.first().copied());
+    holding
+}
+
+pub(super) fn reach(address: &Address, spec: &v1::QueueSpec, flavour: QueueFlavour) -> Reach {
+    // Only RabbitMQ's policies reach its reply queues, which limits take out of the memory.
+    let is_reply_queue = spec.owner.is_some() && home_of(address).is_some();
+    Reach {
+        target: (!is_reply_queue).then_some(flavour.target()),
+        amqp: (spec.rabbitmq_type()).or(spec.takes_policies.then_some(AmqpType::Classic)),
+    }
+}
+
+/// `None` for a queue of YAML that takes no policies, also if it is a promoted standby.
 pub(super) fn declaration(
     wire: &Bytes,
     present: &DeclaredSpec,
 ) -> Option<(v1::QueueSpec, QueueFlavour)> {
-    let object = v1::TopologyObject::decode(wire.clone()).ok();
-    let Spec::Queue(spec) = object.filter(|it| it.uid.is_empty())?.spec? else {
-        return None;
+    let object = v1::TopologyObject::decode(wire.clone()).ok()?;
+    let spec = match object.spec? {
+        Spec::Queue(spec) if object.uid.is_empty() || spec.takes_policies => spec,
+        _ => return None,
     };
     let flavour = match present {
         DeclaredSpec::Queue(queue) if queue.rules.is_of_group() => QueueFlavour::Shared,

@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _};
-use millrace_engine::catalogue::ObjectKind;
 use millrace_engine::mirror::{MIRROR_RUNS_MAX, MirrorAppend, MirrorChange};
 use millrace_engine::outcome::Outcome;
 use millrace_records::unpacked_bytes_max;
@@ -19,7 +18,7 @@ use super::book::LogPair;
 use super::driver::{LinkDriver, PAUSE};
 use super::wire::{LogChunk, LogPosition, NamedLogs, decode};
 use crate::base::refusals::{draining, not_yet};
-use crate::model::mirror_check::{add_overheads, check_mirrored};
+use crate::model::mirror_check::check_mirrored;
 
 /// An idle source sends a frame each second, but the largest one takes long on a slow line.
 const FRAME_WITHIN: Duration = Duration::from_secs(30);
@@ -187,13 +186,7 @@ impl LinkDriver {
         let body = self.mirrors.copy_body(&body);
         let check = move || check_mirrored(&mut append, &body, limit).map(|()| (append, body));
         let checked = millrace_host::blocking(&self.mirrors.host, check).await;
-        let (mut append, body) = checked.ok_or_else(draining)??;
-        let counts_bodies = self.mirrors.view().lookup(&pair.address).is_some_and(
-            |it| matches!(it.kind, ObjectKind::Queue { capacity, .. } if capacity.counts_bodies),
-        );
-        if counts_bodies {
-            add_overheads(&mut append, &body);
-        }
+        let (append, body) = checked.ok_or_else(draining)??;
         if self
             .change(pair.here.0, MirrorChange::Append(append), body)
             .await?

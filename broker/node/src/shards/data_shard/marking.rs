@@ -80,9 +80,6 @@ impl DataShard {
             }
             return Ok(());
         }
-        if queue.spec().rules.counts_bodies && self.core.has_level(RABBITMQ_LEVEL) {
-            batch.overheads = Some(marks::overheads(&proposal.body).into());
-        }
         let needs_sizes = survey.has_mixed_sizes() || queue.spec().bytes_max.is_some();
         let needs_sizes = needs_sizes && batch.count > 1;
         // A node that has just started may know the shard's rules before the cluster's level.
@@ -104,7 +101,7 @@ impl DataShard {
         Ok(())
     }
 
-    /// Adds groups and the default priority, and limits the priorities.
+    /// Adds groups, overheads and the default priority, and limits the priorities.
     fn follow_rules(
         &self,
         batch: &mut BatchHeader,
@@ -115,6 +112,7 @@ impl DataShard {
         if rules.ordering == Ordering::None && !survey.is_plain {
             self.mark_groups(batch, body);
         }
+        self.mark_overheads(batch, body, rules);
         if rules.default_priority > 0 && rules.ordering == Ordering::None {
             batch.marks = marks::with_default_priority(body, &batch.marks, rules.default_priority);
         }
@@ -125,6 +123,12 @@ impl DataShard {
         }
     }
 
+    fn mark_overheads(&self, batch: &mut BatchHeader, body: &[u8], rules: &QueueRules) {
+        if rules.counts_bodies && self.core.has_level(RABBITMQ_LEVEL) {
+            batch.overheads = Some(marks::overheads(body).into());
+        }
+    }
+
     fn mark_groups(&self, batch: &mut BatchHeader, body: &[u8]) {
         let groups = marks::groups(body);
         if !groups.is_empty() && self.core.has_level(JMS_LEVEL) {
@@ -132,18 +136,19 @@ impl DataShard {
         }
     }
 
-    /// Adds the groups of a standby's messages. Their source has sent their marks.
+    /// Adds the groups and overheads of a standby's messages. Their source has sent their marks.
     fn mark_mirrored(&self, change: Option<&mut MirrorChange>, mut body: &[u8]) {
         let Some(MirrorChange::Append(append)) = change else {
             return;
         };
-        if self.state.shard.queue(append.log).is_none() {
+        let Some(queue) = self.state.shard.queue(append.log) else {
             return;
-        }
+        };
         for run in &mut append.runs {
             let bytes = usize::try_from(run.batch.bytes).unwrap_or(usize::MAX);
             let (records, rest) = body.split_at(bytes.min(body.len()));
             self.mark_groups(&mut run.batch, records);
+            self.mark_overheads(&mut run.batch, records, &queue.spec().rules);
             body = rest;
         }
     }
