@@ -338,8 +338,13 @@ fn held_partitions(it: &Situation<'_>) -> Option<String> {
     let held = number(it.seen.behind_transactions);
     let all = it.seen.partitions + it.seen.uncommitted;
     let all = counted(all, ["partition", "partitions"]);
+    // The group's shard does not know the id of a transaction that only sets its offsets.
+    let hint = match it.seen.transaction {
+        Some(_) => "",
+        None => " It sets the group's offsets, and `millrace transactions` names it.",
+    };
     (it.seen.role == ObjectRole::Group)
-        .then(|| format!("An open transaction holds it up in {held} of {all}."))
+        .then(|| format!("An open transaction holds it up in {held} of {all}.{hint}"))
 }
 
 fn transaction(it: &Situation<'_>) -> Option<String> {

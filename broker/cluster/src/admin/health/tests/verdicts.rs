@@ -177,7 +177,8 @@ const FAULTS: [(&str, Fault, Kind, &str); 14] = [
             (seen.behind_transactions, seen.ready) = (2, 0);
         },
         Kind::WaitsForTransaction,
-        "An open transaction holds it up in 2 of 12 partitions.",
+        "An open transaction holds it up in 2 of 12 partitions. It sets the group's offsets, and \
+         `millrace transactions` names it.",
     ),
     (
         "a group keeps rebalancing",
