@@ -106,6 +106,7 @@ async fn consumers_go_on_after_a_planned_promotion_and_after_the_way_back() -> R
     consumes(&east, "one").await?;
     says(&west, "link promote east").await?;
     refuses(&east, "publish queue/orders --message no", "read-only").await?;
+    refuses(&east, "consume queue/orders --wait 60s", "handed over").await?;
     publish(&west, "three").await?;
     consumes(&west, "two").await?;
 
@@ -175,6 +176,33 @@ async fn the_way_back_from_a_forced_promotion_saves_what_only_the_old_side_has()
     let said = run(&west, "publish queue/orders --lines --format json", &saved).await?;
     ensure!(said.code == Some(0), "{said:?}");
     soon_says(&east, "peek queue/orders", "stray").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn saved_records_return_to_their_partitions_and_others_follow_their_key() -> Result<()> {
+    let (_disk, broker) = given::broker().await?;
+    let line = |address: &str, partition: u32| {
+        let place = format!(r#""address": "topic/default/{address}", "partition": {partition}"#);
+        format!("{{{place}, \"key\": \"k\", \"payload\": \"{address}\"}}\n")
+    };
+    let lines = ["events", "other"].map(|it| line(it, 0) + &line(it, 1));
+
+    let publish = "publish topic/events --lines --format json";
+    let said = run(&broker, publish, &lines.concat()).await?;
+
+    ensure!(said.code == Some(0), "{said:?}");
+    let mut found = Vec::new();
+    for partition in 0..2 {
+        let read = format!("read topic/events --partition {partition} --from earliest");
+        let text = says(&broker, &format!("{read} --format raw")).await?;
+        found.push((
+            text.matches("events").count(),
+            text.matches("other").count(),
+        ));
+    }
+    found.sort_unstable();
+    assert_eq!(found, [(1, 0), (1, 2)]);
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

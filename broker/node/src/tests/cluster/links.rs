@@ -3,6 +3,7 @@
 mod calls;
 mod deleted;
 mod exchanges;
+mod promotions;
 mod replication;
 
 use futures::StreamExt as _;
@@ -35,6 +36,8 @@ enum Fault {
     Garbled,
     NoManage,
     NoBrowseOf(&'static str),
+    /// The receiver has no quota for the messages of this object.
+    QuotaOf(&'static str),
 }
 
 /// A cluster, and the line on which the other one reaches it.
@@ -76,6 +79,19 @@ impl LinkTransport for Site {
             self.0.host.sleep(ROUND_TRIP).await;
             let pull = self.broker().serve_pull(&self.carry(&request)?).await?;
             Ok(futures::stream::try_unfold((self.clone(), pull), step).boxed())
+        })
+    }
+
+    fn admit(&self, to: Address, _: u64) -> BoxFuture<'_, Result<Box<dyn Send>, Refusal>> {
+        let is_refused = matches!(self.fault(), Fault::QuotaOf(full) if to == address(full));
+        Box::pin(async move {
+            match is_refused {
+                true => Err(Refusal::new(
+                    ErrorCode::QuotaExceeded,
+                    "the quota is used up",
+                )),
+                false => Ok(Box::new(()) as Box<dyn Send>),
+            }
         })
     }
 }
@@ -218,9 +234,18 @@ fn shown<'a>(status: &'a v1::LinkStatus, address: &str) -> &'a v1::LinkedObject 
 
 /// Runs a test with a source whose objects have the messages 1 and 2, and an empty cluster.
 fn sites<F: Future<Output = ()> + Send + 'static>(seed: u64, story: fn(Site, Site) -> F) {
+    let small: fn(&mut NodeOptions) = |it| it.disk_reserve_bytes = 64 << 10;
+    sites_with(seed, [small; 2], story);
+}
+
+fn sites_with<F: Future<Output = ()> + Send + 'static>(
+    seed: u64,
+    options: [fn(&mut NodeOptions); 2],
+    story: fn(Site, Site) -> F,
+) {
     let host = TestHost::new(seed);
-    let both = ["east", "west"].map(|id| {
-        let cluster = Cluster::named(id, &host, 3, |it| it.disk_reserve_bytes = 64 << 10);
+    let both = [("east", options[0]), ("west", options[1])].map(|(id, change)| {
+        let cluster = Cluster::named(id, &host, 3, change);
         (0..3).for_each(|node| cluster.start(node));
         Site(cluster, Arc::default())
     });

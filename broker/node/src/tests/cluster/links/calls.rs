@@ -9,13 +9,21 @@ use crate::tests::cluster::transactions::{begin, declare, until_stable};
 
 /// The positions of the variants of `SourceCall`, and of `FlushFor::Promotion`.
 const FLUSH: u8 = 5;
-const DEMOTE: u8 = 6;
+pub(super) const DEMOTE: u8 = 6;
 const READ_DELAYED: u8 = 8;
 const FOR_PROMOTION: u8 = 1;
 
 impl Site {
     async fn answer(&self, call: impl Serialize) -> Result<Bytes, ErrorCode> {
-        let request = (1_u8, "", "west", vec!["*/*"], call);
+        self.answer_to("west", call).await
+    }
+
+    pub(super) async fn answer_to(
+        &self,
+        receiver: &str,
+        call: impl Serialize,
+    ) -> Result<Bytes, ErrorCode> {
+        let request = (1_u8, "", receiver, vec!["*/*"], call);
         let request = postcard::to_extend(&request, Vec::new()).unwrap();
         let broker = self.broker();
         let reply = broker.answer_link(&request, self).await;

@@ -9,7 +9,7 @@ use super::*;
 use crate::tests::cluster::exchanges::after;
 
 pub(super) const DELAYED: &str = "topic/shop/later";
-const DUE: &str = "queue/shop/due";
+pub(super) const DUE: &str = "queue/shop/due";
 
 impl Site {
     pub(super) async fn declare_delayed(&self) {
@@ -45,7 +45,7 @@ impl Site {
         sum
     }
 
-    async fn pass_seconds(&self, seconds: u64) {
+    pub(super) async fn pass_seconds(&self, seconds: u64) {
         self.0.host.sleep(Duration::from_secs(seconds)).await;
     }
 }

@@ -1,0 +1,170 @@
+//! Promotions that cannot end, objects that are stuck, and the status of both.
+
+use millrace_engine::command::Change;
+use millrace_engine::mirror::Demotion;
+use millrace_engine::spec::Paused;
+
+use super::calls::DEMOTE;
+use super::exchanges::DUE;
+use super::*;
+
+const NEW: &str = "queue/shop/new";
+
+impl Site {
+    async fn pause_due(&self, paused: Paused) {
+        let (broker, due) = (self.0.broker(self.leader(DUE).await), address(DUE));
+        broker.manage(&due, Change::Pause(paused)).await.unwrap();
+    }
+
+    /// Begins a planned promotion that waits for a worker of the source.
+    async fn waits_for_worker_of(&self, source: &Self) {
+        self.follows().await;
+        assert_eq!(source.take(JOBS).await.len(), 2);
+        self.promote(Mode::Planned).await.unwrap();
+        self.shows(|it| it.problem.contains("still hold")).await;
+    }
+}
+
+#[test]
+fn a_queue_that_takes_nothing_is_named_holds_up_no_other_and_refuses_a_planned_promotion() {
+    sites(30, |east, west| async move {
+        east.declare_delayed().await;
+        west.follows().await;
+        east.pause_due(Paused::Publishing).await;
+        east.delay(&[100, 100]).await.unwrap();
+        east.pass_seconds(1).await;
+        let early = west.promote(Mode::Planned).await.unwrap_err();
+        assert!(early.message.contains(DUE), "{early}");
+        east.accept_one(JOBS).await;
+
+        let status = west.synced().await;
+
+        let due = shown(&status, DUE);
+        assert_eq!((due.stuck, due.lag_messages), (true, 2));
+        assert!(status.problem.contains(DUE), "{status:?}");
+        assert!(status.lag.unwrap().seconds >= 20, "{status:?}");
+        west.promote(Mode::Planned).await.unwrap_err();
+
+        // The next driver never reaches the source.
+        west.pass_seconds(5).await;
+        east.set(Fault::Cut);
+        let driver = west.0.leader(ShardId::METADATA, &[0, 1, 2]).await;
+        west.0.kill(driver);
+        let status = west.shows(|it| it.problem.contains("is cut")).await;
+        assert_eq!((status.rounds, status.lag_messages), (0, 2));
+        assert!(shown(&status, DUE).problem.contains("wait at the source"));
+        west.promote(Mode::Forced).await.unwrap();
+        assert_eq!(west.take(JOBS).await, ["2"]);
+    });
+}
+
+#[test]
+fn a_used_up_quota_holds_up_no_other_object_and_moves_no_cursor_past_what_is_missing() {
+    sites(31, |east, west| async move {
+        west.follows().await;
+        east.set(Fault::QuotaOf(BOUND));
+        east.publish(TOPIC, "3").await.unwrap();
+        east.accept_one(JOBS).await;
+
+        west.shows(|it| shown(it, BOUND).stuck).await;
+        assert_eq!(west.synced().await.lag_messages, 1);
+        let refusal = west.promote(Mode::Planned).await.unwrap_err();
+        assert!(refusal.message.contains(BOUND), "{refusal}");
+
+        east.set(Fault::Cut);
+        west.promote(Mode::Forced).await.unwrap();
+        assert_eq!(west.take(JOBS).await, ["2"]);
+        // The binding has not been told that the source has made the copy.
+        west.pass_seconds(5).await;
+        assert_eq!(west.take(BOUND).await, ["1", "2", "3"]);
+    });
+}
+
+#[test]
+fn at_its_deadline_a_promotion_is_cancelled_and_a_source_that_is_cut_off_waits() {
+    sites(32, |east, west| async move {
+        west.waits_for_worker_of(&east).await;
+        east.set(Fault::Cut);
+
+        west.pass_seconds(80).await;
+        let failed = west.shows(|it| !it.promotion_failure.is_empty()).await;
+
+        assert!(failed.promotion_failure.contains("is cut"), "{failed:?}");
+        assert_eq!(east.take(BOUND).await, [""; 0]);
+        east.set(Fault::None);
+        west.shows(|it| it.stage() == Stage::Copying).await;
+        assert_eq!(east.take(BOUND).await, ["1", "2"]);
+        assert_eq!(west.publish(JOBS, "no").await, Err(ErrorCode::NotAllowed));
+    });
+}
+
+#[test]
+fn an_attempt_that_was_reclaimed_never_comes_back_but_a_new_one_does() {
+    sites(33, |east, west| async move {
+        west.waits_for_worker_of(&east).await;
+        east.set(Fault::Cut);
+        let reclaimed = east.broker().reclaim_demoted(spec("", "shop/*")).await;
+        assert_eq!(reclaimed, Ok(3));
+        west.shows(|it| it.problem.contains("is cut")).await;
+
+        east.set(Fault::None);
+
+        let status = west.shows(|it| it.stage() == Stage::Copying).await;
+        assert!(status.promotion_failure.contains("reclaim"), "{status:?}");
+        east.publish(JOBS, "3").await.unwrap();
+        east.accept_one(BOUND).await;
+        west.takes_over().await;
+        assert_eq!(west.shows(|_| true).await.promotion_failure, "");
+        assert_eq!(west.take(JOBS).await, ["1", "2", "3"]);
+    });
+}
+
+#[test]
+fn the_old_side_takes_nothing_for_a_new_queue_until_it_is_reclaimed() {
+    sites(34, |east, west| async move {
+        west.follows().await;
+        west.takes_over().await;
+        east.pass_seconds(2).await;
+
+        east.0.declare(vec![queue(NEW), queue("queue/own/q")]).await;
+
+        assert_eq!(east.publish(NEW, "no").await, Err(ErrorCode::NotAllowed));
+        east.publish("queue/own/q", "yes").await.unwrap();
+        let reclaimed = east.broker().reclaim_demoted(spec("", "shop/*")).await;
+        assert_eq!(reclaimed, Ok(4));
+        east.publish(NEW, "yes").await.unwrap();
+    });
+}
+
+#[test]
+fn a_second_standby_says_that_its_source_has_handed_over() {
+    sites(35, |east, west| async move {
+        west.follows().await;
+        let stop = (DEMOTE, vec![address(JOBS)], Some(Demotion::Stopped));
+
+        east.answer_to("north", stop).await.unwrap();
+
+        let status = west.shows(|it| it.lag.unwrap().seconds >= 5).await;
+        assert!(status.problem.contains("to cluster north"), "{status:?}");
+        assert!(shown(&status, JOBS).stuck && !shown(&status, TOPIC).stuck);
+        west.promote(Mode::Planned).await.unwrap_err();
+    });
+}
+
+#[test]
+fn a_cluster_below_the_level_of_attempts_is_promoted_and_hands_over() {
+    let older: fn(&mut NodeOptions) = |it| it.feature_level_max = 5;
+    sites_with(36, [older, |_| {}], |east, west| async move {
+        west.follows().await;
+        east.accept_one(JOBS).await;
+        west.takes_over().await;
+        assert_eq!(east.publish(JOBS, "no").await, Err(ErrorCode::NotAllowed));
+        west.publish(JOBS, "3").await.unwrap();
+
+        east.follows().await;
+        east.takes_over().await;
+
+        assert_eq!(west.publish(JOBS, "no").await, Err(ErrorCode::NotAllowed));
+        assert_eq!(east.take(JOBS).await, ["2", "3"]);
+    });
+}
