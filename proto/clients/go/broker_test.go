@@ -27,6 +27,7 @@ spec: {delivery: {ackDeadline: 2s, maxDeliveries: 3, backoff: {initial: 10ms, ma
 apiVersion: millrace.dev/v1alpha1
 kind: Queue
 metadata: {name: invoices}
+spec: {limits: {maxMessages: 1}}
 ---
 apiVersion: millrace.dev/v1alpha1
 kind: Topic

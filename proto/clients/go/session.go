@@ -457,6 +457,9 @@ func (session *session) hear(reply *pb.ConsumeReply) {
 		}
 		session.id = kind.Opened.GetSession()
 	case *pb.ConsumeReply_Deliveries:
+		if session.isFinished() {
+			return // closing the session releases them
+		}
 		for _, wire := range kind.Deliveries.GetDeliveries() {
 			session.delivered(wire)
 		}

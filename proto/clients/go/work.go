@@ -288,12 +288,14 @@ func (worker *worker) work(ctx context.Context, batch []*Delivery) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	err := worker.call(ctx, cancel, batch)
+	// One refusal ends the handler for all messages of its batch.
+	isLater := slices.ContainsFunc(batch, func(delivery *Delivery) bool { return delivery.commits.mayCommitLater.Load() })
 	for _, delivery := range batch {
-		worker.settle(ctx, delivery, resultFor(delivery, err))
+		worker.settle(ctx, delivery, resultFor(delivery, err), isLater)
 	}
 }
 
-func (worker *worker) settle(ctx context.Context, delivery *Delivery, err error) {
+func (worker *worker) settle(ctx context.Context, delivery *Delivery, err error, mayCommitLater bool) {
 	log, queue := worker.client.log, delivery.session.address
 	var rejected rejection
 	var later retry
@@ -307,7 +309,7 @@ func (worker *worker) settle(ctx context.Context, delivery *Delivery, err error)
 		delivery.Reject(rejected.reason)
 	case errors.As(err, &later):
 		delivery.Retry(later.delay, later.reason)
-	case delivery.commits.mayCommitLater.Load():
+	case mayCommitLater:
 		log.Warn("a message waits for its commit", "queue", queue, "error", err)
 		delivery.Release(refusalPause)
 	default:

@@ -73,6 +73,21 @@ func TestABatchThatLeavesItsWorkUndoneHasFailedForEachMessage(test *testing.T) {
 	}
 }
 
+func TestAFullTargetOfOneCommitIsNoFailureForTheRestOfItsBatch(test *testing.T) {
+	ctx, client, _ := connect(test)
+	publish(test, client, "queue/invoices", "fills it")
+	publish(test, client, "queue/billing", "a", "b")
+	failures := make(chan uint32, 100)
+	startBatches(ctx, test, client, func(ctx context.Context, batch []*millrace.Delivery) error {
+		failures <- batch[0].Attempts + batch[1].Attempts
+		_, err := client.Commit().Accept(batch[0]).Publish("queue/invoices", millrace.Message{}).Send(ctx)
+		return err
+	}, millrace.BatchSize(2), millrace.BatchWait(time.Minute))
+	if count := <-failures + <-failures; count != 0 {
+		test.Errorf("%d failures", count)
+	}
+}
+
 func TestABatchThatHasNotBegunOrOutlastsTheGraceReturnsWithoutAFailure(test *testing.T) {
 	ctx, client, _ := connect(test)
 	publish(test, client, "queue/billing", "a", "b", "c")

@@ -350,10 +350,18 @@ where
         let (id, result) = joined.unwrap_or_else(|panic| (panic.id(), Err(panic.into())));
         let (batch, begun) = self.running.remove(&id)?;
         let (messages, took) = (batch.len(), begun.elapsed());
+        let is_later = (batch.iter()).any(|it| it.may_commit_later.load(Ordering::Relaxed));
         for delivery in batch {
             if !delivery.handle.is_settled.load(Ordering::Relaxed) {
+                let settle = match settlement(&delivery, result.clone()) {
+                    // One refusal ends the handler for all messages of its batch.
+                    Settle::Retry { delay: None, .. } if is_later => Settle::Release {
+                        delay: REFUSAL_PAUSE,
+                    },
+                    settle => settle,
+                };
                 // The driver repeats the settlement until it is confirmed.
-                drop(delivery.settle(settlement(&delivery, result.clone())));
+                drop(delivery.settle(settle));
             }
             if let Some(key) = delivery.message.key_bytes() {
                 self.start_next(key);
@@ -393,16 +401,12 @@ where
 
 /// What the result of a handler means for one of its messages.
 fn settlement(delivery: &Delivery, result: Result<(), Failure>) -> Settle {
-    let is_later = delivery.may_commit_later.load(Ordering::Relaxed);
     let result = match result {
         Ok(()) if delivery.is_in_commit.load(Ordering::Relaxed) => Err(NOT_COMMITTED.into()),
         result => result,
     };
     match result {
         Ok(()) => Settle::Accept,
-        Err(Failure(Settle::Retry { delay: None, .. })) if is_later => Settle::Release {
-            delay: REFUSAL_PAUSE,
-        },
         Err(Failure(settle)) => settle,
     }
 }

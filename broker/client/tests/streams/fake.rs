@@ -10,13 +10,14 @@ use futures::stream::{self, BoxStream};
 use millrace_client::Client;
 use millrace_proto::v1::answers_reply::Reply;
 use millrace_proto::v1::answers_server::{Answers, AnswersServer};
+use millrace_proto::v1::committer_server::{Committer, CommitterServer};
 use millrace_proto::v1::consumer_server::{Consumer, ConsumerServer};
 use millrace_proto::v1::publish_result::Outcome;
 use millrace_proto::v1::publisher_server::{Publisher, PublisherServer};
 use millrace_proto::v1::routing_server::{Routing, RoutingServer};
 use millrace_proto::v1::stream_reader_server::{StreamReader, StreamReaderServer};
 use millrace_proto::v1::{
-    Acknowledgement, AnswersReply, ConsumeFrame, ConsumeReply, LocateRequest, LocateResponse,
+    self, Acknowledgement, AnswersReply, ConsumeFrame, ConsumeReply, LocateRequest, LocateResponse,
     OpenAnswersRequest, PeekRequest, PeekResponse, PublishFrame, PublishReply, PublishRequest,
     PublishResponse, PublishResult, ReadRequest, ReadResponse, ReceiveRequest, ReceiveResponse,
     RoutingRequest, RoutingState, SettleRequest, SettleResponse, SubscribeFrame, SubscribeReply,
@@ -26,6 +27,8 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::{Request, Response, Status, Streaming};
+
+use crate::requesting::refusal;
 
 /// Time limit for everything that a test waits for.
 const SOON: Duration = Duration::from_secs(10);
@@ -130,6 +133,7 @@ impl Server {
         };
         let server = tonic::transport::Server::builder()
             .add_service(PublisherServer::new(services.clone()))
+            .add_service(CommitterServer::new(services.clone()))
             .add_service(ConsumerServer::new(services.clone()))
             .add_service(AnswersServer::new(services.clone()))
             .add_service(RoutingServer::new(services.clone()))
@@ -225,6 +229,21 @@ impl Publisher for Services {
     }
 }
 
+/// The target of every commit is full.
+#[tonic::async_trait]
+impl Committer for Services {
+    async fn commit(
+        &self,
+        _: Request<v1::CommitRequest>,
+    ) -> Result<Response<v1::CommitResponse>, Status> {
+        Err(refusal(&v1::Error {
+            reason: "QUEUE_FULL".to_owned(),
+            metadata: [("outcome".to_owned(), "refused".to_owned())].into(),
+            ..v1::Error::default()
+        }))
+    }
+}
+
 #[tonic::async_trait]
 impl Consumer for Services {
     type ConsumeStream = Replies<ConsumeReply>;
@@ -240,7 +259,7 @@ impl Consumer for Services {
         &self,
         _: Request<ReceiveRequest>,
     ) -> Result<Response<ReceiveResponse>, Status> {
-        unused()
+        Ok(Response::new(ReceiveResponse::default()))
     }
 
     async fn settle(&self, _: Request<SettleRequest>) -> Result<Response<SettleResponse>, Status> {
@@ -248,7 +267,7 @@ impl Consumer for Services {
     }
 
     async fn peek(&self, _: Request<PeekRequest>) -> Result<Response<PeekResponse>, Status> {
-        unused()
+        Ok(Response::new(PeekResponse::default()))
     }
 }
 

@@ -202,7 +202,7 @@ async fn a_server_that_refuses_an_address_is_asked_again_by_the_next_request_onl
     }
 }
 
-fn refusal(error: &v1::Error) -> Status {
+pub(crate) fn refusal(error: &v1::Error) -> Status {
     let detail = prost_types::Any {
         type_url: "type.googleapis.com/millrace.v1.Error".to_owned(),
         value: error.encode_to_vec(),

@@ -127,6 +127,35 @@ async fn the_result_of_a_batch_settles_the_messages_that_its_handler_has_left() 
 }
 
 #[tokio::test]
+async fn a_full_target_of_one_commit_is_no_failure_for_the_rest_of_its_batch() {
+    let mut server = Server::start().await;
+    let client = server.client();
+    let serving = async {
+        let mut stream = server.consume().await;
+        opened(&mut stream, b"s").await;
+        deliver(&stream, &["refused", "untouched"]).await;
+        settled_until_close(stream).await
+    };
+    let handler = |batch: Vec<Arc<Delivery>>| {
+        let client = client.clone();
+        async move {
+            client.commit().accept(&batch[0]).send().await?;
+            Ok(())
+        }
+    };
+    let (size, wait) = (2, Duration::from_mins(1));
+    let (batches, mut options) = (BatchOptions { size, wait }, WorkOptions::default());
+    options.consumer.messages_max = Some(2);
+
+    let working = client.work_batches(QUEUE, handler, batches, options, pending::<()>());
+    let (worked, settled) = tokio::join!(working, serving);
+
+    worked.unwrap();
+    assert_eq!(settled["refused"].0, Outcome::Release);
+    assert_eq!(settled["untouched"].0, Outcome::Release);
+}
+
+#[tokio::test]
 async fn a_worker_can_have_a_selector_and_a_fixed_buffer() {
     let mut server = Server::start().await;
     server.report(v1::RoutingState {

@@ -434,7 +434,8 @@ export class Session {
 
   #heard(reply: protocol.ConsumeReply, bytes: number): void {
     const { opened, deliveries, results, ping, lost, drain, caughtUp } = reply;
-    if (deliveries !== undefined) {
+    // Closing the session releases the messages that cross the last frame.
+    if (deliveries !== undefined && !this.#isFinished) {
       this.#delivered(deliveries.deliveries, bytes);
     } else if (results !== undefined) {
       this.#settled(results);

@@ -206,13 +206,9 @@ export class Worker {
       this.#working.add(job);
       try {
         checkResult(await this.#call(job));
-        for (const delivery of job.deliveries) {
-          this.#returned(delivery);
-        }
+        this.#returned(job.deliveries);
       } catch (error) {
-        for (const delivery of job.deliveries) {
-          this.#failed(delivery, error);
-        }
+        this.#failed(job.deliveries, error);
       }
       this.#working.delete(job);
       const behind = this.#behind.get(key)?.shift();
@@ -227,29 +223,40 @@ export class Worker {
     }
   }
 
-  /** Settles a message whose handler has returned. */
-  #returned(delivery: Delivery): void {
-    const lease = Delivery.lease(delivery);
-    if (delivery.isSettled) {
-      return;
+  /** Settles the messages of a handler that has returned. */
+  #returned(deliveries: readonly Delivery[]): void {
+    let open: Delivery[] | undefined;
+    for (const delivery of deliveries) {
+      const lease = Delivery.lease(delivery);
+      if (delivery.isSettled) {
+        continue;
+      }
+      if (lease.isStopped) {
+        delivery.release();
+      } else if (lease.isInCommit) {
+        (open ??= []).push(delivery);
+      } else {
+        delivery.accept();
+      }
     }
-    if (lease.isStopped) {
-      delivery.release();
-    } else if (lease.isInCommit) {
-      this.#failed(delivery, uncommitted());
-    } else {
-      delivery.accept();
+    if (open !== undefined) {
+      this.#failed(open, uncommitted());
     }
   }
 
-  #failed(delivery: Delivery, error: unknown): void {
-    const facts = { queue: this.#session.address, offset: delivery.offset, error };
-    if (!delivery.isSettled) {
-      if (!delivery.failed(error)) {
-        this.#log.error("millrace: handling a message failed", facts);
+  #failed(deliveries: readonly Delivery[], error: unknown): void {
+    // One refusal ends the handler for all messages of its batch.
+    const isLater = deliveries.some((delivery) => Delivery.lease(delivery).mayCommitLater);
+    for (const delivery of deliveries) {
+      const facts = { queue: this.#session.address, offset: delivery.offset, error };
+      if (!delivery.isSettled) {
+        Delivery.lease(delivery).mayCommitLater = isLater;
+        if (!delivery.failed(error)) {
+          this.#log.error("millrace: handling a message failed", facts);
+        }
+      } else if (!Delivery.lease(delivery).isStopped) {
+        this.#log.error("millrace: a handler failed after its message was settled", facts);
       }
-    } else if (!Delivery.lease(delivery).isStopped) {
-      this.#log.error("millrace: a handler failed after its message was settled", facts);
     }
   }
 
@@ -264,9 +271,7 @@ export class Worker {
     const late = new Promise((_, reject) => {
       timer = setTimeout(() => {
         const error = new Error(`the handler took longer than ${timeout} ms`);
-        for (const delivery of job.deliveries) {
-          this.#failed(delivery, error);
-        }
+        this.#failed(job.deliveries, error);
         job.stop(error);
         reject(error);
       }, timeout);

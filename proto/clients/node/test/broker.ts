@@ -28,6 +28,7 @@ spec: {delivery: {ackDeadline: 10m}}
 apiVersion: millrace.dev/v1alpha1
 kind: Queue
 metadata: {name: invoices}
+spec: {limits: {maxMessages: 1}}
 ---
 apiVersion: millrace.dev/v1alpha1
 kind: Topic

@@ -265,6 +265,24 @@ test("a session goes on after a lost connection, with what is held", async (cont
   assert.ok(settled.some(([outcome, tag]) => outcome === Outcome.ACCEPT && tag === "held"));
 });
 
+test("a message that crosses the close of a session is left to the broker", async (context) => {
+  const { texts, logger } = notebook();
+  const { answers } = queue("last");
+  const consume: Answers["consume"] = (frame, call) => {
+    answers.consume?.(frame, call);
+    if (frame.close !== undefined) {
+      deliver(call, "late");
+    }
+  };
+  const { broker, client } = await connect(context, { consume }, { logger });
+  const stop = new AbortController();
+  const handler = (): void => {
+    stop.abort();
+  };
+  await client.work("queue/billing", handler, { signal: stop.signal });
+  assert.deepEqual([broker.consuming.length, texts], [1, []]);
+});
+
 test("a settlement whose answer was lost is sent again", async (context) => {
   const { answers } = queue("late");
   const { broker, client } = await connect(context, {

@@ -64,6 +64,24 @@ test("a batch that leaves its work undone has failed", WITH_BROKER, async (conte
   }
 });
 
+test("a full target is no failure for the rest of a batch", WITH_BROKER, async (context) => {
+  const { client } = await Broker.connect(context);
+  context.mock.method(console, "error", () => undefined);
+  await client.publish("queue/invoices", "fills it");
+  await Promise.all(["a", "b"].map((payload) => client.publish("queue/patient", payload)));
+  const stop = new AbortController();
+  const attempts: number[] = [];
+  const handler = async ([a, b]: Delivery[]): Promise<void> => {
+    if (attempts.push(a.attempts, b.attempts) === 2) {
+      await client.commit().accept(a).publish("queue/invoices", "").send();
+    }
+    stop.abort();
+  };
+  const options = { size: 2, wait: 60_000, signal: stop.signal };
+  await client.workBatches("queue/patient", handler, options);
+  assert.deepEqual(attempts, [0, 0, 0, 0]);
+});
+
 test("a group does not move past work that is undone", WITH_BROKER, async (context) => {
   const { client } = await Broker.connect(context);
   context.mock.method(console, "error", () => undefined);

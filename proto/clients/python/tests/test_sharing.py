@@ -128,6 +128,25 @@ def test_a_failure_of_a_batch_counts_for_each_of_its_messages(broker: Broker) ->
     assert attempts == [[0, 0], [1, 1]]
 
 
+def test_a_full_target_of_one_commit_is_no_failure_for_the_rest_of_its_batch(
+    broker: Broker,
+) -> None:
+    stop, attempts = threading.Event(), []
+
+    def handler(batch: list[Delivery]) -> None:
+        attempts.append([it.attempts for it in batch])
+        if len(attempts) == 1:
+            client.commit().accept(batch[0]).publish("queue/small", "").send()
+        stop.set()
+
+    publish(broker, ["a", "b"])
+    with sync.Client(broker.url) as client:
+        for _ in range(10):
+            client.publish("queue/small", "")
+        client.work_batches(QUEUE, handler, size=2, wait=30, until=stop)
+    assert attempts == [[0, 0], [0, 0]]
+
+
 def test_the_blocking_worker_reuses_its_threads_but_not_their_context(broker: Broker) -> None:
     publish(broker, ["short"] * 20)
     mark = contextvars.ContextVar("mark", default=False)

@@ -124,6 +124,7 @@ class BaseCommit:
                 self._events[0]._is_committed = True
             raise failure.with_applied("no" if self._doubt_since is None else "unknown")
         for delivery in self._deliveries:
+            delivery._may_commit_later = False
             delivery._session.committed(delivery)
         for event in self._events:
             event._is_committed = True

@@ -467,7 +467,8 @@ class Session:
 
     def _hear(self, reply: Any) -> None:
         kind = reply.WhichOneof("reply") if reply is not None else None
-        if kind == "deliveries":
+        # Closing the session releases the messages that cross the last frame.
+        if kind == "deliveries" and not self._is_finished():
             self._owed_bytes += reply.ByteSize()
             self._delivered(reply.deliveries.deliveries)
         elif kind == "results":

@@ -164,6 +164,8 @@ def finish_all(deliveries: Sequence[Delivery], error: Exception | None) -> None:
     """Settles the messages of a handler that has ended, unless it has done so itself."""
     is_failure = error is not None and not isinstance(error, (errors.Reject, errors.Retry))
     address, waits = deliveries[0]._session.address, False
+    # One refusal ends the handler for all messages of its batch.
+    is_later = any(delivery._may_commit_later for delivery in deliveries)
     for delivery in deliveries:
         if delivery._is_settled:
             continue
@@ -171,7 +173,7 @@ def finish_all(deliveries: Sequence[Delivery], error: Exception | None) -> None:
             delivery.reject(_text(error))
         elif isinstance(error, errors.Retry):
             delivery.retry(error.delay, _text(error))
-        elif delivery._may_commit_later:
+        elif is_later and (error is not None or delivery._is_in_commit):
             waits = True
             delivery.release(REFUSAL_PAUSE_SECONDS)
         elif error is not None:

@@ -406,7 +406,8 @@ final class Session implements Stream.Listener<Protocol.ConsumeReply> {
 
   @Override
   public void heard(Protocol.ConsumeReply reply, int bytes) {
-    if (reply.deliveries != null) {
+    // Closing the session releases the messages that cross the last frame.
+    if (reply.deliveries != null && !isFinished()) {
       delivered(reply.deliveries.deliveries, bytes);
     } else if (reply.results != null) {
       settled(reply.results);

@@ -163,7 +163,13 @@ public final class Worker implements AutoCloseable {
     tasks.remove(task);
     boolean wasStopped = task.end();
     boolean wasInterrupted = Thread.interrupted();
+    // One refusal ends the handler for all messages of its batch.
+    boolean isLater = false;
     for (Delivery delivery : batch) {
+      isLater |= delivery.lease.mayCommitLater && !delivery.lease.isCommitted();
+    }
+    for (Delivery delivery : batch) {
+      delivery.lease.mayCommitLater = isLater;
       settle(delivery, failure, wasStopped, wasInterrupted);
     }
   }

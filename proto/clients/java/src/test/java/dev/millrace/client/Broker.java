@@ -21,6 +21,11 @@ final class Broker {
       spec: {delivery: {ackDeadline: 10m}}
       ---
       apiVersion: millrace.dev/v1alpha1
+      kind: Queue
+      metadata: {name: invoices}
+      spec: {limits: {maxMessages: 1}}
+      ---
+      apiVersion: millrace.dev/v1alpha1
       kind: Topic
       metadata: {name: orders}
       spec: {partitions: 3}

@@ -60,6 +60,23 @@ class ConsumeTest {
   }
 
   @Test
+  void messageThatCrossesTheCloseOfASessionIsLeftToTheBroker() throws Exception {
+    FakeQueue queue = new FakeQueue("last");
+    connect(
+        (frame, call) -> {
+          queue.heard(frame, call);
+          if (frame.close != null) {
+            FakeQueue.deliver(call, "late");
+          }
+        });
+    CountDownLatch handled = new CountDownLatch(1);
+    try (Worker worker = client.work("queue/billing", order -> handled.countDown())) {
+      handled.await();
+    }
+    assertEquals(1, broker.consuming.size());
+  }
+
+  @Test
   void whatIsInHandIsExtendedAndWhatNobodyTakesGoesBack() throws Exception {
     FakeQueue queue = new FakeQueue("held");
     connect(queue);

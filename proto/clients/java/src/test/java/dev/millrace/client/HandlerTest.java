@@ -7,8 +7,10 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.LinkedBlockingQueue;
 import java.util.function.Supplier;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
@@ -92,6 +94,24 @@ class HandlerTest {
           order.accept();
         }
       }
+    }
+  }
+
+  @Test
+  void fullTargetOfOneCommitIsNoFailureForTheRestOfItsBatch() throws Exception {
+    client.publish("queue/invoices", Message.of("fills it"));
+    client.publish("queue/patient", Message.of("a"));
+    client.publish("queue/patient", Message.of("b"));
+    BlockingQueue<Integer> failures = new LinkedBlockingQueue<>();
+    BatchHandler handler =
+        batch -> {
+          failures.add(batch.get(0).attempts() + batch.get(1).attempts());
+          client.commit().accept(batch.get(0)).publish("queue/invoices", Message.of("")).send();
+        };
+    Duration wait = Duration.ofMinutes(1);
+    Work how = Work.concurrency(1);
+    try (Worker worker = client.workBatches("queue/patient", handler, 2, wait, how)) {
+      assertEquals(0, failures.take() + failures.take());
     }
   }
 
