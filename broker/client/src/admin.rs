@@ -98,7 +98,7 @@ impl Admin {
                 let request = self.request(request.clone());
                 async move { route.admin().list(request).await }
             };
-            let page = self.client.call(None, Duration::ZERO, ask).await?;
+            let page = self.client.query(None, Duration::ZERO, ask).await?;
             items.extend(page.items);
             if page.next_page_token.is_empty() {
                 return Ok(ListResponse { items, ..page });
@@ -136,7 +136,7 @@ impl Admin {
             let request = self.request(LocateRequest { addresses });
             async move { route.routing().locate(request).await }
         };
-        let answer = self.client.call(None, Duration::ZERO, ask).await?;
+        let answer = self.client.query(None, Duration::ZERO, ask).await?;
         Ok(answer.located.iter().any(|it| it.refused.is_none()))
     }
 
@@ -150,7 +150,7 @@ impl Admin {
             let request = self.request(LocateRequest { addresses });
             async move { route.routing().locate(request).await }
         };
-        let answer = self.client.call(None, Duration::ZERO, ask).await?;
+        let answer = self.client.query(None, Duration::ZERO, ask).await?;
         let located = answer.located.into_iter().next().unwrap_or_default();
         match located.refused {
             Some(refusal) => Err(Error::from(refusal)),
@@ -167,7 +167,7 @@ impl Admin {
             let request = self.request(RoutingRequest {});
             async move { route.routing().metadata(request).await }
         };
-        let answer = self.client.call(None, Duration::ZERO, ask).await?;
+        let answer = self.client.query(None, Duration::ZERO, ask).await?;
         Ok(answer.leaders)
     }
 
@@ -183,7 +183,7 @@ impl Admin {
             let request = self.request(request.clone());
             async move { route.admin().describe(request).await }
         };
-        self.client.call(None, Duration::ZERO, ask).await
+        self.client.query(None, Duration::ZERO, ask).await
     }
 
     /// Creates queues and topics, where the cluster lets clients do that. Those that exist are
@@ -294,7 +294,7 @@ impl Admin {
             let request = self.request(request.clone());
             async move { route.admin().route(request).await }
         };
-        self.client.call(None, Duration::ZERO, ask).await
+        self.client.query(None, Duration::ZERO, ask).await
     }
 
     /// Shows the quotas of a namespace, or of all namespaces if `namespace` is empty, and what is
@@ -310,7 +310,7 @@ impl Admin {
             let request = self.request(request.clone());
             async move { route.admin().quotas(request).await }
         };
-        let answer = self.client.call(None, Duration::ZERO, ask).await?;
+        let answer = self.client.query(None, Duration::ZERO, ask).await?;
         Ok(answer.namespaces)
     }
 

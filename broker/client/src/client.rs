@@ -17,7 +17,7 @@ use crate::identity::{ClientIdentity, Pem};
 use crate::publisher::{Publisher, PublisherOptions, StreamPool};
 use crate::reader::Reader;
 use crate::requests::Requests;
-use crate::routing::{LeaderWatch, Route, Routing, leader_changed};
+use crate::routing::{LeaderWatch, Route, Routing, SILENT, leader_changed};
 use crate::token;
 
 /// HTTP/2 window of a stream. The default of h2, 64 KiB, would limit a stream to about 1 MB/s over
@@ -99,6 +99,17 @@ impl<U: Into<String>> From<U> for ClientOptions {
     fn from(url: U) -> Self {
         Self::new(url)
     }
+}
+
+/// What a call does if its server is frozen, and another broker answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OnSilence {
+    /// Waits for the keepalive, so that a server that is only slow can finish the call.
+    Wait,
+    /// Ends like a call whose connection is lost.
+    Fail,
+    /// Goes to another server.
+    Repeat,
 }
 
 /// A client of one cluster.
@@ -296,9 +307,40 @@ impl Client {
 
     /// Calls the leader of the queue or partition in `about`; without one, the configured server.
     /// `wait` is added to the usual time limit. A server that cannot be reached has not received
-    /// the call, so the next one is tried.
+    /// the call, so the next one is tried. One that is frozen could still apply it later, so a
+    /// configured server that has alternatives has to answer a probe first.
     pub(crate) async fn call<T, A>(
         &self,
+        about: Option<(&str, u32)>,
+        wait: Duration,
+        ask: impl Fn(Route) -> A,
+    ) -> Result<T, Error>
+    where
+        A: Future<Output = Result<tonic::Response<T>, Status>>,
+    {
+        if about.is_none() {
+            self.routing.leave_if_silent().await;
+        }
+        self.call_with(OnSilence::Wait, about, wait, ask).await
+    }
+
+    /// As `call`, for what is safe to repeat: it goes on at another server if its own is frozen.
+    pub(crate) async fn query<T, A>(
+        &self,
+        about: Option<(&str, u32)>,
+        wait: Duration,
+        ask: impl Fn(Route) -> A,
+    ) -> Result<T, Error>
+    where
+        A: Future<Output = Result<tonic::Response<T>, Status>>,
+    {
+        self.call_with(OnSilence::Repeat, about, wait, ask).await
+    }
+
+    /// As `call`, without the probe.
+    pub(crate) async fn call_with<T, A>(
+        &self,
+        on_silence: OnSilence,
         about: Option<(&str, u32)>,
         wait: Duration,
         ask: impl Fn(Route) -> A,
@@ -315,7 +357,17 @@ impl Client {
                     Some((address, partition)) => self.route_to(address, partition).await,
                     None => self.configured(),
                 };
-                let error = match ask(route.clone()).await {
+                let answer = tokio::select! {
+                    biased;
+                    answer = ask(route.clone()) => answer,
+                    () = self.routing.silent(&route), if on_silence != OnSilence::Wait => {
+                        if on_silence == OnSilence::Repeat {
+                            continue;
+                        }
+                        Err(Status::unavailable(SILENT))
+                    }
+                };
+                let error = match answer {
                     Ok(answer) => {
                         self.succeeded(&route);
                         return Ok(answer.into_inner());

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
 use crate::backoff::Backoff;
-use crate::client::Client;
+use crate::client::{Client, OnSilence};
 use crate::consumer::Delivery;
 use crate::error::{Applied, Error};
 use crate::message::wire_duration;
@@ -266,19 +266,18 @@ impl<'a> Commit<'a> {
             let ask = |route: Route| {
                 let request = self.request.clone();
                 let mut leader_watch = self.client.leader_watch(&route);
-                let routing = self.client.routing();
                 async move {
                     let mut committer = route.committer();
                     tokio::select! {
                         biased;
-                        answer = routing.watched(&route, committer.commit(request)) => answer,
+                        answer = committer.commit(request) => answer,
                         () = leader_watch.silent() => Err(Status::unavailable(SILENT)),
                     }
                 }
             };
             let error = match self
                 .client
-                .call(self.first_input(), Duration::ZERO, ask)
+                .call_with(OnSilence::Fail, self.first_input(), Duration::ZERO, ask)
                 .await
             {
                 Ok(v1::CommitResponse { duplicate, arrived }) => {

@@ -95,12 +95,8 @@ impl Client {
 
     /// The feature level of the cluster; `None` if its brokers are too old to report one.
     async fn ask_level(&self) -> Result<Option<u32>, Error> {
-        let ask = |route: Route| async move {
-            let mut rpc = route.routing();
-            let asked = rpc.metadata(RoutingRequest {});
-            self.routing().watched(&route, asked).await
-        };
-        match self.call(None, Duration::ZERO, ask).await {
+        let ask = |route: Route| async move { route.routing().metadata(RoutingRequest {}).await };
+        match self.query(None, Duration::ZERO, ask).await {
             Ok(state) => Ok(state.feature_level),
             Err(error) if error.code == Code::Unimplemented => Ok(None),
             Err(error) => Err(error),

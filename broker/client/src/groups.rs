@@ -38,7 +38,7 @@ impl Client {
                 let list = request(list.clone());
                 async move { route.groups().list(list).await }
             };
-            let page = self.call(None, Duration::ZERO, ask).await?;
+            let page = self.query(None, Duration::ZERO, ask).await?;
             groups.extend(page.groups);
             if page.next_page_token.is_empty() {
                 return Ok(ListGroupsResponse { groups, ..page });
@@ -63,7 +63,7 @@ impl Client {
             let request = request.clone();
             async move { route.groups().describe(request).await }
         };
-        self.call(None, Duration::ZERO, ask).await
+        self.query(None, Duration::ZERO, ask).await
     }
 
     /// Moves the cursors of a group to a position, and returns where each was and is.

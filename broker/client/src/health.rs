@@ -54,7 +54,7 @@ impl Client {
     /// Returns the state of the client. Calls a broker, and waits at most 2 s for its answer.
     pub async fn health(&self) -> Health {
         let ask = |route: Route| async move { route.routing().metadata(RoutingRequest {}).await };
-        let connected = match timeout(ANSWER_WITHIN, self.call(None, Duration::ZERO, ask)).await {
+        let connected = match timeout(ANSWER_WITHIN, self.query(None, Duration::ZERO, ask)).await {
             Ok(Ok(_)) => true,
             // A refusal is an answer, too.
             Ok(Err(error)) => !error.is_unreachable(),

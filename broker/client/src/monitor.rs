@@ -29,7 +29,7 @@ impl Admin {
             let request = self.request(request.clone());
             async move { route.monitor().overview(request).await }
         };
-        self.client.call(None, Duration::ZERO, ask).await
+        self.client.query(None, Duration::ZERO, ask).await
     }
 
     /// The brokers and their shards.
@@ -42,7 +42,7 @@ impl Admin {
             let request = self.request(BrokersRequest {});
             async move { route.monitor().brokers(request).await }
         };
-        self.client.call(None, Duration::ZERO, ask).await
+        self.client.query(None, Duration::ZERO, ask).await
     }
 
     /// The queues and topics that a request selects, from all pages.

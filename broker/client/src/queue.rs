@@ -1,14 +1,16 @@
 //! Calls on queues without a session: receive a few messages, settle them, or look at messages
 //! without taking them.
 
+use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use millrace_proto::v1::{
     self, Message, PeekRequest, ReceiveRequest, SettleRequest, peeked_message::State, settlement,
 };
+use tokio::time::Instant;
 
-use crate::client::Client;
+use crate::client::{Client, OnSilence};
 use crate::error::Error;
 use crate::message::{duration, timestamp, wire_duration};
 use crate::routing::Route;
@@ -159,17 +161,22 @@ impl Client {
             address: address.to_owned(),
             messages_max: options.messages_max,
             bytes_max: options.bytes_max,
-            wait: Some(wire_duration(options.wait)),
             lease: options.lease.map(wire_duration),
-            // Another server is tried if a connection breaks, and finds what the first has leased.
+            // Another server is tried if one freezes, and finds what the first has leased.
             receive_id: getrandom::u64().unwrap_or(0),
             ..ReceiveRequest::default()
         };
+        let first_try = OnceLock::new();
         let ask = |route: Route| {
-            let request = request.clone();
+            let now = Instant::now();
+            let waited = now.duration_since(*first_try.get_or_init(|| now));
+            let request = ReceiveRequest {
+                wait: Some(wire_duration(options.wait.saturating_sub(waited))),
+                ..request.clone()
+            };
             async move { route.consumer().receive(request).await }
         };
-        let answer = self.call(Some((address, 0)), options.wait, ask).await?;
+        let answer = self.query(Some((address, 0)), options.wait, ask).await?;
         Ok(answer.deliveries.into_iter().map(Received::from).collect())
     }
 
@@ -193,7 +200,8 @@ impl Client {
             let request = request.clone();
             async move { route.consumer().settle(request).await }
         };
-        let answer = self.call(Some((address, 0)), Duration::ZERO, ask).await?;
+        let settling = self.call_with(OnSilence::Fail, Some((address, 0)), Duration::ZERO, ask);
+        let answer = settling.await?;
         let refused = |tag: &Bytes| answer.refused.iter().find(|refused| refused.tag == *tag);
         Ok(settlements
             .iter()
@@ -221,7 +229,7 @@ impl Client {
             let request = request.clone();
             async move { route.consumer().peek(request).await }
         };
-        let answer = self.call(Some((address, 0)), Duration::ZERO, ask).await?;
+        let answer = self.query(Some((address, 0)), Duration::ZERO, ask).await?;
         let peeked = answer.messages.into_iter().map(Peeked::from);
         Ok((peeked.collect(), answer.next))
     }

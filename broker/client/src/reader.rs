@@ -126,7 +126,7 @@ impl Reader {
             let request = request.clone();
             async move { route.reader().read(request).await }
         };
-        let answer = self.client.call(about, Duration::ZERO, ask).await?;
+        let answer = self.client.query(about, Duration::ZERO, ask).await?;
         Ok(ReadAnswer {
             messages: answer
                 .messages

@@ -25,7 +25,7 @@ use self::awaited::{Awaited, Expected};
 use self::deadline::with_deadline;
 use self::driver::{AddressState, AnswerDriver};
 use crate::backoff::Backoff;
-use crate::client::Client;
+use crate::client::{Client, OnSilence};
 use crate::error::{Applied, Error};
 use crate::publisher::{Publisher, PublisherOptions};
 use crate::routing::Route;
@@ -185,12 +185,10 @@ impl Client {
     async fn publish_answer(&self, publish: &PublishRequest) -> Result<(), Error> {
         let ask = |route: Route| {
             let publish = publish.clone();
-            async move {
-                let mut rpc = route.publisher();
-                self.routing().watched(&route, rpc.publish(publish)).await
-            }
+            async move { route.publisher().publish(publish).await }
         };
-        let answer = self.call(None, Duration::ZERO, ask).await?;
+        let publishing = self.call_with(OnSilence::Fail, None, Duration::ZERO, ask);
+        let answer = publishing.await?;
         match answer.results.into_iter().next().and_then(|it| it.outcome) {
             Some(Outcome::Acknowledged(_)) => Ok(()),
             Some(Outcome::Refused(error)) => Err(error.into()),

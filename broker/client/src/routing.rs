@@ -24,6 +24,7 @@ use tonic::transport::Channel;
 
 pub(crate) use self::leader_watch::{LeaderWatch, leader_changed};
 pub(crate) use self::route::{Route, RouteId};
+pub(crate) use self::watchdog::SILENT;
 
 use self::cluster_view::ClusterView;
 use self::route::{Purpose, Recipient, Target};

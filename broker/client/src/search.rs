@@ -26,7 +26,7 @@ impl Client {
             let request = request.clone();
             async move { route.messages().search(request).await }
         };
-        self.call(None, SEARCH_WAIT, ask).await
+        self.query(None, SEARCH_WAIT, ask).await
     }
 
     /// Counts the dead letters in a queue from an offset on, up to a bound of the broker.
@@ -44,7 +44,7 @@ impl Client {
                     .await
             }
         };
-        self.call(None, SEARCH_WAIT, ask).await
+        self.query(None, SEARCH_WAIT, ask).await
     }
 
     async fn require_search(&self, field: &str) -> Result<(), Error> {

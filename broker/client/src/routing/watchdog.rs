@@ -23,7 +23,7 @@ use crate::error::{Applied, Error};
 const SUSPECT_AFTER: Duration = Duration::from_millis(500);
 /// Time that a server has to answer a probe.
 const PROBE_WITHIN: Duration = Duration::from_secs(1);
-const SILENT: &str = "the server does not answer, and another broker does";
+pub(crate) const SILENT: &str = "the server does not answer, and another broker does";
 
 /// The result of the last probe of a server. Its lock is held during a probe, so that all calls
 /// that wait for the server share one.
@@ -65,8 +65,24 @@ impl Routing {
         }
     }
 
-    async fn silent(self: &Arc<Self>, route: &Route) {
+    /// Resolves when a server has turned out to be silent.
+    pub(crate) async fn silent(self: &Arc<Self>, route: &Route) {
         while !self.stays_silent(route).await {}
+    }
+
+    /// Replaces the configured server if it is silent. Takes one round trip if it is not, and no
+    /// time if no other broker is known.
+    pub(crate) async fn leave_if_silent(self: &Arc<Self>) {
+        let route = self.configured();
+        if self.others(&route).is_empty() {
+            return;
+        }
+        let mut rpc = route.routing();
+        tokio::select! {
+            biased;
+            _ = Box::pin(rpc.metadata(RoutingRequest {})) => {}
+            _ = self.stays_silent(&route) => {}
+        }
     }
 
     /// Gives a server some time, and then probes it. If it is silent, later calls go elsewhere.

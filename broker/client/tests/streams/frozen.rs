@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use millrace_client::{Client, Message};
-use millrace_proto::v1::{RoutingNode, RoutingState};
+use millrace_client::{Client, Message, ReceiveOptions};
+use millrace_proto::v1::{DeleteRequest, RoutingNode, RoutingState};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
+use tonic::Code;
 
 use crate::fake::Server;
 use crate::requesting::{Requests, answer, open, request};
@@ -102,6 +103,33 @@ async fn a_reply_goes_to_the_next_server() {
     };
     let client = Client::connect(urls).unwrap();
     assert_eq!(client.reply(&request, Message::default()).await, Ok(true));
+}
+
+#[tokio::test]
+async fn calls_with_a_single_answer_go_to_the_next_server() {
+    let server = Server::start().await;
+    let way = Way::to(&server).await;
+    way.freeze();
+    let urls = format!("http://{},http://{}", way.address, server.address);
+    let [peeking, receiving, listing, deleting] =
+        [(); 4].map(|()| Client::connect(urls.as_str()).unwrap());
+    let (listing, deleting) = (listing.admin(), deleting.admin());
+
+    let calls = async {
+        tokio::join!(
+            Box::pin(peeking.peek("queue/a/b", 0, 1)),
+            Box::pin(receiving.receive("queue/a/b", ReceiveOptions::default())),
+            Box::pin(listing.describe("queue/a/b")),
+            Box::pin(deleting.delete(DeleteRequest::default())),
+        )
+    };
+    let (peeked, received, described, deleted) = timeout(BEFORE_KEEPALIVE, calls).await.unwrap();
+
+    assert_eq!(peeked, Ok((Vec::new(), None)));
+    assert_eq!(received, Ok(Vec::new()));
+    // This is the answer of the fake server, which has no service for administration.
+    assert_eq!(described.unwrap_err().code, Code::Unimplemented);
+    assert_eq!(deleted.unwrap_err().code, Code::Unimplemented);
 }
 
 #[tokio::test]
