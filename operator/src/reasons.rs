@@ -372,6 +372,9 @@ reasons! {
     HANDED_OVER = "HandedOver", [READY],
         "A promotion gives the queue or topic to another cluster. It takes no publishes here.",
         "Use the other cluster. A link in the opposite direction makes this one its standby.";
+    SELECTOR_NEVER_MATCHES = "SelectorNeverMatches", [READY],
+        "The selector of a binding has a likely mistake. This is a warning: `Ready` stays true.",
+        "Correct the selector as the message says.";
     SYNCING = "Syncing", [READY, SYNCED],
         "The brokers have not applied the newest generation everywhere yet.",
         "";

@@ -22,11 +22,10 @@ pub(crate) const MISSING: [&str; 7] = [
     "TopicNotFound",
 ];
 /// Problems that brokers report of a Queue or Topic, and that only another spec ends.
-const OF_BROKERS: [&str; 5] = [
+const OF_BROKERS: [&str; 4] = [
     "DeadLetterCycle",
     "DedupWindowNotCovered",
     "ReplicationUnchanged",
-    "SelectorNeverMatches",
     "SubjectNeverMatches",
 ];
 /// Work that may be the remedy for what `Ready` still reports.

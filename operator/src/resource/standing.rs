@@ -197,6 +197,14 @@ fn both(reason: &str, message: &str) -> Vec<Verdict> {
         .into()
 }
 
+/// What brokers report of an object that is ready, the most important first. None of them may hold
+/// up a sync, such as the one that promotes a link or upgrades the brokers.
+const NOTICES: [&str; 3] = [
+    reasons::STANDBY,
+    reasons::HANDED_OVER,
+    reasons::SELECTOR_NEVER_MATCHES,
+];
+
 fn in_cluster(
     report: &Report,
     address: &str,
@@ -222,11 +230,11 @@ fn in_cluster(
         reasons::READY,
         "every shard has applied this generation",
     );
-    // Neither is a fault, and neither may hold up the sync that promotes a link.
-    let is_role = |it: &&Problem| [reasons::STANDBY, reasons::HANDED_OVER].contains(&&*it.reason);
-    let (roles, problems): (Vec<_>, Vec<_>) = held.problems.iter().partition(is_role);
-    let (reason, message) = match roles.first() {
-        Some(role) => (&*role.reason, &*role.message),
+    let is_notice = |it: &&Problem| NOTICES.contains(&&*it.reason);
+    let (notices, problems): (Vec<_>, Vec<_>) = held.problems.iter().partition(is_notice);
+    let notice = (NOTICES.iter()).find_map(|name| notices.iter().find(|it| it.reason == *name));
+    let (reason, message) = match notice {
+        Some(notice) => (&*notice.reason, &*notice.message),
         None => (reasons::READY, "it works as declared"),
     };
     let ready = match problems.first() {
@@ -492,9 +500,10 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_that_takes_no_publishes_here_says_so_and_is_no_failure() {
-        for reason in [reasons::STANDBY, reasons::HANDED_OVER] {
-            let (reason, message) = (reason.to_owned(), "read-only here".to_owned());
+    fn a_role_in_a_link_or_a_doubtful_selector_is_shown_and_is_no_failure() {
+        for reason in ["Standby", "HandedOver", "SelectorNeverMatches"] {
+            assert!(!crate::condition::stalls(reason));
+            let (reason, message) = (reason.to_owned(), "take note".to_owned());
             let problems = vec![Problem {
                 reason: reason.clone(),
                 message,

@@ -29,6 +29,7 @@ fn every_reason_has_a_health() {
         "InForce",
         "Standby",
         "HandedOver",
+        "SelectorNeverMatches",
     ];
     let chosen = ["Paused", "RestartPending", "AwaitingWindow"];
     let mut lines = Vec::new();

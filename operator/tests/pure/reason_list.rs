@@ -24,8 +24,7 @@ const REASONS: &str = "
 const EVENTS: &str = "
 A Queue or Topic also shows the problems that its brokers report: `TopicNotFound`,
 [`SubscriptionNotAllowed`](../guides/bindings.md#subscribers-in-other-namespaces),
-`DeadLetterQueueNotFound`, `DeadLetterCycle`, `SubjectNeverMatches`,
-[`SelectorNeverMatches`](selectors.md#mistakes-that-get-a-warning), `DedupWindowNotCovered`,
+`DeadLetterQueueNotFound`, `DeadLetterCycle`, `SubjectNeverMatches`, `DedupWindowNotCovered`,
 `TargetFull`, `Stalled`, `ShardUnavailable`, and `ReplicationUnchanged` if it has another number of
 replicas than it asks for. The message says more.
 

@@ -134,7 +134,7 @@ fn all(truths: impl IntoIterator<Item = Option<bool>>) -> Option<bool> {
     not(any(truths.into_iter().map(not)))
 }
 
-fn compare(left: &FieldValue<'_>, how: Comparison, right: &FieldValue<'_>) -> bool {
+pub(super) fn compare(left: &FieldValue<'_>, how: Comparison, right: &FieldValue<'_>) -> bool {
     let order = match (left, right) {
         (FieldValue::Integer(left), FieldValue::Integer(right)) => Some(left.cmp(right)),
         (FieldValue::Boolean(left), FieldValue::Boolean(right)) => Some(left.cmp(right)),

@@ -4,20 +4,44 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 
+use super::evaluator::compare;
 use super::token::{self, SelectorToken};
 use super::tree::{Comparison, Tree};
 use super::{FieldName, FieldValue};
 
 /// The first mistake, in words that follow the selector's text.
 pub(super) fn find(text: &str, tree: &Tree) -> Option<String> {
-    in_tree(tree).or_else(|| text_in_double_quotes(text))
+    name_with_hyphen(text)
+        .or_else(|| in_tree(tree))
+        .or_else(|| contradiction(tree))
+        .or_else(|| text_in_double_quotes(text))
+}
+
+/// Finds `retry-count`, which is a subtraction. One with spaces is taken as intended.
+fn name_with_hyphen(text: &str) -> Option<String> {
+    use SelectorToken::{Fixed, Word};
+    if !text.contains('-') {
+        return None;
+    }
+    let tokens = token::split(text).ok()?;
+    let start = tokens.windows(3).find_map(|three| match three {
+        [(start, Word(left)), (_, Fixed("-")), (next, Word(_))] => {
+            (start + left.len() + 1 == *next).then_some(*start)
+        }
+        _ => None,
+    })?;
+    let mut words = text[start..].split(|it: char| it != '-' && !token::is_in_word(it));
+    let name = words.next()?;
+    Some(format!(
+        "reads {name} as a subtraction; put a header's name in double quotes, as in \"{name}\", \
+         or put spaces around the minus"
+    ))
 }
 
 fn in_tree(tree: &Tree) -> Option<String> {
     match tree {
         Tree::Not(inner) | Tree::Any(_, inner) => in_tree(inner),
-        Tree::Or(parts) => parts.iter().find_map(in_tree),
-        Tree::And(parts) => parts.iter().find_map(in_tree).or_else(|| two_values(parts)),
+        Tree::Or(parts) | Tree::And(parts) => parts.iter().find_map(in_tree),
         Tree::Compare(Comparison::Equal | Comparison::NotEqual, sides) => {
             let [left, right] = &**sides;
             unequal(left, right).or_else(|| unequal(right, left))
@@ -47,18 +71,99 @@ fn unequal(one: &Tree, other: &Tree) -> Option<String> {
     }
 }
 
+/// Finds terms that cannot hold together. Behind `NOT`, they keep nothing from matching.
+fn contradiction(tree: &Tree) -> Option<String> {
+    match tree {
+        Tree::Any(_, inner) => contradiction(inner),
+        Tree::Or(parts) => parts.iter().find_map(contradiction),
+        Tree::And(parts) => (parts.iter().find_map(contradiction))
+            .or_else(|| two_values(parts))
+            .or_else(|| empty_range(parts)),
+        _ => None,
+    }
+}
+
+fn shown(name: &FieldName) -> &str {
+    match name {
+        FieldName::Header(name) => name,
+        FieldName::Jms(_) => "one field",
+    }
+}
+
 /// Finds `a = 1 AND a = 2`.
 fn two_values(parts: &[Tree]) -> Option<String> {
     let mut required = BTreeMap::new();
     let direct = parts.iter().filter(|it| matches!(it, Tree::Compare(..)));
     direct.filter_map(Tree::equality).find_map(|term| {
         let first = *required.entry(term.name.clone()).or_insert(term.hash);
-        let name = match &term.name {
-            FieldName::Header(name) => &**name,
-            FieldName::Jms(_) => "one field",
-        };
+        let name = shown(&term.name);
         (first != term.hash).then(|| format!("requires two values of {name} at once; use OR or IN"))
     })
+}
+
+/// The lower or upper end of a range of numbers.
+#[derive(Clone, Copy)]
+struct RangeEnd<'a> {
+    how: Comparison,
+    number: &'a FieldValue<'static>,
+}
+
+impl<'a> RangeEnd<'a> {
+    fn at(how: Comparison, tree: &'a Tree) -> Option<Self> {
+        match tree {
+            Tree::Literal(number) if number.decimal().is_some() => Some(Self { how, number }),
+            _ => None,
+        }
+    }
+
+    /// True if the other end is on the allowed side of this one.
+    fn admits(self, other: Self) -> bool {
+        compare(other.number, self.how, self.number)
+    }
+}
+
+/// Finds `a > 9 AND a < 1`.
+fn empty_range(parts: &[Tree]) -> Option<String> {
+    let mut ranges = BTreeMap::new();
+    parts.iter().filter_map(range).find_map(|(name, ends)| {
+        let tightest = ranges.entry(name).or_insert(ends);
+        for (old, new) in tightest.iter_mut().zip(ends) {
+            *old = match (*old, new) {
+                (Some(old), Some(new)) if !old.admits(new) => Some(old),
+                (old, new) => new.or(old),
+            };
+        }
+        let (low, high) = tightest[0].zip(tightest[1])?;
+        let is_empty = !low.admits(high) || !high.admits(low);
+        is_empty.then(|| format!("has bounds for {} that no number fits", shown(name)))
+    })
+}
+
+/// The field that a term compares with numbers, and the lower and upper end that it sets.
+fn range(term: &Tree) -> Option<(&FieldName, [Option<RangeEnd<'_>>; 2])> {
+    use Comparison::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual, NotEqual};
+    let (field, how, low, high) = match term {
+        // It includes both ends, as `=` does.
+        Tree::Between(parts) => (&parts[0], Equal, &parts[1], &parts[2]),
+        Tree::Compare(how, sides) => match &**sides {
+            [number @ Tree::Literal(_), field] => (field, how.mirrored(), number, number),
+            [field, number] => (field, *how, number, number),
+        },
+        _ => return None,
+    };
+    let Tree::Field(name) = field else {
+        return None;
+    };
+    let ends = match how {
+        Greater | GreaterOrEqual => [RangeEnd::at(how, low), None],
+        Less | LessOrEqual => [None, RangeEnd::at(how, high)],
+        Equal => [
+            RangeEnd::at(GreaterOrEqual, low),
+            RangeEnd::at(LessOrEqual, high),
+        ],
+        NotEqual => return None,
+    };
+    Some((name, ends))
 }
 
 /// Finds `region = "eu"`. Two headers can still be compared: `"x-a" = b` and `"x-a" = "x-b"` pass.

@@ -84,7 +84,7 @@ pub(super) fn number(text: &str, sign: i8) -> Option<FieldValue<'static>> {
     i64::try_from(signed).ok().map(FieldValue::Integer)
 }
 
-fn is_in_word(character: char) -> bool {
+pub(super) fn is_in_word(character: char) -> bool {
     character.is_alphanumeric() || matches!(character, '_' | '$')
 }
 
