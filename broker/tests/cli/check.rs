@@ -75,6 +75,35 @@ rights:
 }
 
 #[test]
+fn permissions_for_a_user_or_group_that_nobody_can_be_get_a_warning() {
+    let access = "\
+users:
+- {name: a, token: secret, groups: [staff]}
+managers: [a, c]
+rights:
+- users: [a, 'tls:partner', b]
+  groups: [staff, stuff]
+  verbs: [publish]
+  queues: [default/*]
+";
+
+    let (code, said) = check(&Node::new(""), access);
+
+    assert_eq!(
+        (code, said.matches("warning").count()),
+        (Some(0), 3),
+        "{said}"
+    );
+    for part in [
+        ":3: warning: managers[1]: `users` has no user \"c\"",
+        ":5: warning: rights[0].users[2]: `users` has no user \"b\"",
+        ":6: warning: rights[0].groups[1]: `users` has no group \"stuff\"",
+    ] {
+        assert!(said.contains(part), "{part}: {said}");
+    }
+}
+
+#[test]
 fn a_selector_that_never_matches_gets_a_warning_wherever_it_is_written() {
     let node = Node::without_yaml();
     let binding = r#"{bindings: [{topic: {name: amq.topic}, selector: 'region = "eu"'}]}"#;

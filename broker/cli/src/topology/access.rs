@@ -47,10 +47,35 @@ pub(super) fn check(text: &str, path: &Path) -> Report {
         let secret = beside("oidc.clientSecretFile".to_owned(), name);
         oidc.client_secret = Some(Sensitive::new(secret.as_deref().unwrap_or(name).trim()));
     }
+    let unknown = undeclared(&file).into_iter();
+    (report.warnings).extend(unknown.map(|(field, message)| problem(field, message)));
     // The key only makes the fingerprints of tokens, which end with this check.
     let (_, mut complaints) = Access::open([0; 32], Instant::now()).prepare(&file);
     complaints.retain(|it| !unchecked.iter().any(|part| it.field.starts_with(part)));
     let errors = complaints.into_iter();
     report.errors = errors.map(|it| problem(it.field, it.message)).collect();
     report
+}
+
+/// Fields that give permissions to a user or group that nobody can be, each with its warning. Names
+/// with a colon may be those of ServiceAccounts, certificates or a provider.
+fn undeclared(file: &AccessFile) -> Vec<(String, String)> {
+    let users: Vec<_> = file.users.iter().map(|it| &it.name).collect();
+    let groups: Vec<_> = file.users.iter().flat_map(|it| &it.groups).collect();
+    let mut found = Vec::new();
+    let mut look_up = |field: &str, names: &[String], known: &[&String], kind: &str| {
+        for (at, name) in names.iter().enumerate() {
+            if !name.contains(':') && !known.contains(&name) {
+                let message = format!("`users` has no {kind} {name:?}, so this grants nothing");
+                found.push((format!("{field}[{at}]"), message));
+            }
+        }
+    };
+    look_up("managers", &file.managers, &users, "user");
+    for (at, right) in file.rights.iter().enumerate() {
+        let field = |name: &str| format!("rights[{at}].{name}");
+        look_up(&field("users"), &right.users, &users, "user");
+        look_up(&field("groups"), &right.groups, &groups, "group");
+    }
+    found
 }
