@@ -117,7 +117,8 @@ pub(crate) fn image(house: &House, options: &ImageOptions) -> Result<()> {
         package::accept(&built, name, env!("CARGO_PKG_VERSION"))?;
     }
     eprintln!("packing the image");
-    let archive = kube::pack(house, &built, house.root().join("target/image"))?;
+    let pack = || kube::pack(house, &built, house.root().join("target/image"));
+    let archive = progress::during("packing", pack)?;
     let plugin = archive.with_file_name(PLUGIN);
     // A program that is running cannot be overwritten.
     if plugin.exists() {
