@@ -13,10 +13,10 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::LocalClusterRef;
 use crate::cluster::SUBDOMAIN_PATTERN;
-use crate::rules::{form, unchangeable};
+use crate::rules::{between, form, unchangeable};
 use crate::status::{conditions, not_reconciled, unknown};
+use crate::{LocalClusterRef, Span};
 
 const SOURCE_FORM: &str = "^https?://[^/@?#, ]+:[0-9]+$";
 const NAMES_PATTERN: &str = "^[-a-z0-9*]+/.+$";
@@ -84,6 +84,19 @@ pub struct ClusterLinkSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 64), inner(length(max = 320), regex(pattern = NAMES_PATTERN)))]
     pub queues: Vec<String>,
+    /// Deletes what the source deletes, but sets copies with messages aside. Default: true for a
+    /// new link; a link of version 0.4.0 waits for this field. Removing it changes nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follow_deletions: Option<bool>,
+    /// How long a copy stays after it was set aside, as a duration. 1s to 10 years. Default: until
+    /// a person deletes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = between("1s", "87600h"))]
+    pub keep_deleted: Option<Span>,
+    /// Lets the source's policies govern the copies. Default: true for a new link; a link of
+    /// version 0.4.0 waits for this field. Removing it changes nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_policies: Option<bool>,
     /// Makes the copies writable. `Planned` stops the source first and loses nothing; removing it
     /// before the end cancels that. `Forced` needs no source, and loses the lag. Default: copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -206,9 +206,10 @@ async fn prepare(
             return Err(refusal.into());
         }
     }
-    if reported.as_ref().and_then(|it| it.spec.as_ref()) != Some(&spec) {
+    if !(reported.as_ref()).is_some_and(|it| plan::is_stored(link, it)) {
         let order = v1::CreateLinkRequest {
             spec: Some(spec),
+            options: Some(plan::options(link)),
             ..v1::CreateLinkRequest::default()
         };
         let created = first_reply(&brokers.addresses, call!(ctx, brokers, create, order)).await;

@@ -6,7 +6,7 @@ use std::fmt::{self, Debug, Formatter};
 use crate::v1::link_role::Kind;
 use crate::v1::link_status::Stage;
 use crate::v1::linked_object::State;
-use crate::v1::{LinkCredentials, LinkRole, LinkSpec, LinkStatus, LinkedObject};
+use crate::v1::{LinkCredentials, LinkRole, LinkSpec, LinkStatus, LinkedObject, UncopiedState};
 
 impl LinkSpec {
     /// Begins the name of a link that stands for a ClusterLink.
@@ -45,6 +45,16 @@ impl LinkStatus {
         let object = self.stopped().next()?;
         let (address, state) = (&object.address, object.state().name());
         Some(format!("{address} is {state}: {}", object.problem))
+    }
+}
+
+impl fmt::Display for UncopiedState {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let (kind, advice, examples) = (&self.kind, &self.advice, self.examples.join(", "));
+        match self.count {
+            Some(count) => write!(f, "{kind}: {count} ({examples}); {advice}"),
+            None => write!(f, "{kind}: not checked; {advice}"),
+        }
     }
 }
 

@@ -42,6 +42,8 @@ enum LinkVerb {
     /// Save and give up the local messages of objects that cannot follow their source, and copy
     /// these objects anew
     Discard(discard::Args),
+    /// Bring back a copy that was set aside, because its source was deleted
+    Restore(RestoreCopyArgs),
     /// Let a link go on that is paused, because this cluster was restored
     Resume(NamedLink),
     /// End the copying. Copies stay, and stay read-only unless the link was promoted
@@ -80,6 +82,20 @@ struct CreateLinkArgs {
     source: String,
     #[command(flatten)]
     patterns: LinkPatterns,
+    /// Delete what the source deletes, but set copies with messages aside [default: true for a new
+    /// link, otherwise unchanged]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    follow_deletions: Option<bool>,
+    /// Let the source's policies govern the copies [default: true for a new link, otherwise
+    /// unchanged]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    copy_policies: Option<bool>,
+    /// How long a copy stays after it was set aside; 0s keeps it until you delete it [default: 0s
+    /// for a new link, otherwise unchanged]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    keep_deleted: Option<Duration>,
     /// Check the source and list what would be copied; change nothing
     #[arg(long)]
     dry_run: bool,
@@ -116,6 +132,16 @@ struct PromoteArgs {
 }
 
 #[derive(Debug, clap::Args)]
+struct RestoreCopyArgs {
+    /// An address that `link show` lists as set aside
+    address: String,
+    #[command(flatten)]
+    port: ControlPort,
+    #[command(flatten)]
+    format: TableOrJson,
+}
+
+#[derive(Debug, clap::Args)]
 struct ReclaimArgs {
     #[command(flatten)]
     patterns: LinkPatterns,
@@ -135,6 +161,7 @@ impl Args {
             | LinkVerb::Delete(link) => &mut link.port,
             LinkVerb::Show(args) => &mut args.port,
             LinkVerb::Reclaim(args) => &mut args.port,
+            LinkVerb::Restore(args) => &mut args.port,
         }
     }
 }
@@ -170,6 +197,7 @@ pub(crate) async fn run(mut args: Args) -> Result<(), Failure> {
         },
         LinkVerb::Promote(args) => promote(args, control).await,
         LinkVerb::Discard(args) => discard::run(args, control).await,
+        LinkVerb::Restore(args) => restore(args, control).await,
         LinkVerb::Resume(link) => {
             let spec = link.status(control).await?.spec;
             let (dry_run, resume) = (false, true);
@@ -177,6 +205,7 @@ pub(crate) async fn run(mut args: Args) -> Result<(), Failure> {
                 spec,
                 dry_run,
                 resume,
+                options: None,
             });
             let status = resumed.await.map_err(|it| link.failed(&it))?;
             link.format
@@ -225,6 +254,11 @@ async fn create(args: CreateLinkArgs, control: &Control) -> Result<(), Failure> 
         }),
         dry_run: args.dry_run,
         resume: false,
+        options: Some(v1::LinkOptions {
+            follow_deletions: args.follow_deletions,
+            copy_policies: args.copy_policies,
+            keep_deleted: args.keep_deleted.and_then(|it| it.try_into().ok()),
+        }),
     };
     let status = control.create_link(request).await;
     let mut status = status.map_err(|it| args.link.failed(&it))?;
@@ -247,6 +281,16 @@ async fn create(args: CreateLinkArgs, control: &Control) -> Result<(), Failure> 
         status = args.link.status(control).await.unwrap_or(status);
     }
     shown::one(&status, &args.link.format)
+}
+
+async fn restore(args: RestoreCopyArgs, control: &Control) -> Result<(), Failure> {
+    let address = args.address;
+    let reply = control
+        .restore_copy(v1::RestoreCopyRequest { address })
+        .await;
+    let reply = reply.map_err(|error| args.port.failed("cannot restore", &error))?;
+    let text = format!("the copy is back as {}, without bindings", reply.address);
+    args.format.print(&json!({"address": reply.address}), &text)
 }
 
 async fn promote(args: PromoteArgs, control: &Control) -> Result<(), Failure> {

@@ -409,7 +409,7 @@ impl Catalogue {
                 self.shard_configured(*shard, *revision)
             }
             CatalogueCommand::FileApplied { digest } => Ok(self.topology.note_file(*digest)),
-            CatalogueCommand::Policy(change) => self.change_policy(change, now),
+            CatalogueCommand::Policy(change) => self.replace_policy(change, now),
             CatalogueCommand::Govern { queues, revision } => self.govern(queues, *revision, now),
             CatalogueCommand::Resume => Ok(self.resume(now)),
             CatalogueCommand::Init { data_shards } => self.init(*data_shards),

@@ -12,6 +12,7 @@ mod answer;
 mod batch;
 mod command;
 mod connecting;
+mod copied;
 mod delivering;
 mod ending;
 mod hold;
@@ -31,6 +32,8 @@ pub use command::{
     ClientChange, ClientCommand, ClientConnect, ClientHost, Farewell, NewWill, Offer, SessionStart,
     Takeover,
 };
+pub(crate) use copied::SessionCopies;
+pub use copied::{CopiedSession, CopiedSessions, PacketIds};
 pub use inbox::{InboxEntry, packet_id};
 pub use index::ClientUsage;
 pub use limits::*;

@@ -160,13 +160,22 @@ pub(crate) fn whole<T>(read: postcard::Result<(T, &[u8])>) -> Result<T, DecodeEr
 /// FNV-1a hash of the bytes that `encode_state` would return. For comparing states, not for
 /// detecting damage.
 pub(crate) fn checksum<T: Serialize + Numbered>(version: u8, state: &T) -> u64 {
-    let mut hash = Fnv(0xcbf2_9ce4_8422_2325);
+    let mut hash = Fnv(FNV_BASIS);
     hash.extend([version]);
     let mut hash = postcard::to_extend(state, hash)
         .expect("hashing takes any bytes and every collection knows its length");
     hash.extend(Parts::of(state).into_bytes());
     hash.0
 }
+
+/// FNV-1a hash of the encoding of a value, without its numbered fields.
+pub(crate) fn hash(value: &impl Serialize) -> u64 {
+    let hash = postcard::to_extend(value, Fnv(FNV_BASIS));
+    hash.expect("hashing takes any bytes and every collection knows its length")
+        .0
+}
+
+const FNV_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 
 /// A hash that consumes the encoded bytes, so that they need no buffer.
 struct Fnv(u64);

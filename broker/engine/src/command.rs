@@ -571,6 +571,9 @@ impl Command {
                 field: "a selector above 4096 bytes",
             }),
             Self::Pick { .. } => Some(Needs::SELECTOR),
+            Self::Mirror { mirror: Some(it) } if matches!(**it, MirrorChange::Copy(_)) => {
+                Some(crate::mirror::COPIES_NEEDS)
+            }
             Self::Group {
                 group_change: Some(change),
                 ..

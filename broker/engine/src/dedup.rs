@@ -8,6 +8,7 @@
 //! Expired ids are ignored at once but leave the memory later, so that an idle shard is seldom
 //! woken for them.
 
+mod copied;
 mod id;
 
 use alloc::boxed::Box;
@@ -25,6 +26,8 @@ use crate::command::{Dedup, DedupId};
 use crate::counter::Counter as _;
 use crate::limits::{DEDUP_IDS_MAX, DEDUP_IDS_OF_SHARD_MAX, PRODUCER_BATCHES_MAX};
 use crate::refusal;
+
+pub(crate) use copied::CopiedId;
 
 /// An expired id may stay in memory for the window divided by this number. So a queue wakes its
 /// shard for expired ids at most this many times in a window.
@@ -56,7 +59,7 @@ struct Known {
     what: What,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum What {
     /// The batch was published with a message's own id.
     Message { first: Offset, count: Count },
@@ -64,7 +67,7 @@ enum What {
     Producer(Arc<Producer>),
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Producer {
     /// The producer repeats no batch below this number.
     floor: u64,
@@ -72,7 +75,7 @@ struct Producer {
     batches: VecDeque<(u64, Stored)>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Stored {
     first: Offset,
     count: Count,

@@ -6,6 +6,7 @@
 //! of the same client. No clock decides whether an acknowledged value is stored.
 
 mod change;
+mod copied;
 mod exchange_values;
 mod search;
 
@@ -23,6 +24,7 @@ use crate::outcome::Outcome;
 use crate::shard::Changes;
 
 pub use change::{ExchangeLife, KeepValues, LastValueChange, NewValue, ValueAmount};
+pub use copied::CopiedValue;
 use exchange_values::{ExchangeValues, Value, ValueFault};
 pub use search::{FOUND_MAX, FoundValues, ValueSearch};
 

@@ -4,6 +4,7 @@
 
 mod append;
 mod change;
+mod copied;
 mod delayed;
 mod facts;
 mod role;
@@ -15,6 +16,11 @@ pub use change::{
     QueueProgress,
 };
 pub(crate) use change::{PAGE_FAILED_MAX, PAGE_RANGES_MAX};
+pub(crate) use copied::ShardCopies;
+pub use copied::{
+    COPIES_LEVEL, COPIES_NEEDS, CopyChange, CopyStep, IdCursor, IdPage, VERSION_IN_USE,
+    VERSION_OWN, Versioned, version_of,
+};
 pub use delayed::{DelayChange, DelayFacts, DelayKey, DelaySource, DelayStep, ExchangeStage};
 pub use facts::{FormerSource, MirrorFacts, MirrorFault, SourceMark};
 pub use role::{Demoted, Demotion, LinkRole, MirrorSource, Promotion};

@@ -6,6 +6,8 @@
 //! forgotten. A full table refuses no producer. The entries of a removed log stay until they
 //! expire; log ids are never used again.
 
+mod copied;
+
 use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -21,6 +23,8 @@ use crate::codec::DecodeError;
 use crate::command::{OrderedBatch, SEQUENCE_MAX};
 use crate::limits::{ORDERED_BATCHES_MAX, ORDERED_IDLE_MS_MAX, ORDERED_PRODUCERS_MAX};
 use crate::refusal;
+
+pub(crate) use copied::CopiedProducer;
 
 /// Expired producers leave the memory at multiples of this interval, so that they seldom wake their
 /// shard.
@@ -46,7 +50,7 @@ struct OrderedProducer {
 }
 
 /// A stored batch, with the parts that continued it.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Remembered {
     sequence: u32,
     /// Messages of the first part.
@@ -139,15 +143,20 @@ impl OrderedProducers {
                 first,
             });
         }
+        self.insert(key, batch.epoch, batches, attempt.now);
+    }
+
+    /// Adds a producer that the table does not have.
+    fn insert(&mut self, key: ProducerKey, epoch: u32, batches: Vec<Remembered>, now: Elapsed) {
         if self.len() >= ORDERED_PRODUCERS_MAX {
             self.forget_oldest();
         }
         let number = self.order.last_key();
         let number = number.map_or(0, |last| last.saturating_add(1));
-        self.order.insert(number, (key, attempt.now));
+        self.order.insert(number, (key, now));
         let producer = OrderedProducer {
             number,
-            epoch: batch.epoch,
+            epoch,
             batches,
         };
         self.known.insert(key, producer);

@@ -10,6 +10,7 @@ mod clients;
 mod clock;
 mod commit;
 mod compacting;
+mod copies;
 mod cuts;
 mod deleted;
 mod hold;
@@ -44,7 +45,7 @@ use crate::guard::ClockGuard;
 use crate::held::HeldBodies;
 use crate::last_values::LastValueTable;
 use crate::limits::{DETACHED_MAX, EXPIRIES_MAX};
-use crate::mirror::ShardLinks;
+use crate::mirror::{ShardCopies, ShardLinks};
 use crate::outbox::{Delays, Outbox};
 use crate::outcome::{Applied, BodyChange, Effect, Outcome};
 use crate::partition::Partition;
@@ -105,6 +106,7 @@ pub struct Shard {
     /// The first offset of new queues and partitions; 0 unless the shard has lost all its data.
     first_offset: Offset,
     links: Option<Arc<ShardLinks>>,
+    copies: ShardCopies,
     balances: Balances,
     /// The queue of each session. Computed, not stored.
     sessions: BTreeMap<SessionId, LogId>,
@@ -174,6 +176,7 @@ impl Shard {
             cuts: Vec::new(),
             first_offset: Offset::new(0),
             links: None,
+            copies: ShardCopies::default(),
             balances: Balances::default(),
             sessions: BTreeMap::new(),
             deadlines: Schedule::new(),

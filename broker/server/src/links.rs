@@ -84,6 +84,13 @@ impl Links for LinksService {
         reply(self.cluster.discard_link(request.into_inner()).await)
     }
 
+    async fn restore(
+        &self,
+        request: Request<v1::RestoreCopyRequest>,
+    ) -> LinkReply<v1::RestoreCopyResponse> {
+        reply(self.cluster.restore_copy(request.into_inner()).await)
+    }
+
     async fn reclaim(
         &self,
         request: Request<v1::ReclaimRequest>,

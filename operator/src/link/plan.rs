@@ -5,7 +5,7 @@ use kube::ResourceExt as _;
 use millrace_crds::{ClusterLink, ClusterLinkStatus, Promotion};
 use millrace_proto::v1::link_status::Stage;
 use millrace_proto::v1::promote_link_request::Mode;
-use millrace_proto::v1::{LinkSpec, LinkStatus};
+use millrace_proto::v1::{LinkOptions, LinkSpec, LinkStatus};
 
 use crate::backup::Hindrance;
 use crate::condition::{Truth, Verdict, conditions};
@@ -18,6 +18,30 @@ pub(super) fn spec(link: &ClusterLink) -> LinkSpec {
         topics: link.spec.topics.clone(),
         queues: link.spec.queues.clone(),
     }
+}
+
+pub(super) fn options(link: &ClusterLink) -> LinkOptions {
+    let keep = link.spec.keep_deleted.as_ref();
+    let keep = keep.and_then(|it| it.duration().ok()).unwrap_or_default();
+    LinkOptions {
+        follow_deletions: link.spec.follow_deletions,
+        copy_policies: link.spec.copy_policies,
+        keep_deleted: keep.try_into().ok(),
+    }
+}
+
+/// True if the brokers have the link as it is declared. Older ones report no options.
+pub(super) fn is_stored(link: &ClusterLink, reported: &LinkStatus) -> bool {
+    let wanted = options(link);
+    let has_options = reported.options.is_none_or(|it| {
+        let filled = LinkOptions {
+            follow_deletions: wanted.follow_deletions.or(it.follow_deletions),
+            copy_policies: wanted.copy_policies.or(it.copy_policies),
+            ..wanted
+        };
+        filled == it
+    });
+    has_options && reported.spec == Some(spec(link))
 }
 
 /// The promotion to begin or cancel.
@@ -95,7 +119,11 @@ fn ready(link: &LinkStatus) -> (Truth, &'static str, String) {
             (Truth::False, reasons::LINK_STOPPED, why)
         }
         (_, Some(why)) => (Truth::False, reasons::LINK_INTERRUPTED, why),
-        (_, None) => (Truth::True, reasons::COPYING, format!("copying {objects}")),
+        (_, None) => {
+            let left = link.uncopied.iter().map(|it| format!(". Not copied: {it}"));
+            let message = format!("copying {objects}{}", String::from_iter(left));
+            (Truth::True, reasons::COPYING, message)
+        }
     }
 }
 
@@ -161,6 +189,32 @@ mod tests {
             let link = json!({"metadata": {}, "spec": spec, "status": {"ordered": ordered}});
             let found = order(&serde_json::from_value(link).unwrap(), Some(&failed));
             assert_eq!(found.ok(), expected, "{ordered:?}");
+        }
+    }
+
+    #[test]
+    fn options_are_sent_when_a_declared_one_differs() {
+        let off = LinkOptions {
+            follow_deletions: Some(false),
+            copy_policies: Some(false),
+            keep_deleted: Some(Default::default()),
+        };
+        for (field, value, is_equal) in [
+            ("followDeletions", json!(null), true),
+            ("followDeletions", json!(false), true),
+            ("followDeletions", json!(true), false),
+            ("copyPolicies", json!(true), false),
+            ("keepDeleted", json!("168h"), false),
+        ] {
+            let declared = json!({"cluster": {"name": "a"}, "source": {"url": ""}, field: value});
+            let link = json!({"metadata": {"name": "east"}, "spec": declared});
+            let link: ClusterLink = serde_json::from_value(link).unwrap();
+            let reported = LinkStatus {
+                spec: Some(spec(&link)),
+                options: Some(off),
+                ..at(Stage::Copying)
+            };
+            assert_eq!(is_stored(&link, &reported), is_equal, "{field}");
         }
     }
 

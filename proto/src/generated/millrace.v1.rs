@@ -1192,6 +1192,64 @@ pub struct CreateLinkRequest {
     /// Let a link go on that a restore has paused.
     #[prost(bool, tag = "3")]
     pub resume: bool,
+    #[prost(message, optional, tag = "890")]
+    pub options: ::core::option::Option<LinkOptions>,
+}
+/// An unset field stays as it is. A new link follows deletions and copies policies; one that was
+/// created below feature level 6 does neither until it is told to.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LinkOptions {
+    /// What the source deletes is deleted here. A copy with messages is set aside instead.
+    #[prost(bool, optional, tag = "1")]
+    pub follow_deletions: ::core::option::Option<bool>,
+    /// The source's policies govern the copies.
+    #[prost(bool, optional, tag = "2")]
+    pub copy_policies: ::core::option::Option<bool>,
+    /// How long copies stay that are set aside from now on. 0, the default: until they are deleted.
+    #[prost(message, optional, tag = "3")]
+    pub keep_deleted: ::core::option::Option<::prost_types::Duration>,
+}
+/// State of the source that matters to the link's objects, and that a promotion would leave there.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UncopiedState {
+    /// In the plural, such as `retained messages`.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    /// Unset if the link cannot check this kind.
+    #[prost(uint64, optional, tag = "2")]
+    pub count: ::core::option::Option<u64>,
+    /// A few names, or the objects that have the state.
+    #[prost(string, repeated, tag = "3")]
+    pub examples: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What a person can do about it.
+    #[prost(string, tag = "4")]
+    pub advice: ::prost::alloc::string::String,
+}
+/// A copy with messages whose source is deleted. It can be read, and has no bindings.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetAsideCopy {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// The address that it had.
+    #[prost(string, tag = "2")]
+    pub original: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub since: ::core::option::Option<::prost_types::Timestamp>,
+    /// When it is deleted; unset if it stays.
+    #[prost(message, optional, tag = "4")]
+    pub until: ::core::option::Option<::prost_types::Timestamp>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreCopyRequest {
+    /// As in `SetAsideCopy`.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreCopyResponse {
+    /// The original address, unless that is in use or within the patterns of a link that copies.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LinkStatusRequest {
@@ -1255,6 +1313,14 @@ pub struct LinkStatus {
     /// Groups whose offsets are not copied, because they have members here.
     #[prost(string, repeated, tag = "16")]
     pub busy_groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// All fields are set.
+    #[prost(message, optional, tag = "890")]
+    pub options: ::core::option::Option<LinkOptions>,
+    #[prost(message, repeated, tag = "891")]
+    pub uncopied: ::prost::alloc::vec::Vec<UncopiedState>,
+    /// At most 1000.
+    #[prost(message, repeated, tag = "892")]
+    pub set_aside: ::prost::alloc::vec::Vec<SetAsideCopy>,
     /// Why the last planned promotion was cancelled without an order, or went wrong afterwards. The
     /// next one clears it.
     #[prost(string, tag = "920")]
@@ -1350,7 +1416,7 @@ pub mod linked_object {
         Diverged = 3,
         /// The source was restored, or its object was made anew.
         SourceReplaced = 4,
-        /// The source has deleted it, or no longer lets the link browse it.
+        /// The source does not show it, and the link has not followed a deletion.
         SourceMissing = 5,
         /// It is not copied for another reason.
         Stopped = 6,
@@ -1806,6 +1872,30 @@ pub mod links_client {
                 .insert(GrpcMethod::new("millrace.v1.Links", "SetCredentials"));
             self.inner.unary(req, path, codec).await
         }
+        /// Makes a copy that is set aside an ordinary queue or topic. Needs feature level 6.
+        pub async fn restore(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RestoreCopyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreCopyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/millrace.v1.Links/Restore",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Links", "Restore"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1866,6 +1956,14 @@ pub mod links_server {
             request: tonic::Request<super::LinkCredentials>,
         ) -> std::result::Result<
             tonic::Response<super::SetLinkCredentialsResponse>,
+            tonic::Status,
+        >;
+        /// Makes a copy that is set aside an ordinary queue or topic. Needs feature level 6.
+        async fn restore(
+            &self,
+            request: tonic::Request<super::RestoreCopyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreCopyResponse>,
             tonic::Status,
         >;
     }
@@ -2233,6 +2331,49 @@ pub mod links_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetCredentialsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/millrace.v1.Links/Restore" => {
+                    #[allow(non_camel_case_types)]
+                    struct RestoreSvc<T: Links>(pub Arc<T>);
+                    impl<T: Links> tonic::server::UnaryService<super::RestoreCopyRequest>
+                    for RestoreSvc<T> {
+                        type Response = super::RestoreCopyResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RestoreCopyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Links>::restore(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RestoreSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

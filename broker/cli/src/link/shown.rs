@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use millrace_proto::v1::link_status::Stage;
 use millrace_proto::v1::promote_link_request::Mode;
-use millrace_proto::v1::{LinkOffsets, LinkStatus, LinkedObject};
+use millrace_proto::v1::{LinkOffsets, LinkStatus, LinkedObject, SetAsideCopy, UncopiedState};
 use serde_json::{Value, json};
 
 use crate::describe::FieldTable;
@@ -52,6 +52,8 @@ pub(super) fn one(link: &LinkStatus, format: &TableOrJson) -> Result<(), Failure
         ("Problem", link.trouble().unwrap_or_default()),
         ("Last promotion", link.promotion_failure.clone()),
         ("Groups not copied", link.busy_groups.join(", ")),
+        ("Deletions", deletions(link)),
+        ("Policies", policies(link).to_owned()),
     ] {
         if !text.is_empty() {
             fields.add(name, text);
@@ -68,7 +70,9 @@ pub(super) fn one(link: &LinkStatus, format: &TableOrJson) -> Result<(), Failure
         );
     }
     let title = format!("Objects ({} of {})", link.objects.len(), link.object_count);
+    fields.section("Not copied", &uncopied(link));
     fields.section(&title, &objects(&link.objects));
+    fields.section("Set aside", &set_aside(&link.set_aside));
     output::text(&fields.0)
 }
 
@@ -89,13 +93,20 @@ pub(super) fn forecast(link: &LinkStatus, mode: Mode) -> String {
     if mode == Mode::Forced {
         add_risk(&mut fields, link);
     } else {
-        fields.add("Lost", "nothing");
+        let lost = match link.uncopied.is_empty() {
+            // An older broker does not check.
+            true if link.options.is_none() => "no message of a linked queue or topic",
+            true => "nothing",
+            false => "what is not copied; see below",
+        };
+        fields.add("Lost", lost);
         fields.add("Messages to copy", link.lag_messages);
     }
     if let Some(trouble) = link.trouble() {
         fields.add("Problem", trouble);
     }
     let behind = |it: &&LinkedObject| it.lag_messages > 0 || !it.problem.is_empty();
+    fields.section("Not copied", &uncopied(link));
     fields.section("Behind", &objects(link.objects.iter().filter(behind)));
     fields.0
 }
@@ -118,6 +129,56 @@ pub(super) fn objects<'a>(objects: impl IntoIterator<Item = &'a LinkedObject>) -
             &["ADDRESS", "STATE", "BEHIND", "ONLY HERE", "PROBLEM"],
             rows,
         ),
+    }
+}
+
+fn deletions(link: &LinkStatus) -> String {
+    let Some(options) = link.options else {
+        return String::new();
+    };
+    match duration(options.keep_deleted).filter(|it| !it.is_zero()) {
+        _ if !options.follow_deletions() => "not followed".to_owned(),
+        Some(keep) => format!("followed; messages are set aside for {}", table::span(keep)),
+        None => "followed; messages are set aside".to_owned(),
+    }
+}
+
+fn policies(link: &LinkStatus) -> &'static str {
+    match link.options.and_then(|it| it.copy_policies) {
+        Some(true) => "copied",
+        Some(false) => "not copied",
+        None => "",
+    }
+}
+
+/// Empty if everything is copied.
+fn uncopied(link: &LinkStatus) -> String {
+    let row = |it: &UncopiedState| {
+        vec![
+            it.kind.clone(),
+            it.count.map_or("unknown".to_owned(), |it| it.to_string()),
+            it.examples.join(", "),
+            it.advice.clone(),
+        ]
+    };
+    match Vec::from_iter(link.uncopied.iter().map(row)).as_slice() {
+        [] => String::new(),
+        rows => table(&["KIND", "COUNT", "EXAMPLES", "ADVICE"], rows),
+    }
+}
+
+fn set_aside(copies: &[SetAsideCopy]) -> String {
+    let row = |it: &SetAsideCopy| {
+        vec![
+            it.address.clone(),
+            it.original.clone(),
+            table::age(it.since),
+            it.until.map_or("-".to_owned(), |it| it.to_string()),
+        ]
+    };
+    match Vec::from_iter(copies.iter().map(row)).as_slice() {
+        [] => String::new(),
+        rows => table(&["ADDRESS", "ORIGINAL", "SINCE", "UNTIL"], rows),
     }
 }
 
@@ -154,7 +215,17 @@ pub(super) fn object_json(it: &LinkedObject) -> Value {
     })
 }
 
+fn uncopied_json(it: &UncopiedState) -> Value {
+    json!({"kind": it.kind, "count": it.count, "examples": it.examples, "advice": it.advice})
+}
+
+fn set_aside_json(it: &SetAsideCopy) -> Value {
+    let [since, until] = [it.since, it.until].map(|time| time.map(|it| it.to_string()));
+    json!({"address": it.address, "original": it.original, "since": since, "until": until})
+}
+
 pub(super) fn as_json(link: &LinkStatus) -> Value {
+    let options = link.options.unwrap_or_default();
     json!({
         "name": link.name(),
         "source": link.source(),
@@ -174,6 +245,11 @@ pub(super) fn as_json(link: &LinkStatus) -> Value {
         "rounds": link.rounds,
         "rounds_at_limit": link.rounds_at_limit,
         "busy_groups": link.busy_groups,
+        "follow_deletions": options.follow_deletions(),
+        "copy_policies": options.copy_policies(),
+        "keep_deleted_seconds": duration(options.keep_deleted).map(|it| it.as_secs_f64()),
+        "uncopied": Value::from_iter(link.uncopied.iter().map(uncopied_json)),
+        "set_aside": Value::from_iter(link.set_aside.iter().map(set_aside_json)),
         "object_count": link.object_count,
         "objects": Value::from_iter(link.objects.iter().map(object_json)),
     })

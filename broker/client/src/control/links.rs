@@ -39,6 +39,8 @@ impl Control {
         promote_link(v1::PromoteLinkRequest) -> v1::LinkStatus = links, promote;
         /// Stops objects that cannot follow their source, or copies them anew.
         discard_link(v1::DiscardLinkRequest) -> v1::LinkStatus = links, discard;
+        /// Brings back a copy that was set aside when its source was deleted. Needs level 6.
+        restore_copy(v1::RestoreCopyRequest) -> v1::RestoreCopyResponse = links, restore;
         /// At a source: lets objects serve again that a promotion has stopped.
         reclaim(v1::ReclaimRequest) -> v1::ReclaimResponse = links, reclaim;
         /// Reads a queue's messages, to save them before they are discarded.

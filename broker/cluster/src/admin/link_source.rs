@@ -35,6 +35,7 @@ impl LinkRights for CallerRights {
                     let promoting = &caller.doing("link_promote");
                     cluster.use_right(promoting, Verb::Manage, &it).await
                 }
+                LinkRight::KnowPolicy(wire) => cluster.may_copy_policy(copying, wire).await,
                 LinkRight::BrowseGroup(it) => {
                     let group = protected(&it);
                     cluster.use_right(copying, Verb::Browse, &group).await

@@ -61,6 +61,18 @@ impl AdminLayer {
         self.broker().discard_link(asked).await
     }
 
+    /// Brings back a copy that was set aside when its source was deleted.
+    ///
+    /// # Errors
+    /// As `Broker::restore_copy`.
+    #[crate::boxed]
+    pub async fn restore_copy(
+        &self,
+        asked: v1::RestoreCopyRequest,
+    ) -> Result<v1::RestoreCopyResponse, Refusal> {
+        self.broker().restore_copy(asked).await
+    }
+
     /// Lets objects serve again that a planned promotion has stopped here.
     ///
     /// # Errors

@@ -44,9 +44,15 @@ pub fn govern_upserts(topology: &Topology, upserts: &mut [Declared]) -> Result<(
             .filter(|it| it.address.namespace() == namespace)
             .peekable();
         if own.peek().is_some() {
-            let set = PolicySet::new(stored, &PolicySet::default())?;
+            let set = PolicySet::with_copies(
+                stored,
+                topology.copied_policies(namespace),
+                &PolicySet::default(),
+            )?;
             for one in own {
-                one.spec = set.settings(&one.address, &one.wire, &one.spec)?;
+                one.spec =
+                    set.of(topology, &one.address)
+                        .settings(&one.address, &one.wire, &one.spec)?;
             }
         }
     }
@@ -57,7 +63,7 @@ impl CatalogueLayer {
     /// The policy that gives a stream or exchange its defaults. Checks no right.
     #[must_use]
     pub fn topic_policy(&self, address: &Address) -> Option<v1::QueuePolicy> {
-        let set = self.local_policies(address.namespace())?;
+        let set = self.policies_of(address)?;
         let view = self.broker().catalogue().borrow().clone();
         let topic = AmqpTopic::decode(view.lookup(address)?.wire)?;
         let matching = topic.policies(&set, address);
@@ -70,8 +76,7 @@ impl CatalogueLayer {
     /// The type that a policy gives a new queue of RabbitMQ's clients.
     #[must_use]
     pub fn default_queue_type(&self, queue: &Address) -> Option<v1::AmqpType> {
-        self.local_policies(queue.namespace())?
-            .default_queue_type(queue.name())
+        self.policies_of(queue)?.default_queue_type(queue.name())
     }
 
     /// The consumer timeout of a queue's declaration or policies, whichever is shorter.
@@ -79,7 +84,7 @@ impl CatalogueLayer {
     pub fn consumer_timeout(&self, queue: &QueueDeclaration) -> Option<Duration> {
         let (address, mut timeout) = (&queue.address, queue.spec.consumer_timeout);
         if (queue.by_client || queue.spec.takes_policies)
-            && let Some(set) = self.local_policies(address.namespace())
+            && let Some(set) = self.policies_of(address)
         {
             let mut spec = queue.spec.clone();
             set.apply(address, QueueFlavour::of(&spec), &mut spec, |_, _, _| {});
@@ -91,7 +96,7 @@ impl CatalogueLayer {
     /// What policies make of a queue; `None` if none applies. Checks no right.
     #[must_use]
     pub fn governed(&self, address: &Address) -> Option<v1::GovernedQueue> {
-        let set = self.local_policies(address.namespace())?;
+        let set = self.policies_of(address)?;
         let view = self.broker().catalogue().borrow().clone();
         let (wire, present) = view.topology().ok()?.governable(address)?;
         set.explain(address, wire, present)
@@ -100,9 +105,7 @@ impl CatalogueLayer {
     /// False if the policies here would change the settings of another cluster's queue.
     #[must_use]
     pub fn keeps_settings(&self, object: &Declared) -> bool {
-        let set = self
-            .local_policies(object.address.namespace())
-            .unwrap_or_default();
+        let set = self.policies_of(&object.address).unwrap_or_default();
         let settings = set.settings(&object.address, &object.wire, &object.spec);
         settings.is_ok_and(|it| it == object.spec)
     }
@@ -110,7 +113,19 @@ impl CatalogueLayer {
     /// The alerts that a policy gives a group, an exchange, or a queue that does not exist.
     #[must_use]
     pub fn policy_alerts(&self, target: Target, namespace: &str, name: &str) -> AlertRules {
-        let found = self.local_policies(namespace).and_then(|set| {
+        let (namespace, own) = (namespace.to_owned(), name.to_owned());
+        let set = match target {
+            Target::Groups => self.local_policies(&namespace).map(PolicySet::for_groups),
+            Target::Exchanges => self.policies_of(&Address::Topic {
+                namespace,
+                name: own,
+            }),
+            _ => self.policies_of(&Address::Queue {
+                namespace,
+                name: own,
+            }),
+        };
+        let found = set.and_then(|set| {
             let (target, amqp) = (Some(target), None);
             let mut matching = set.matching(Reach { target, amqp }, name).into_iter();
             rules::alerts(matching.find_map(|it| it.alerts.as_ref())?).ok()
@@ -121,7 +136,7 @@ impl CatalogueLayer {
     /// Gives a client's declaration the settings of its policies, so that they hold from the first
     /// message on.
     pub(crate) fn govern(&self, mut object: Declared) -> Result<Declared, Refusal> {
-        if let Some(set) = self.local_policies(object.address.namespace()) {
+        if let Some(set) = self.policies_of(&object.address) {
             object.spec = set.settings(&object.address, &object.wire, &object.spec)?;
         }
         Ok(object)
@@ -132,7 +147,7 @@ impl CatalogueLayer {
     pub(crate) fn waive_limits(&self, object: &Declared, asked: &mut v1::TopologyObject) {
         let address = &object.address;
         if let Some(Spec::Queue(asked)) = &mut asked.spec
-            && let Some(set) = self.local_policies(address.namespace())
+            && let Some(set) = self.policies_of(address)
             && self.origin(address).is_some_and(|it| it != Origin::Client)
             && let Some((spec, flavour)) = set::declaration(&object.wire, &object.spec)
         {
@@ -141,6 +156,17 @@ impl CatalogueLayer {
                 given.for_each(|it| merge::waive(asked, it));
             }
         }
+    }
+
+    /// The policies that govern an address: for a link's copy, also those of its source.
+    fn policies_of(&self, address: &Address) -> Option<Arc<PolicySet>> {
+        let view = self.broker().catalogue().borrow().clone();
+        let topology = view.topology().ok()?;
+        topology.policies().get(address.namespace())?;
+        let set = self.policy_set(topology, address.namespace()).ok()?;
+        let copied = topology.copied_policies_of(address);
+        let copied = copied.and_then(|it| set.for_copies.get(it).cloned());
+        Some(copied.unwrap_or(set))
     }
 
     /// The policies of a namespace as this node knows them; `None` if there are none.
@@ -164,7 +190,11 @@ impl CatalogueLayer {
         if known.revision == stored.revision {
             return Ok(known);
         }
-        let set = Arc::new(PolicySet::new(stored, &known)?);
+        let set = Arc::new(PolicySet::with_copies(
+            stored,
+            topology.copied_policies(namespace),
+            &known,
+        )?);
         let mut compiled = self.compiled_policies().lock();
         compiled.retain(|namespace, _| topology.policies().contains_key(namespace));
         compiled.insert(namespace.to_owned(), Arc::clone(&set));

@@ -35,6 +35,8 @@ pub(super) struct PendingChange<'a> {
     changed: bool,
     /// Exchanges that have lost a binding.
     unbound: Vec<Address>,
+    /// The logs that stay although their address is gone.
+    pub(super) moved: BTreeSet<LogId>,
     /// The shards that cannot have a leader; `None` until a log is placed.
     unavailable: Option<BTreeSet<ShardId>>,
     /// Time of the entry.
@@ -65,6 +67,7 @@ impl<'a> PendingChange<'a> {
             before: Before::new(),
             changed: false,
             unbound: Vec::new(),
+            moved: BTreeSet::new(),
             unavailable: None,
         }
     }
@@ -109,7 +112,13 @@ impl<'a> PendingChange<'a> {
     pub(super) fn declare(&mut self, declared: &Declared) {
         let old = self.catalogue.topology.objects.get(&declared.address);
         let origin = old.map(|old| old.origin.adopted(&old.wire));
-        self.declare_from(declared, origin.unwrap_or_default());
+        let Some(origin) = origin else {
+            let mut new = self.placed_from(declared, Origin::Resource);
+            let awaiting = self.catalogue.topology.first_role(&new, self.now);
+            new.role = awaiting.or(new.role);
+            return self.put(&declared.address, Some(Arc::new(new)));
+        };
+        self.declare_from(declared, origin);
     }
 
     /// Adds or changes an object. One that exists keeps its logs and its clients' bindings.
@@ -162,9 +171,10 @@ impl<'a> PendingChange<'a> {
             barred: permitted.barred,
             born,
             role: match &old {
-                Some(old) => old.role.clone(),
+                Some(old) => old.role.clone().filter(|_| old.aside.is_none()),
                 None => self.catalogue.topology.reserved_role(declared),
             },
+            aside: None,
             created_level: old.as_ref().map_or(level, |old| old.created_level),
         }
     }
@@ -183,6 +193,9 @@ impl<'a> PendingChange<'a> {
         }
         if let Some(placed) = &placed {
             index.add(placed);
+        }
+        if let Some(old) = old.as_ref().filter(|_| placed.is_none()) {
+            self.catalogue.note_deleted(old);
         }
         let topology = &mut self.catalogue.topology;
         for it in old.iter().chain(&placed) {
@@ -307,6 +320,7 @@ impl<'a> PendingChange<'a> {
             catalogue,
             before,
             changed,
+            moved,
             ..
         } = self;
         let revision = catalogue.topology.revision.saturating_add(1);
@@ -316,7 +330,7 @@ impl<'a> PendingChange<'a> {
         let affected = affected(catalogue, &before);
         for address in &affected {
             let told = told(catalogue, &before, address);
-            for lane in told.gone {
+            for lane in told.gone.iter().filter(|it| !moved.contains(&it.log)) {
                 if lane.part == Part::Queue {
                     keep_outbox(catalogue, &before, address, lane.log);
                 }

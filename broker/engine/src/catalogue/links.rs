@@ -2,6 +2,8 @@
 //! with the configuration of each log, and outlasts every declaration.
 
 mod command;
+mod copies;
+mod deletions;
 mod following;
 mod handover;
 mod pattern;
@@ -27,6 +29,10 @@ use crate::mirror::{
 use crate::refusal;
 
 pub use command::{ClusterLink, LinkCommand, LinkStage};
+pub(super) use copies::CopyTable;
+pub use copies::{CopiedPolicies, CopyCommand, CopyOptions};
+pub(super) use deletions::DeletionTable;
+pub use deletions::{Deletion, Renamed, SetAside};
 pub use following::SourceObject;
 pub(super) use handover::HandoverTable;
 pub use handover::{
@@ -282,6 +288,7 @@ impl Catalogue {
                 stage,
             }) => self.demote(addresses, to, *stage, now),
             Some(LinkCommand::Handover(command)) => self.hand_over(command, now),
+            Some(LinkCommand::Copies(command)) => self.change_copies(command, now),
         }
     }
 
@@ -396,6 +403,7 @@ impl Catalogue {
         }
         self.replace_all(promoted, now);
         self.topology.handovers.release(&link.patterns);
+        self.promote_policies(&link);
         (link.epoch, link.stage) = (epoch, LinkStage::Promoted(promotion));
         self.store_link(link) && self.raise_fence(now)
     }

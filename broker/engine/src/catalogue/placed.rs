@@ -17,12 +17,13 @@ use super::class::ShardClass;
 use super::clients::Origin;
 use super::declared::{BindingStart, DeclaredBinding, DeclaredSpec};
 use super::history::History;
+use super::links::SetAside;
 use super::references::Reference;
 use super::starts::Starts;
 use super::subscriptions::Bars;
 use crate::codec::fields::numbered;
 use crate::exchange::DeclaredExchange;
-use crate::mirror::{LINKS_LEVEL, LinkRole};
+use crate::mirror::{COPIES_LEVEL, LINKS_LEVEL, LinkRole};
 use crate::partitioner::Partitioner;
 use crate::rules::Ordering;
 
@@ -67,6 +68,8 @@ pub(super) struct Placed {
     /// messages depend on it, so that an upgrade changes nothing for existing objects.
     #[serde(skip)]
     pub(super) created_level: u32,
+    #[serde(skip)]
+    pub(super) aside: Option<Arc<SetAside>>,
 }
 
 numbered! { struct Placed {
@@ -79,6 +82,7 @@ numbered! { struct Placed {
     231: born since EXCHANGES_LEVEL,
     600: role since LINKS_LEVEL,
     860: created_level since DELETED_OUTBOX_LEVEL,
+    890: aside since COPIES_LEVEL,
 } }
 
 /// The shards and logs of an object.
@@ -168,10 +172,12 @@ impl Placed {
         (drops && is_limited && !to.is_queue()).then_some(to)
     }
 
-    /// When an orphan is removed; `None` if the object stays.
-    pub(super) const fn expires_at(&self) -> Option<Wall> {
+    /// When an orphan, or a copy that is set aside, is removed; `None` if the object stays.
+    pub(super) fn expires_at(&self) -> Option<Wall> {
         match self.state {
-            PlacedState::Active | PlacedState::Orphaned | PlacedState::Waiting => None,
+            PlacedState::Active | PlacedState::Orphaned | PlacedState::Waiting => {
+                self.aside.as_ref()?.until
+            }
             PlacedState::Expiring { at } => Some(at),
         }
     }

@@ -17,7 +17,7 @@ use sha2::{Digest, Sha256};
 use super::clients::Origin;
 use super::declared::DeclaredBinding;
 use super::exchanges::ListenerEntry;
-use super::links::{HANDOVER_LEVEL, HandoverTable, LinkTable};
+use super::links::{CopyTable, DeletionTable, HANDOVER_LEVEL, HandoverTable, LinkTable};
 use super::objects::Objects;
 use super::placed::{Object, Part, Placed, PlacedState};
 use super::policies::{POLICIES_LEVEL, PolicyTable};
@@ -26,7 +26,7 @@ use super::references::Reference;
 use super::restored::WaitingBinding;
 use crate::codec::fields::numbered;
 use crate::exchange::{BindingIndex, ExchangeBinding, SharedSet};
-use crate::mirror::LINKS_LEVEL;
+use crate::mirror::{COPIES_LEVEL, LINKS_LEVEL};
 use crate::restored::{RENUMBER_LEVEL, Restored};
 
 /// SHA-256 of the text of a topology file.
@@ -76,6 +76,10 @@ pub struct Topology {
     pub(super) handovers: HandoverTable,
     #[serde(skip)]
     pub(super) policies: PolicyTable,
+    #[serde(skip)]
+    pub(super) copies: Arc<CopyTable>,
+    #[serde(skip)]
+    pub(super) deletions: DeletionTable,
     /// Computed, not stored.
     #[serde(skip)]
     pub(super) waiting_bindings: SharedSet<WaitingBinding>,
@@ -93,6 +97,8 @@ numbered! { struct Topology {
     342: keeps_orphans since RENUMBER_LEVEL,
     600: links since LINKS_LEVEL,
     730: policies since POLICIES_LEVEL,
+    890: copies since COPIES_LEVEL,
+    891: deletions since COPIES_LEVEL,
     920: handovers since HANDOVER_LEVEL,
 } }
 

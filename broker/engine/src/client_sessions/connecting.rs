@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use millrace_types::mutant;
-use millrace_types::{Elapsed, ErrorCode, Offset, Refusal, SessionLimits, Wall};
+use millrace_types::{Address, Elapsed, ErrorCode, Offset, Refusal, SessionLimits, Wall};
 
 use super::inbox::Inbox;
 use super::limits::{CLIENT_ID_BYTES_MAX, NAMESPACE_CLIENTS_MAX};
@@ -52,7 +52,7 @@ impl ClientTable {
             host,
             receive_max: connect.receive_max,
         };
-        let exchange = self.enter_exchange(connect);
+        let exchange = self.enter_exchange(&connect.exchange, connect.revision);
         let number = resumed.unwrap_or_else(|| self.begin_session(exchange, connect));
         let expiry_ms = connect.expiry_ms.min(limits.expiry_ms);
         if limits != SessionLimits::FIXED && (expiry_ms > 0 || resumed.is_some()) {
@@ -104,10 +104,11 @@ impl ClientTable {
                 ErrorCode::Forbidden,
                 "the session with this client id belongs to another user",
             )),
+            Some(session) => self.check_not_copy(session),
             None if self.index.is_at(namespace, limit, |usage| usage.sessions) => {
                 Err(namespace_full(namespace, "client sessions", limit))
             }
-            _ => Ok(()),
+            None => Ok(()),
         }
     }
 
@@ -126,22 +127,20 @@ impl ClientTable {
         is_kept
     }
 
-    /// The key of the connection's exchange, which is added if it has no session yet.
-    fn enter_exchange(&mut self, connect: &ClientConnect) -> u64 {
-        if let Some(&key) = self.index.addresses.get(&connect.exchange) {
+    /// The key of an exchange, which is added if it has no session yet.
+    pub(super) fn enter_exchange(&mut self, address: &Address, revision: u64) -> u64 {
+        if let Some(&key) = self.index.addresses.get(address) {
             let exchanges = &mut self.stored.exchanges;
-            if exchanges
-                .get(&key)
-                .is_some_and(|it| it.revision < connect.revision)
+            if exchanges.get(&key).is_some_and(|it| it.revision < revision)
                 && let Some(exchange) = exchanges.get_mut(&key)
             {
-                Arc::make_mut(exchange).revision = connect.revision;
+                Arc::make_mut(exchange).revision = revision;
             }
             return key;
         }
         let exchange = StoredExchange {
-            address: connect.exchange.clone(),
-            revision: connect.revision,
+            address: address.clone(),
+            revision,
             is_removed: false,
             passed: BTreeMap::new(),
         };

@@ -198,6 +198,7 @@ impl ClientTable {
             return;
         };
         self.limits.remove(&number);
+        self.copies.remove(number);
         let (all, received) = (session.inbox.len() as u64, session.inbox.received());
         self.note_left(session.exchange, Fate::Acknowledged, received);
         self.note_left(session.exchange, fate, all - received);
@@ -213,7 +214,12 @@ impl ClientTable {
             self.stored.unreleased.insert(number, bodies);
         }
         work.spend(SESSION_WORK + 4 * session.subscriptions.len());
-        if self.index.remove(&session)
+        self.unindex(&session);
+    }
+
+    /// Takes a session that was removed out of the index, and its exchange with the last one.
+    pub(super) fn unindex(&mut self, session: &StoredSession) {
+        if self.index.remove(session)
             && let Some(exchange) = self.stored.exchanges.remove(&session.exchange)
         {
             self.index.remove_exchange(session.exchange, &exchange);

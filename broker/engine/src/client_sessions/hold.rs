@@ -16,7 +16,9 @@ impl ClientTable {
         let now = work.stamp.elapsed;
         for number in self.stored.sessions.keys().copied().collect::<Vec<u64>>() {
             self.edit(number, |session| {
-                session.restart_times(now);
+                if !session.is_copy() {
+                    session.restart_times(now);
+                }
                 session.fill_window(&mut work);
             });
         }
@@ -30,7 +32,7 @@ impl StoredSession {
         self.link().is_none() && self.expiry_ms == 0 && self.will.is_none() && self.inbox_len() == 0
     }
 
-    fn restart_times(&mut self, now: Elapsed) {
+    pub(super) fn restart_times(&mut self, now: Elapsed) {
         if let Presence::Absent(from) = &mut self.presence {
             *from = now.plus_millis(self.will.map_or(0, |_| DRAIN_GRACE_MS));
         }

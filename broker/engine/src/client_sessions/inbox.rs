@@ -293,6 +293,46 @@ impl Inbox {
         Ok(())
     }
 
+    /// A few values of which one changes with the messages, because later ones have later bodies.
+    pub(super) fn outline(&self) -> impl Serialize {
+        let last = self
+            .waiting
+            .back()
+            .or(self.window.back().map(|it| &it.message));
+        let lengths = (self.window.len(), self.waiting.len(), self.received());
+        (self.next, lengths, last.map(|it| it.body))
+    }
+
+    /// Makes the inbox of another cluster a copy, which has lost nothing and lets nothing expire.
+    /// `local` gives the offset and size of a body here; a message without one is left out.
+    pub(super) fn adopt(
+        &mut self,
+        mut local: impl FnMut(Offset) -> Option<(Offset, u32)>,
+    ) -> Result<(), DecodeError> {
+        let mut keeps = |it: &mut InboxReference| {
+            let found = local(it.body);
+            (it.body, it.bytes) = found.unwrap_or_default();
+            found.is_some()
+        };
+        self.window.retain_mut(|it| {
+            if it.stage == Stage::Received {
+                (it.message.body, it.message.bytes) = Default::default();
+                return true;
+            }
+            it.stage = Stage::Repeat;
+            keeps(&mut it.message)
+        });
+        self.waiting.retain_mut(keeps);
+        (self.sweep_at, self.dropped, self.expired) = (None, 0, 0);
+        self.thaw()
+    }
+
+    /// Lets the messages of a former copy expire again.
+    pub(super) fn resume_sweeps(&mut self, now: Elapsed) {
+        let expires = self.waiting.iter().any(|it| it.expiry().is_some());
+        self.sweep_at = expires.then_some(now);
+    }
+
     /// Releases a message that was never sent, and counts it as expired or as dropped.
     fn give_up(&mut self, message: &InboxReference, work: &mut Work<'_>) {
         let (own, all) = match message.is_expired(work.proven) {

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use millrace_types::{Address, Elapsed, ErrorCode, Refusal, SessionLimits};
 
 use super::index::{Footprint, Index};
-use super::{ClientCommand, ClientOutcome, StoredClients, StoredSession, Work};
+use super::{ClientCommand, ClientOutcome, SessionCopies, StoredClients, StoredSession, Work};
 use crate::balance::Fate;
 use crate::chunks::Chunks;
 use crate::codec::DecodeError;
@@ -23,6 +23,8 @@ pub struct ClientTable {
     pub(super) stored: StoredClients,
     /// By session number, unless they are the fixed ones. A field of its own in a snapshot.
     pub(crate) limits: Chunks<u64, SessionLimits>,
+    /// Also a field of its own in a snapshot.
+    pub(crate) copies: SessionCopies,
     /// Computed, not stored.
     pub(super) index: Index,
     /// When `expire` has something to do. Computed, not stored: every entry of the shard reads it.
@@ -118,6 +120,7 @@ impl ClientTable {
         let mut table = Self {
             stored,
             limits: Chunks::new(),
+            copies: SessionCopies::default(),
             index,
             due: None,
             is_on_hold: false,

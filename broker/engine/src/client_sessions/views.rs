@@ -129,7 +129,7 @@ impl ClientTable {
     /// The held body of each reference that sessions have.
     pub fn bodies(&self) -> impl Iterator<Item = Offset> {
         let sessions = self.stored.sessions.values();
-        let held = sessions.flat_map(|it| it.inbox.bodies().chain(it.will_body()));
+        let held = sessions.flat_map(|it| it.bodies());
         held.chain(
             self.stored
                 .unreleased

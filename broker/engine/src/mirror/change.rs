@@ -10,7 +10,7 @@ use millrace_types::{Address, LogId, NOTE_BYTES_MAX, Offset, Refusal, Wall};
 use serde::{Deserialize, Serialize};
 
 use super::append::ascend_within;
-use super::{DelayChange, ExchangeStage, MirrorAppend, SourceMark};
+use super::{CopyChange, DelayChange, ExchangeStage, MirrorAppend, SourceMark};
 use crate::command::Command;
 use crate::group::{GroupCursors, GroupName};
 use crate::refusal;
@@ -37,6 +37,8 @@ pub enum MirrorChange {
     Fence(LinkFence),
     /// Copies or removes messages of a delayed exchange.
     Delayed(DelayChange),
+    /// Copies what the source keeps beside its logs. Needs `COPIES_LEVEL`.
+    Copy(CopyChange),
 }
 
 /// What has become of the messages and bindings of a source's queue.

@@ -82,6 +82,12 @@ impl LinkRole {
     #[cold]
     pub fn check_writable(&self, address: &Address) -> Result<(), Refusal> {
         let (reason, cluster, text) = match (self.mirror(), &self.demoted) {
+            (Some(MirrorSource { link, cluster, .. }), _) if link.is_empty() => {
+                let text = "its source has deleted it, and `link restore` brings it back";
+                let text = format!("{address} is read-only: {text}");
+                let refusal = Refusal::new(ErrorCode::NotAllowed, text);
+                return Err(refusal.with("reason", "mirror").with("cluster", cluster));
+            }
             (Some(MirrorSource { link, cluster, .. }), _) => {
                 let text = format!("link {link} copies it from cluster {cluster}");
                 ("mirror", cluster, text)

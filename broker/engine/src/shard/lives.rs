@@ -42,6 +42,7 @@ impl Shard {
                     spec,
                 };
                 self.configure_partition(*log, &configuration, changes);
+                self.note_role(*log, role.as_deref());
                 if let Some(partition) = own(&mut self.partitions, *log) {
                     partition.set_role(role.as_deref(), *revision);
                 }
@@ -92,6 +93,7 @@ impl Shard {
             queue.begin_at(self.first_offset);
             self.queues.insert(log, Arc::new(queue));
         }
+        self.note_role(log, role.as_deref());
         self.on_queue(log, changes, |queue, _| {
             queue.set_role(role.as_deref(), *revision, first);
             queue.configure(&configuration, now);

@@ -70,6 +70,7 @@ impl Shard {
             Some(MirrorChange::Queue(progress)) => self.follow_queue(progress, changes),
             Some(MirrorChange::Group(progress)) => self.follow_group(progress),
             Some(MirrorChange::Delayed(change)) => self.follow_delayed(change, changes),
+            Some(MirrorChange::Copy(change)) => self.copy(change, changes),
             Some(MirrorChange::Fence(fence)) => {
                 let links = Arc::make_mut(self.links.get_or_insert_default());
                 if links.fence.revision <= fence.revision {
@@ -77,6 +78,7 @@ impl Shard {
                     links.rounds.retain(|epoch, _| fence.epochs.contains(epoch));
                     self.delays.set_stages(&fence.exchanges, self.held.end());
                     self.release_delayed(changes);
+                    self.end_copies(changes);
                 }
                 Ok(Outcome::Done)
             }
@@ -107,14 +109,14 @@ impl Shard {
             .map_or(Ok(()), |it| it.check_cursors(cursors))
     }
 
-    fn link_of(&self, log: LogId) -> Option<&LogLink> {
+    pub(super) fn link_of(&self, log: LogId) -> Option<&LogLink> {
         match self.queue(log) {
             Some(queue) => queue.link.as_deref(),
             None => self.partition(log)?.link.as_deref(),
         }
     }
 
-    fn check_mirror(
+    pub(super) fn check_mirror(
         &self,
         log: LogId,
         epoch: u64,
@@ -255,6 +257,7 @@ impl Shard {
         self.groups
             .commit(group, &progress.cursors, &[], self.stamp)?;
         Arc::make_mut(links).rounds.insert(epoch, round);
+        self.note_copied_group(epoch, group);
         Ok(Outcome::Done)
     }
 }
@@ -281,14 +284,14 @@ fn store_runs(
     (holes, from)
 }
 
-fn check_round(epoch: u64, round: u64, latest: u64) -> Result<(), Refusal> {
+pub(super) fn check_round(epoch: u64, round: u64, latest: u64) -> Result<(), Refusal> {
     match latest > round {
         true => Err(outdated(epoch).with("round", latest.to_string())),
         false => Ok(()),
     }
 }
 
-fn outdated(epoch: u64) -> Refusal {
+pub(super) fn outdated(epoch: u64) -> Refusal {
     let text = format!("epoch {epoch} of a link, or this round of it, is not in force here");
     Refusal::new(ErrorCode::RevisionConflict, text)
 }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::{Logs, Shard};
 use crate::balance::Balances;
 use crate::chunks::Chunks;
-use crate::client_sessions::{ClientTable, StoredClients};
+use crate::client_sessions::{ClientTable, SessionCopies, StoredClients};
 use crate::codec::fields::numbered;
 use crate::codec::{self, DecodeError};
 use crate::commit::CommitTable;
@@ -25,7 +25,7 @@ use crate::group::{GroupMap, GroupTable};
 use crate::guard::ClockGuard;
 use crate::held::HeldBodies;
 use crate::last_values::LastValueTable;
-use crate::mirror::{LINKS_LEVEL, ShardLinks};
+use crate::mirror::{COPIES_LEVEL, LINKS_LEVEL, ShardCopies, ShardLinks};
 use crate::outbox::{Delays, OUTBOX_LEVEL, Outbox};
 use crate::partition::Partition;
 use crate::producers::OrderedProducers;
@@ -95,6 +95,10 @@ pub struct FrozenShard {
     pub(super) links: Option<Arc<ShardLinks>>,
     #[serde(skip)]
     pub(super) balances: Balances,
+    #[serde(skip)]
+    pub(super) copies: ShardCopies,
+    #[serde(skip)]
+    pub(super) session_copies: SessionCopies,
 }
 
 numbered! { struct FrozenShard {
@@ -121,6 +125,8 @@ numbered! { struct FrozenShard {
     600: links since LINKS_LEVEL,
     700: balances since BALANCE_LEVEL,
     860: deleted since DELETED_OUTBOX_LEVEL,
+    890: copies since COPIES_LEVEL,
+    891: session_copies since COPIES_LEVEL,
 } }
 
 impl FrozenShard {
@@ -172,6 +178,7 @@ impl FrozenShard {
         shard.last_values = self.last_values.thaw(&shard.held)?;
         shard.clients = ClientTable::thaw(self.clients, &shard.held)?;
         shard.clients.limits = self.client_limits;
+        (shard.copies, shard.clients.copies) = (self.copies, self.session_copies);
         shard.hold = self.hold;
         shard.clients.set_hold(self.hold);
         let mut partitions = self.partitions;

@@ -201,6 +201,8 @@ impl Shard {
             first_offset: self.first_offset,
             links: self.links.clone(),
             balances: self.balances.clone(),
+            copies: self.copies.clone(),
+            session_copies: self.clients.copies.clone(),
         }
     }
 

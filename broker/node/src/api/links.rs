@@ -64,6 +64,18 @@ impl Broker {
         self.services().mirrors.discard_link(asked).await
     }
 
+    /// Brings back a copy that was set aside when its source was deleted.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` if there is no such copy.
+    #[crate::boxed]
+    pub async fn restore_copy(
+        &self,
+        asked: v1::RestoreCopyRequest,
+    ) -> Result<v1::RestoreCopyResponse, Refusal> {
+        self.services().mirrors.restore_copy(asked).await
+    }
+
     /// Lets objects serve again that a planned promotion has stopped in this cluster, without a
     /// word to their receiver. Only the patterns count. Returns the number of objects.
     ///

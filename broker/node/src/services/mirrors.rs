@@ -4,10 +4,12 @@
 
 mod book;
 mod delays;
+mod deletions;
 mod driver;
 mod flushing;
 mod following;
 mod handover;
+mod keys;
 mod orders;
 mod promoting;
 mod pulling;
@@ -16,9 +18,13 @@ mod remote;
 mod rounds;
 pub(crate) mod serving;
 pub(crate) mod shard_calls;
+mod state;
+mod state_calls;
+mod state_serving;
 mod status;
 mod stuck;
 mod troubles;
+mod uncopied;
 mod wire;
 
 use std::collections::BTreeMap;
@@ -94,6 +100,8 @@ pub enum LinkRight {
     Manage(Address),
     /// To copy the offsets of a group.
     BrowseGroup(GroupName),
+    /// To copy a policy; this is the encoded `QueuePolicy`.
+    KnowPolicy(Bytes),
 }
 
 /// The permissions of the caller of a source.

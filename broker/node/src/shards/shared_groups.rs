@@ -15,6 +15,11 @@ use millrace_types::{Address, Elapsed, LogId, Refusal, ShardId};
 use super::calls::rpc;
 use super::core::Core;
 
+/// How long the messages of a promoted copy wait for the first member: one day.
+const MEMBERS_MOVE_MS: u64 = 24 * 3_600_000;
+/// Upper bound of the time in which a promotion reaches a shard, also through an election.
+const ROLE_ARRIVES_MS: u64 = 10_000;
+
 /// The queue of a group that has no consumer.
 #[derive(Clone, Debug)]
 pub(crate) struct UnusedGroup {
@@ -28,6 +33,9 @@ impl UnusedGroup {
     pub(crate) fn of(shard: &Shard, log: LogId) -> Option<Self> {
         let queue = shard.queue(log)?;
         let since = queue.unused_group_since()?;
+        if queue.messages() > 0 && awaits_members(shard, log, since) {
+            return None;
+        }
         let address = queue.address().clone();
         Some(Self {
             log,
@@ -35,6 +43,17 @@ impl UnusedGroup {
             since,
         })
     }
+}
+
+/// True for a copy that has had no consumer since its promotion, a short time ago. Members without
+/// a persistent session are on their way from the other cluster, and no session speaks for them.
+fn awaits_members(shard: &Shard, log: LogId, unused_since: Elapsed) -> bool {
+    let facts = shard.mirror_facts(log, shard.wall());
+    facts.and_then(|it| it.role.source).is_some_and(|source| {
+        let promoted_ms = shard.wall().millis_since(source.since);
+        let unused_ms = shard.elapsed().millis_since(unused_since);
+        promoted_ms < MEMBERS_MOVE_MS && promoted_ms < unused_ms.saturating_add(ROLE_ARRIVES_MS)
+    })
 }
 
 rpc! {

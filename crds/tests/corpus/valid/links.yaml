@@ -6,4 +6,7 @@ spec:
   source: {url: "https://east:7070", secretName: east}
   topics: ["shop/*"]
   queues: ["*/*"]
+  followDeletions: true
+  keepDeleted: 168h
+  copyPolicies: false
   promote: Planned

@@ -1,10 +1,13 @@
 //! Lists and changes policies. A policy gives nobody a right: a client may set, replace or delete
 //! one only if it could do the same by itself to every name that the pattern can match.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use millrace_access::{ConsumerGroup, Verb, forbidden};
-use millrace_engine::catalogue::{POLICIES_LEVEL, PolicyChange, PolicyOwner, Reference};
+use millrace_engine::catalogue::{POLICIES_LEVEL, PolicyChange, PolicyOwner, Reference, Topology};
 use millrace_proto::v1::{self, AmqpType, queue_policy::Target};
 use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::time::timeout;
@@ -12,6 +15,7 @@ use tokio::time::timeout;
 use super::checked::{CheckedPolicy, check_name};
 use super::merge::is_only_subject;
 use super::rollout::VerifiedQueues;
+use super::set::PolicySet;
 use crate::auth::authorize::{DECLARING, OBSERVING, SENDING, TAKING};
 use crate::base::caller::Caller;
 use crate::catalogue::CatalogueLayer;
@@ -43,10 +47,24 @@ impl CatalogueLayer {
                 continue;
             }
             let set = self.policy_set(topology, home)?;
+            let (copies, mut all) = (topology.copied_policies(home), BTreeMap::new());
             for (name, (owner, _)) in &stored.by_name {
-                let Some(policy) = set.named(name) else {
-                    continue;
-                };
+                all.extend(set.named(name).map(|it| (name, (*owner, it))));
+            }
+            // A copied policy is shown as a client's, which it becomes with the promotion.
+            for (copied, of_copies) in copies.iter().zip(&set.for_copies) {
+                for name in copied.by_name.keys() {
+                    let own = stored.by_name.get(name).map(|it| it.0);
+                    if own.is_none_or(|it| it == PolicyOwner::Client && copied.is_promoted()) {
+                        all.extend(
+                            of_copies
+                                .named(name)
+                                .map(|it| (name, (PolicyOwner::Client, it))),
+                        );
+                    }
+                }
+            }
+            for (owner, policy) in all.into_values() {
                 if let Some(caller) = &caller
                     && !self.may_know_policy(caller, policy).await?
                 {
@@ -180,10 +198,12 @@ impl CatalogueLayer {
         let current = || self.broker().current_catalogue();
         let view = self.awaiting_catalogue(caller, current).await?;
         let set = self.policy_set(view.topology()?, &change.namespace)?;
-        match set.named(&change.name) {
-            Some(old) => self.admit_scope(caller, &OBSERVING, old).await?,
-            None if change.wire.is_none() => return Ok(v1::PolicyOutcome::default()),
-            None => {}
+        let replaced = replaced(view.topology()?, &set, change)?;
+        if replaced.is_empty() && change.wire.is_none() {
+            return Ok(v1::PolicyOutcome::default());
+        }
+        for old in &replaced {
+            self.admit_scope(caller, &OBSERVING, old).await?;
         }
         self.forecast(view.topology()?, change).await
     }
@@ -197,12 +217,14 @@ impl CatalogueLayer {
         let current = || self.broker().current_catalogue();
         let view = self.awaiting_catalogue(caller, current).await?;
         let set = self.policy_set(view.topology()?, &change.namespace)?;
-        if let Some(old) = set.named(&change.name) {
-            self.admit_policy(caller, old).await?;
-            change.before = Some(old.wire.clone());
-        } else if change.wire.is_none() {
+        let replaced = replaced(view.topology()?, &set, &change)?;
+        if replaced.is_empty() && change.wire.is_none() {
             return Ok(v1::PolicyOutcome::default());
         }
+        for old in &replaced {
+            self.admit_policy(caller, old).await?;
+        }
+        change.before = set.named(&change.name).map(|it| it.wire.clone());
         let store = || self.broker().change_policy(change.clone());
         self.awaiting_catalogue(caller, store).await?;
         let rollout = async {
@@ -221,7 +243,7 @@ impl CatalogueLayer {
             .left()
             .map_or(ROLLOUT_WAIT, |left| ROLLOUT_WAIT.min(left / 2));
         Ok(v1::PolicyOutcome {
-            existed: change.before.is_some(),
+            existed: !replaced.is_empty(),
             pending: !matches!(timeout(wait, rollout).await, Ok(Some(()))),
             ..v1::PolicyOutcome::default()
         })
@@ -265,6 +287,18 @@ impl CatalogueLayer {
         Ok(())
     }
 
+    /// True if a link with this caller may copy an encoded policy.
+    pub(crate) async fn may_copy_policy(
+        &self,
+        caller: &Caller,
+        wire: Bytes,
+    ) -> Result<bool, Refusal> {
+        match CheckedPolicy::decode(wire) {
+            Some(policy) => self.may_know_policy(caller, &policy).await,
+            None => Ok(false),
+        }
+    }
+
     async fn may_know_policy(
         &self,
         caller: &Caller,
@@ -282,5 +316,32 @@ impl CatalogueLayer {
             }
         }
         Ok(false)
+    }
+}
+
+/// The policies that a change replaces: this cluster's own, and the copies of promoted links.
+///
+/// # Errors
+/// `NOT_ALLOWED` for the removal of a policy that only a link has, and still copies.
+fn replaced(
+    topology: &Topology,
+    set: &PolicySet,
+    change: &PolicyChange,
+) -> Result<Vec<Arc<CheckedPolicy>>, Refusal> {
+    let (mut all, mut following) = (Vec::from_iter(set.named(&change.name).cloned()), None);
+    let copies = topology.copied_policies(&change.namespace);
+    for (copied, of_copies) in copies.iter().zip(&set.for_copies) {
+        match copied.by_name.contains_key(&change.name) {
+            true if copied.is_promoted() => all.extend(of_copies.named(&change.name).cloned()),
+            true => following = Some(&copied.link),
+            false => {}
+        }
+    }
+    match following.filter(|_| all.is_empty() && change.wire.is_none()) {
+        Some(link) => {
+            let text = format!("link {link} copies this policy: change it at the source");
+            Err(Refusal::new(ErrorCode::NotAllowed, text))
+        }
+        None => Ok(all),
     }
 }

@@ -40,6 +40,11 @@ pub struct CheckedPolicy {
 }
 
 impl CheckedPolicy {
+    /// `None` for a stored policy that this broker cannot use.
+    pub(super) fn decode(wire: Bytes) -> Option<Self> {
+        Self::new(v1::QueuePolicy::decode(wire).ok()?).ok()
+    }
+
     /// Checks all that does not depend on the cluster's state.
     ///
     /// # Errors

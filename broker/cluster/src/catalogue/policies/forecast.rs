@@ -40,13 +40,24 @@ impl CatalogueLayer {
                 .insert(change.name.clone(), (change.owner, wire));
         }
         let before = self.policy_set(topology, &change.namespace)?;
-        let after = PolicySet::new(&stored, &before)?;
+        let mut copies = topology.copied_policies(&change.namespace).to_vec();
+        for copied in copies.iter_mut().filter(|it| it.is_promoted()) {
+            let removed = std::sync::Arc::make_mut(copied)
+                .by_name
+                .remove(&change.name);
+            outcome.existed |= removed.is_some();
+        }
+        let after = PolicySet::with_copies(&stored, &copies, &before)?;
         for page in objects_of(topology, &change.namespace).chunks(PAGE_QUEUES) {
             let mut changed = BTreeMap::new();
             for address in page {
                 if let Some((wire, present)) = topology.governable(address)
-                    && let DeclaredSpec::Queue(old) = before.settings(address, wire, present)?
-                    && let DeclaredSpec::Queue(new) = after.settings(address, wire, present)?
+                    && let DeclaredSpec::Queue(old) = before
+                        .of(topology, address)
+                        .settings(address, wire, present)?
+                    && let DeclaredSpec::Queue(new) = after
+                        .of(topology, address)
+                        .settings(address, wire, present)?
                     && old != new
                 {
                     changed.insert(Address::clone(address), (old, new));

@@ -113,7 +113,7 @@ impl CatalogueLayer {
                 };
                 let state = (wire.clone(), Arc::clone(present));
                 if known.get(address) != Some(&state) {
-                    let spec = set.settings(address, wire, present)?;
+                    let spec = set.of(topology, address).settings(address, wire, present)?;
                     if spec != **present {
                         let (address, uid, wire) =
                             (Address::clone(address), String::new(), state.0);

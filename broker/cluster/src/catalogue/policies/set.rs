@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::catalogue::{DeclaredSpec, NamespacePolicies};
+use millrace_engine::catalogue::{CopiedPolicies, DeclaredSpec, NamespacePolicies, Topology};
 use millrace_engine::shared_subscription::GROUP_UNUSED_MS;
 use millrace_proto::v1::setting_source::Kind;
 use millrace_proto::v1::{self, AmqpType, topology_object::Spec};
@@ -22,6 +22,10 @@ use crate::catalogue::memory_queue::home_of;
 pub(crate) struct PolicySet {
     pub(super) revision: u64,
     ranked: Vec<Arc<CheckedPolicy>>,
+    /// For each of `Topology::copied_policies`, the policies of the objects that it governs.
+    pub(super) for_copies: Vec<Arc<Self>>,
+    /// The last of these whose link is promoted.
+    promoted: Option<Arc<Self>>,
 }
 
 impl PolicySet {
@@ -39,7 +43,55 @@ impl PolicySet {
         }
         ranked.sort_by_key(|it| Reverse(it.given.priority));
         let revision = stored.revision;
-        Ok(Self { revision, ranked })
+        Ok(Self {
+            revision,
+            ranked,
+            ..Self::default()
+        })
+    }
+
+    /// As `new`, with the policies that links have copied. One that cannot be read is left out, so
+    /// that another cluster cannot disable those of this one.
+    pub(super) fn with_copies(
+        stored: &NamespacePolicies,
+        copies: &[Arc<CopiedPolicies>],
+        before: &Self,
+    ) -> Result<Self, Refusal> {
+        let mut own = Self::new(stored, before)?;
+        for (index, copied) in copies.iter().enumerate() {
+            let before = before.for_copies.get(index);
+            let mut ranked = Vec::new();
+            for (name, (_, wire)) in copied.over(stored).by_name {
+                let known = before.and_then(|it| it.named(&name)).or(own.named(&name));
+                let known = known.filter(|it| it.wire == wire).cloned();
+                ranked.extend(known.or_else(|| CheckedPolicy::decode(wire).map(Arc::new)));
+            }
+            ranked.sort_by_key(|it| Reverse(it.given.priority));
+            let set = Arc::new(Self {
+                revision: own.revision,
+                ranked,
+                ..Self::default()
+            });
+            own.promoted = copied
+                .is_promoted()
+                .then(|| Arc::clone(&set))
+                .or(own.promoted);
+            own.for_copies.push(set);
+        }
+        Ok(own)
+    }
+
+    /// The policies that govern an address.
+    pub(super) fn of(&self, topology: &Topology, address: &Address) -> &Self {
+        let copied = topology.copied_policies_of(address);
+        copied
+            .and_then(|it| self.for_copies.get(it))
+            .map_or(self, |it| &**it)
+    }
+
+    /// Groups have only alerts from policies, so after a promotion all get those of the source.
+    pub(super) fn for_groups(self: Arc<Self>) -> Arc<Self> {
+        self.promoted.clone().unwrap_or(self)
     }
 
     pub(super) fn named(&self, name: &str) -> Option<&Arc<CheckedPolicy>> {

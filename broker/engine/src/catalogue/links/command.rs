@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use millrace_types::{Address, Wall};
 use serde::{Deserialize, Serialize};
 
-use super::{HANDOVER_LEVEL, HandoverCommand, SourceObject};
+use super::{CopyCommand, HANDOVER_LEVEL, HandoverCommand, SourceObject};
 use crate::mirror::{Demotion, Promotion};
 use crate::{CatalogueCommand, Needs};
 
@@ -114,6 +114,8 @@ pub enum LinkCommand {
     },
     /// Changes the attempts of planned promotions.
     Handover(HandoverCommand),
+    /// Sets options, follows deletions, or copies policies.
+    Copies(CopyCommand),
 }
 
 impl LinkCommand {
@@ -121,6 +123,7 @@ impl LinkCommand {
     pub(in crate::catalogue) const fn needs(&self) -> Option<Needs> {
         let (level, field) = match self {
             Self::Handover(_) => (HANDOVER_LEVEL, "the attempts of a planned promotion"),
+            Self::Copies(_) => return Some(crate::mirror::COPIES_NEEDS),
             _ => return None,
         };
         Some(Needs { level, field })

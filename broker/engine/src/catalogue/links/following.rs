@@ -48,15 +48,17 @@ impl SourceObject {
         self.declared.spec.references(&self.bindings)
     }
 
-    /// A topic or exchange that it needs, and that neither the link nor the receiver provides.
+    /// The topics and exchanges that it needs, and that neither the link nor the receiver provides.
+    /// One that clients have bound it to is named once for each binding.
     #[must_use]
-    pub fn lacks(&self, link: &ClusterLink, here: &Topology) -> Option<Address> {
+    pub fn lacks(&self, link: &ClusterLink, here: &Topology) -> Vec<Address> {
         let named = self.references().into_iter().map(|it| it.address().clone());
-        let mut all = named.chain(self.routes.iter().map(|it| it.source.clone()));
-        all.find(|it| {
+        let all = named.chain(self.routes.iter().map(|it| it.source.clone()));
+        let lacking = all.filter(|it| {
             let is_here = here.objects.get(it).is_some() || here.exchange(it).is_some();
             !(it.is_queue() || is_here || link.matches(it))
-        })
+        });
+        lacking.collect()
     }
 
     /// Checks what `check::objects` does not see.
@@ -102,11 +104,14 @@ impl SourceObject {
 }
 
 impl Topology {
-    /// An object for a link; `None` for an orphan and for the queue of one connection.
+    /// An object for a link; `None` for an orphan, a copy that is set aside, and the queue of
+    /// one connection.
     #[must_use]
     pub fn source_object(&self, address: &Address) -> Option<SourceObject> {
         let placed = self.objects.get(address)?;
-        let is_offered = placed.state == PlacedState::Active && !is_exclusive(&placed.spec);
+        let is_offered = placed.state == PlacedState::Active
+            && !is_exclusive(&placed.spec)
+            && placed.aside.is_none();
         is_offered.then(|| SourceObject {
             declared: Declared {
                 uid: String::new(),
@@ -258,7 +263,7 @@ fn local_declaration(object: &SourceObject, old: Option<&Placed>) -> Declared {
     declared
 }
 
-fn declaration(placed: &Placed) -> Declared {
+pub(super) fn declaration(placed: &Placed) -> Declared {
     Declared {
         address: Address::clone(&placed.address),
         uid: placed.uid.clone(),

@@ -59,6 +59,8 @@ pub(super) fn frozen(bytes: &[u8]) -> postcard::Result<(FrozenShard, &[u8])> {
         cuts: Default::default(),
         first_offset: Default::default(),
         balances: Default::default(),
+        copies: Default::default(),
+        session_copies: Default::default(),
     };
     Ok((now, left))
 }

@@ -38,6 +38,10 @@ pub(super) async fn page(visit: &Visit<'_>) -> Result<Page, Fault> {
             @if let Some(trouble) = link.trouble() {
                 section.why.warn { h2.is { (Plain(link.name())) } p { (Plain(&trouble)) } }
             }
+            @for left in &link.uncopied {
+                @let text = format!("Not copied: {left}");
+                section.why.warn { h2.is { (Plain(link.name())) } p { (Plain(&text)) } }
+            }
         }
         (card("links", "Sources", html! {}, list))
         @for link in links.iter().filter(|it| !it.objects.is_empty()) { (objects(link)) }

@@ -371,8 +371,10 @@ fn summary(state: &Shard, exchange: &Address, session: &StoredSession) -> Client
         node: session.link().map(|link| link.host.node),
         since: session.since(),
         expiry_ms: session.expiry_ms(),
-        expires_at: (session.ends().filter(|_| !state.is_on_hold()))
-            .map(|ends| wall_at(state, ends)),
+        expires_at: (session
+            .ends()
+            .filter(|_| !state.is_on_hold() && !session.is_copy()))
+        .map(|ends| wall_at(state, ends)),
         subscriptions: session.subscriptions().len() + session.shared().len(),
         inbox_messages: session.inbox_len() as u64,
         inbox_bytes: session.inbox_bytes(),

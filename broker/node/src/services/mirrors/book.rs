@@ -7,14 +7,16 @@ use std::time::Instant;
 
 use millrace_engine::catalogue::{SourceObject, Topology};
 use millrace_engine::mirror::MirrorFault;
+use millrace_proto::v1::UncopiedState;
 use millrace_types::{Address, LogId, Offset, ShardId, Wall};
 use tokio::sync::watch;
 
+use super::state::StateBook;
 use super::stuck::Stall;
 use super::wire::LogSize;
 
-const REGOVERNED: &str = "policies are not copied, and those here would change its settings after \
-                          a promotion; apply the source's policies here";
+const REGOVERNED: &str = "the policies here would change its settings after a promotion; let the \
+                          link copy policies, or apply the source's policies here";
 
 pub(super) type SharedBook = watch::Sender<LinkBook>;
 /// The source's objects, each with the reason if it is not copied.
@@ -31,6 +33,7 @@ pub(super) struct LinkBook {
     /// The delayed exchanges that this cluster has handed to the source in a planned promotion.
     pub(super) returning: BTreeSet<Address>,
     pub(super) cautions: Cautions,
+    pub(super) state: StateBook,
     /// The source's topology revision that `objects` includes.
     pub(super) revision: Option<u64>,
     /// Why objects cannot be followed.
@@ -70,6 +73,8 @@ pub(super) struct Cautions {
     pub(super) only_here: BTreeSet<Address>,
     /// True if the link has lost the permission for an object that it has copied.
     pub(super) has_hidden: bool,
+    /// The kinds that are not copied, as far as the declarations show them.
+    pub(super) uncopied: Vec<UncopiedState>,
     /// The objects that a third cluster takes over from the source, or has, each with its id.
     pub(super) handed_over: BTreeMap<Address, String>,
 }
@@ -156,15 +161,14 @@ impl LogPair {
 
     /// The partitions that only this cluster has.
     pub(super) fn beyond(object: &SourceObject, here: &Topology) -> Vec<Self> {
-        let (address, there) = (
-            Arc::new(object.declared.address.clone()),
-            Default::default(),
-        );
-        let own = here
-            .logs(&address)
-            .into_iter()
-            .zip(0..)
-            .skip(object.logs.len());
+        let own = Self::own(&object.declared.address, here).into_iter();
+        own.skip(object.logs.len()).collect()
+    }
+
+    /// The logs of an object in this cluster, without a source.
+    pub(super) fn own(address: &Address, here: &Topology) -> Vec<Self> {
+        let (address, there) = (Arc::new(address.clone()), Default::default());
+        let own = here.logs(&address).into_iter().zip(0..);
         own.map(|(here, index)| Self {
             address: Arc::clone(&address),
             index,

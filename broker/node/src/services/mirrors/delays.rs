@@ -235,7 +235,7 @@ impl Mirrors {
 }
 
 /// `None` unless the outbox can route the record. One that it cannot decode would stop it.
-fn checked_size(record: &Bytes) -> Option<u32> {
+pub(super) fn checked_size(record: &Bytes) -> Option<u32> {
     LiveMessage::decode(record.clone())?.message().ok()?;
     let bytes = u32::try_from(record.len()).ok();
     bytes.filter(|_| record.len() <= RECORD_BYTES_MAX as usize)

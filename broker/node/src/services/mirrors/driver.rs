@@ -115,6 +115,7 @@ impl LinkDriver {
         if !driver.source.link.is_promoted() {
             following.push(driver.spawn(Box::pin(Arc::clone(&driver).follow())));
             following.push(driver.spawn(Box::pin(Arc::clone(&driver).store_troubles())));
+            following.push(driver.spawn(Box::pin(Arc::clone(&driver).copy_state())));
         }
         DriverTasks {
             _following: following,

@@ -1,5 +1,5 @@
 //! Compares the objects of both sides, declares mirrors, and keeps a pull running for their logs.
-//! Deletes nothing.
+//! An object that the source does not show stays, unless the source says that it has deleted it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use super::book::{Cautions, Halt, LogPair, ObjectHalts};
 use super::driver::LinkDriver;
 use super::remote::{RemoteSource, sliced};
 use super::status::members;
+use super::uncopied;
 use super::wire::{NAMES_MAX, ObjectPage, OfferedObject, SourceCall};
 use crate::base::refusals::not_yet;
 
@@ -29,10 +30,13 @@ const COMPARE_PAUSE: Duration = Duration::from_millis(50);
 /// Upper bound of the proposals that a driver makes at a time for objects or progress.
 pub(super) const PROPOSALS_MAX: usize = 64;
 
+/// A mirror, and the exchanges that it could not be bound to.
+type MadeMirror = (Option<SourceObject>, Vec<Address>);
+
 #[derive(Default)]
 struct FollowedObjects {
     /// As the catalogue was last told, and the mirror that it made. Clients can rebind that.
-    told: BTreeMap<Address, (SourceObject, Option<SourceObject>)>,
+    told: BTreeMap<Address, (SourceObject, MadeMirror)>,
     pulls: BTreeMap<Vec<LogPair>, DropGuard>,
     /// This cluster's revision at the last comparison, and its time.
     compared: Option<(u64, Instant)>,
@@ -127,12 +131,15 @@ impl RemoteSource {
     pub(super) async fn cautions(&self, offer: &ObjectPage) -> Result<Cautions, Refusal> {
         let (view, mut found) = (self.mirrors.view(), Cautions::default());
         let (topology, transport) = (view.topology()?, self.transport()?);
+        let copies_policies = self.options().copies_policies;
         for offered in &offer.objects {
             let (declared, address) = (&offered.object.declared, &offered.object.declared.address);
             let is_of_client = topology
                 .lookup(address)
                 .is_none_or(|it| *it.origin == Origin::Client);
-            if address.is_queue() && is_of_client && !transport.keeps_settings(declared) {
+            // Copied policies govern an object only once it is a copy.
+            let is_judged = !copies_policies || self.is_mirror(topology, address);
+            if is_of_client && is_judged && !transport.keeps_settings(declared) {
                 found.regoverned.insert(address.clone());
             }
             found
@@ -167,7 +174,22 @@ impl RemoteSource {
                 .call::<bool>(SourceCall::MayBrowse(some.to_vec()))
                 .await?;
         }
+        found.uncopied = uncopied::of_objects(&self.link, offer, topology, &found);
+        for some in uncopied::usual_exchanges(&self.link, offer).chunks(NAMES_MAX) {
+            if !self
+                .call::<bool>(SourceCall::MayBrowse(some.to_vec()))
+                .await?
+            {
+                found.uncopied.push(uncopied::hidden_exchanges());
+                break;
+            }
+        }
         Ok(found)
+    }
+
+    fn made(&self, topology: &Topology, object: &SourceObject) -> MadeMirror {
+        let mirror = topology.source_object(&object.declared.address);
+        (mirror, object.lacks(&self.link, topology))
     }
 
     fn is_mirror(&self, topology: &Topology, address: &Address) -> bool {
@@ -233,12 +255,33 @@ impl LinkDriver {
             self.source.record(&offer.cluster, Wall::default()).await?;
             return Ok(());
         }
+        let is_older = self.book.borrow().state.is_older;
+        if !is_older {
+            self.source.follow_deletions(&offer).await?;
+        }
         let mut halts = self.source.compare(&offer).await?;
         if self.declare(&offer, &mut halts, followed).await? {
             followed.told.clear();
             self.declare(&offer, &mut halts, followed).await?;
         }
-        let cautions = self.source.cautions(&offer).await?;
+        let policies = match is_older {
+            true => None,
+            false => self.source.follow_policies().await?,
+        };
+        let mut cautions = self.source.cautions(&offer).await?;
+        cautions.uncopied.extend(policies);
+        self.pull_told(&offer, (halts, cautions), followed).await?;
+        followed.compared = Some((own, self.mirrors.host.now()));
+        Ok(())
+    }
+
+    /// Enters the result of a comparison in the book, and pulls the logs that can follow.
+    async fn pull_told(
+        self: &Arc<Self>,
+        offer: &ObjectPage,
+        (halts, cautions): (ObjectHalts, Cautions),
+        followed: &mut FollowedObjects,
+    ) -> Result<(), Refusal> {
         let (view, mut pairs) = (self.mirrors.current_view().await?, Vec::new());
         followed
             .told
@@ -267,7 +310,6 @@ impl LinkDriver {
             let pull = before.remove(&pairs).unwrap_or_else(start);
             followed.pulls.insert(pairs, pull);
         }
-        followed.compared = Some((own, self.mirrors.host.now()));
         Ok(())
     }
 
@@ -285,7 +327,7 @@ impl LinkDriver {
         for OfferedObject { object, .. } in offer.objects.iter().rev() {
             let address = &object.declared.address;
             let is_told = followed.told.get(address).is_some_and(|(told, made)| {
-                told == object && *made == topology.source_object(address)
+                told == object && *made == self.source.made(topology, object)
             }) && self.source.is_mirror(topology, address);
             if !is_told && halts.get(address) == Some(&None) {
                 changed.push(object);
@@ -307,7 +349,7 @@ impl LinkDriver {
                     Ok(_) => {
                         has_new_exchange |=
                             object.logs.is_empty() && view.lookup(&address).is_none();
-                        let made = self.mirrors.view().topology()?.source_object(&address);
+                        let made = self.source.made(self.mirrors.view().topology()?, object);
                         followed
                             .told
                             .insert(address, (SourceObject::clone(object), made));

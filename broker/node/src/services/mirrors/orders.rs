@@ -13,6 +13,7 @@ use super::book::{LinkBook, ObjectHalts};
 use super::promoting::busy;
 use super::remote::RemoteSource;
 use super::status::{members, patterns, status};
+use super::uncopied;
 use super::wire::ObjectPage;
 use super::{Mirrors, NEEDS, invalid};
 
@@ -22,6 +23,7 @@ impl Mirrors {
         asked: v1::CreateLinkRequest,
     ) -> Result<v1::LinkStatus, Refusal> {
         let spec = asked.spec.unwrap_or_default();
+        let options = asked.options.unwrap_or_default();
         let known = self.find_link(&spec.name).await?;
         let (view, now) = (self.view(), self.time_of_day().wall);
         let source = self.source_of(ClusterLink {
@@ -58,18 +60,12 @@ impl Mirrors {
             self.check_new_objects(&offer, &halts, known.as_ref())?;
             check_exchanges(&offer, link, topology)?;
             if asked.dry_run {
-                let book = LinkBook {
-                    objects: Some(halts),
-                    cautions: source.cautions(&offer).await?,
-                    ..LinkBook::default()
-                };
-                let source_cluster_id = offer.cluster;
-                return Ok(v1::LinkStatus {
-                    source_cluster_id,
-                    ..status(topology, link, &book, self)
-                });
+                return source.foreseen(offer, halts, options).await;
             }
+            source.configure(options).await?;
             source.store(&offer.cluster).await?;
+        } else if !asked.dry_run && !link.is_promoted() {
+            source.configure(options).await?;
         }
         if asked.resume && !asked.dry_run && link.stage == LinkStage::Paused {
             source
@@ -282,6 +278,27 @@ impl Mirrors {
 }
 
 impl RemoteSource {
+    /// The status of a link that is not stored.
+    async fn foreseen(
+        &self,
+        offer: ObjectPage,
+        halts: ObjectHalts,
+        options: v1::LinkOptions,
+    ) -> Result<v1::LinkStatus, Refusal> {
+        let book = LinkBook {
+            objects: Some(halts),
+            cautions: self.cautions(&offer).await?,
+            state: self.foreseen_state().await?,
+            ..LinkBook::default()
+        };
+        let view = self.mirrors.view();
+        Ok(v1::LinkStatus {
+            source_cluster_id: offer.cluster,
+            options: Some(uncopied::encoded(self.wanted(options)?)),
+            ..status(view.topology()?, &self.link, &book, &self.mirrors)
+        })
+    }
+
     async fn check_policies(&self) -> Result<(), Refusal> {
         let problem = self
             .cautions(&self.describe().await?)
@@ -320,7 +337,7 @@ fn check_exchanges(offer: &ObjectPage, link: &ClusterLink, here: &Topology) -> R
     for object in offer.objects.iter().map(|it| &it.object) {
         let address = &object.declared.address;
         if here.role(address).is_none()
-            && let Some(lacking) = object.lacks(link, here)
+            && let Some(lacking) = object.lacks(link, here).first()
         {
             return Err(invalid(format!(
                 "{address} needs {lacking}, which the link's patterns leave out; nothing was \

@@ -269,7 +269,8 @@ impl LinkDriver {
         let announced = self.source.stop(attempt, HandoverStage::Announced, &[]);
         announced.await?;
         self.flush_source().await?;
-        self.pass(|it| it.stable_end).await.map(drop)
+        self.pass(|it| it.stable_end).await?;
+        self.await_state().await
     }
 
     async fn take_over(&self, attempt: AttemptNumber) -> Result<(), Refusal> {
@@ -286,6 +287,7 @@ impl LinkDriver {
                 "the source still has a transaction or waiting messages, or has lost a queue",
             ));
         }
+        self.await_state().await?;
         let serving = self
             .find(|it| !it.role.has_reached(Demotion::Stopped))
             .await?;

@@ -399,7 +399,10 @@ impl LinkDriver {
                 let cursors = progress.cursors.values_mut().flat_map(BTreeMap::values_mut);
                 cursors.for_each(|it| it.revision = revision);
             }
-            MirrorChange::Append(_) | MirrorChange::Fence(_) | MirrorChange::Delayed(_) => {}
+            MirrorChange::Append(_)
+            | MirrorChange::Fence(_)
+            | MirrorChange::Delayed(_)
+            | MirrorChange::Copy(_) => {}
         }
         while let Outcome::Cursor(_) = self
             .change(step.shard, change.clone(), Bytes::new())

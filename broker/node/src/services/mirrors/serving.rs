@@ -141,6 +141,7 @@ impl Mirrors {
             SourceCall::Delayed(shard, exchange, from) => {
                 self.offer_delayed(shard, exchange, from, rights).await?
             }
+            SourceCall::State(call) => Box::pin(self.answer_state(patterns, call, rights)).await?,
             SourceCall::MayBrowse(addresses) => encode(&may_browse(addresses, rights).await?),
             SourceCall::Demote(addresses, stage) => {
                 check_count(addresses.len())?;
@@ -249,7 +250,7 @@ impl Mirrors {
     }
 
     /// The logs that belong to their objects, if the caller may browse these.
-    async fn permitted(
+    pub(super) async fn permitted(
         &self,
         named: &NamedLogs,
         rights: &dyn LinkRights,
@@ -270,7 +271,7 @@ impl Mirrors {
         Ok(permitted)
     }
 
-    fn check_data_shard(&self, shard: ShardId) -> Result<(), Refusal> {
+    pub(super) fn check_data_shard(&self, shard: ShardId) -> Result<(), Refusal> {
         match (1..=self.data_shards()).contains(&shard.get()) {
             true => Ok(()),
             false => Err(invalid(format!("there is no data shard {shard}"))),

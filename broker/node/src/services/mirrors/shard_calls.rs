@@ -89,6 +89,7 @@ impl Mirrors {
                 ShardCall::Delayed(exchange, from) => {
                     encode(&self.read_delayed(shard, exchange, from).await?)
                 }
+                ShardCall::State(query) => self.answer_state_query(shard, query).await?,
                 ShardCall::DelayedCopies => {
                     let copies = |it: &Shard| Vec::from_iter(it.delays().copies());
                     encode(&self.ask_current(shard, copies).await?)

@@ -17,11 +17,13 @@ use prost::Message as _;
 
 use super::Mirrors;
 use super::book::{Halt, LinkBook};
+use super::uncopied;
 use super::wire::ShardCall;
 use crate::base::refusals::not_yet;
 use crate::shards::core::Core;
 
 const OBJECTS_SHOWN_MAX: usize = 1_000;
+const AWAITED: &str = "it is declared here and waits, read-only, until the source has it too";
 const STATUS_WITHIN: Duration = Duration::from_secs(2);
 
 impl Mirrors {
@@ -161,8 +163,8 @@ pub(super) fn status(
         forced: link.stage == LinkStage::Promoted(Promotion::Forced),
         problem: problem(link, book).unwrap_or_default(),
         lag_messages,
-        lag: age(book.synced),
-        progress_lag: age(book.progressed),
+        lag: age(book.synced.min(book.state.synced)),
+        progress_lag: age(book.progressed.min(book.state.synced)),
         last_contact: book.contact.map(encoded_time),
         objects,
         object_count,
@@ -174,6 +176,9 @@ pub(super) fn status(
         rounds: book.rounds,
         rounds_at_limit: book.rounds_at_limit,
         busy_groups: book.busy_groups.iter().cloned().collect(),
+        options: Some(uncopied::options(topology, link)),
+        uncopied: uncopied::all(link, book),
+        set_aside: uncopied::set_aside(topology, link),
         promotion_failure: notes.map(|it| it.failure.clone()).unwrap_or_default(),
     }
 }
@@ -201,13 +206,14 @@ fn problem(link: &ClusterLink, book: &LinkBook) -> Option<String> {
         let mut logs = book.logs.values();
         logs.find_map(|it| Some(format!("{}: {}", it.pair.address, it.problem.as_ref()?)))
     };
-    let is_empty = book.objects.as_ref().is_some_and(BTreeMap::is_empty);
+    let is_empty = book.objects.as_ref().is_some_and(BTreeMap::is_empty) && !book.state.has_keys;
     let nothing = "the source has nothing that matches the patterns and that the link may browse";
     let hidden = "the link may no longer browse some of its objects at the source";
     (book.source_problem.clone().or_else(of_log))
         .or_else(|| book.round_problem.clone())
         .or_else(|| book.first_halt().map(|it| it.text.clone()))
         .or_else(|| book.left_out().into_values().next())
+        .or_else(|| book.state.problem.clone())
         .or_else(|| book.cautions.has_hidden.then(|| hidden.into()))
         .or_else(|| book.cautions.policy_problem())
         .or_else(|| is_empty.then(|| nothing.into()))
@@ -224,6 +230,7 @@ pub(super) fn objects(
             LinkStage::Promoted(_) => (State::Promoted, ""),
             _ if !link.matches(&address) => (State::SourceMissing, "the patterns leave it out now"),
             _ if book.objects.is_none() => (State::Copying, ""),
+            _ if awaits_source(topology, &address) => (State::SourceMissing, AWAITED),
             _ => (
                 State::SourceMissing,
                 "the source has deleted it, or the link may not browse it",
@@ -268,6 +275,12 @@ pub(super) fn objects(
         );
     }
     all
+}
+
+/// True for a resource's queue or topic that follows no log yet.
+fn awaits_source(topology: &Topology, address: &Address) -> bool {
+    let source = topology.role(address).and_then(|it| it.mirror());
+    source.is_some_and(|it| it.logs.is_empty()) && topology.exchange(address).is_none()
 }
 
 fn add_stuck(all: &mut BTreeMap<Address, v1::LinkedObject>, book: &LinkBook) {

@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::invalid;
+use super::state_calls::{StateCall, StateQuery};
 
 const VERSION: u8 = 1;
 /// Upper bound of the logs or objects in one call, so that it does not block a worker.
@@ -66,6 +67,7 @@ pub(super) enum SourceCall {
     /// Brings the attempt with this number, and these objects, to a stage. Reply: `bool`, false if
     /// the attempt has ended.
     Step(u64, HandoverStage, Vec<Address>),
+    State(StateCall),
 }
 
 /// A call of any node to the leader of a shard in its own cluster. Replies are encoded.
@@ -88,6 +90,7 @@ pub(crate) enum ShardCall {
     FlushAround(Vec<String>, FlushOrder),
     /// Reply: `SourceSurvey`.
     Survey(Vec<String>),
+    State(StateQuery),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -154,6 +154,7 @@ fn check_body(command: &Command, body: &[u8]) -> Result<(), Refusal> {
     }
     match command.mirror_change() {
         Some(MirrorChange::Append(it)) => return check_framing(it, body),
+        Some(MirrorChange::Copy(it)) => return check_records(it.sizes(), body),
         Some(MirrorChange::Delayed(it)) => return check_records(it.sizes(), body),
         _ => {}
     }

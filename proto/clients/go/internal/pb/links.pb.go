@@ -78,7 +78,7 @@ func (x LinkStatus_Stage) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LinkStatus_Stage.Descriptor instead.
 func (LinkStatus_Stage) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{4, 0}
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{9, 0}
 }
 
 type LinkedObject_State int32
@@ -91,7 +91,7 @@ const (
 	LinkedObject_DIVERGED LinkedObject_State = 3
 	// The source was restored, or its object was made anew.
 	LinkedObject_SOURCE_REPLACED LinkedObject_State = 4
-	// The source has deleted it, or no longer lets the link browse it.
+	// The source does not show it, and the link has not followed a deletion.
 	LinkedObject_SOURCE_MISSING LinkedObject_State = 5
 	// It is not copied for another reason.
 	LinkedObject_STOPPED LinkedObject_State = 6
@@ -143,7 +143,7 @@ func (x LinkedObject_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LinkedObject_State.Descriptor instead.
 func (LinkedObject_State) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{5, 0}
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{10, 0}
 }
 
 type PromoteLinkRequest_Mode int32
@@ -198,7 +198,7 @@ func (x PromoteLinkRequest_Mode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PromoteLinkRequest_Mode.Descriptor instead.
 func (PromoteLinkRequest_Mode) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{9, 0}
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{14, 0}
 }
 
 type LinkRole_Kind int32
@@ -249,7 +249,7 @@ func (x LinkRole_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LinkRole_Kind.Descriptor instead.
 func (LinkRole_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{15, 0}
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{20, 0}
 }
 
 type LinkSpec struct {
@@ -329,7 +329,8 @@ type CreateLinkRequest struct {
 	// Check everything, and list the objects, but store nothing.
 	DryRun bool `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// Let a link go on that a restore has paused.
-	Resume        bool `protobuf:"varint,3,opt,name=resume,proto3" json:"resume,omitempty"`
+	Resume        bool         `protobuf:"varint,3,opt,name=resume,proto3" json:"resume,omitempty"`
+	Options       *LinkOptions `protobuf:"bytes,890,opt,name=options,proto3" json:"options,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -385,6 +386,312 @@ func (x *CreateLinkRequest) GetResume() bool {
 	return false
 }
 
+func (x *CreateLinkRequest) GetOptions() *LinkOptions {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+// An unset field stays as it is. A new link follows deletions and copies policies; one that was
+// created below feature level 6 does neither until it is told to.
+type LinkOptions struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What the source deletes is deleted here. A copy with messages is set aside instead.
+	FollowDeletions *bool `protobuf:"varint,1,opt,name=follow_deletions,json=followDeletions,proto3,oneof" json:"follow_deletions,omitempty"`
+	// The source's policies govern the copies.
+	CopyPolicies *bool `protobuf:"varint,2,opt,name=copy_policies,json=copyPolicies,proto3,oneof" json:"copy_policies,omitempty"`
+	// How long copies stay that are set aside from now on. 0, the default: until they are deleted.
+	KeepDeleted   *durationpb.Duration `protobuf:"bytes,3,opt,name=keep_deleted,json=keepDeleted,proto3" json:"keep_deleted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LinkOptions) Reset() {
+	*x = LinkOptions{}
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LinkOptions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LinkOptions) ProtoMessage() {}
+
+func (x *LinkOptions) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LinkOptions.ProtoReflect.Descriptor instead.
+func (*LinkOptions) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *LinkOptions) GetFollowDeletions() bool {
+	if x != nil && x.FollowDeletions != nil {
+		return *x.FollowDeletions
+	}
+	return false
+}
+
+func (x *LinkOptions) GetCopyPolicies() bool {
+	if x != nil && x.CopyPolicies != nil {
+		return *x.CopyPolicies
+	}
+	return false
+}
+
+func (x *LinkOptions) GetKeepDeleted() *durationpb.Duration {
+	if x != nil {
+		return x.KeepDeleted
+	}
+	return nil
+}
+
+// State of the source that matters to the link's objects, and that a promotion would leave there.
+type UncopiedState struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In the plural, such as `retained messages`.
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// Unset if the link cannot check this kind.
+	Count *uint64 `protobuf:"varint,2,opt,name=count,proto3,oneof" json:"count,omitempty"`
+	// A few names, or the objects that have the state.
+	Examples []string `protobuf:"bytes,3,rep,name=examples,proto3" json:"examples,omitempty"`
+	// What a person can do about it.
+	Advice        string `protobuf:"bytes,4,opt,name=advice,proto3" json:"advice,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UncopiedState) Reset() {
+	*x = UncopiedState{}
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UncopiedState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UncopiedState) ProtoMessage() {}
+
+func (x *UncopiedState) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UncopiedState.ProtoReflect.Descriptor instead.
+func (*UncopiedState) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *UncopiedState) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *UncopiedState) GetCount() uint64 {
+	if x != nil && x.Count != nil {
+		return *x.Count
+	}
+	return 0
+}
+
+func (x *UncopiedState) GetExamples() []string {
+	if x != nil {
+		return x.Examples
+	}
+	return nil
+}
+
+func (x *UncopiedState) GetAdvice() string {
+	if x != nil {
+		return x.Advice
+	}
+	return ""
+}
+
+// A copy with messages whose source is deleted. It can be read, and has no bindings.
+type SetAsideCopy struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Address string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	// The address that it had.
+	Original string                 `protobuf:"bytes,2,opt,name=original,proto3" json:"original,omitempty"`
+	Since    *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
+	// When it is deleted; unset if it stays.
+	Until         *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=until,proto3" json:"until,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetAsideCopy) Reset() {
+	*x = SetAsideCopy{}
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetAsideCopy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetAsideCopy) ProtoMessage() {}
+
+func (x *SetAsideCopy) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetAsideCopy.ProtoReflect.Descriptor instead.
+func (*SetAsideCopy) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *SetAsideCopy) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *SetAsideCopy) GetOriginal() string {
+	if x != nil {
+		return x.Original
+	}
+	return ""
+}
+
+func (x *SetAsideCopy) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *SetAsideCopy) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+type RestoreCopyRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in `SetAsideCopy`.
+	Address       string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreCopyRequest) Reset() {
+	*x = RestoreCopyRequest{}
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreCopyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreCopyRequest) ProtoMessage() {}
+
+func (x *RestoreCopyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreCopyRequest.ProtoReflect.Descriptor instead.
+func (*RestoreCopyRequest) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *RestoreCopyRequest) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+type RestoreCopyResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The original address, unless that is in use or within the patterns of a link that copies.
+	Address       string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreCopyResponse) Reset() {
+	*x = RestoreCopyResponse{}
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreCopyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreCopyResponse) ProtoMessage() {}
+
+func (x *RestoreCopyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreCopyResponse.ProtoReflect.Descriptor instead.
+func (*RestoreCopyResponse) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *RestoreCopyResponse) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
 type LinkStatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty for all links. Otherwise refused if there is no such link.
@@ -395,7 +702,7 @@ type LinkStatusRequest struct {
 
 func (x *LinkStatusRequest) Reset() {
 	*x = LinkStatusRequest{}
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -407,7 +714,7 @@ func (x *LinkStatusRequest) String() string {
 func (*LinkStatusRequest) ProtoMessage() {}
 
 func (x *LinkStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[2]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -420,7 +727,7 @@ func (x *LinkStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkStatusRequest.ProtoReflect.Descriptor instead.
 func (*LinkStatusRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{2}
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *LinkStatusRequest) GetName() string {
@@ -442,7 +749,7 @@ type LinkStatusResponse struct {
 
 func (x *LinkStatusResponse) Reset() {
 	*x = LinkStatusResponse{}
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -454,7 +761,7 @@ func (x *LinkStatusResponse) String() string {
 func (*LinkStatusResponse) ProtoMessage() {}
 
 func (x *LinkStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[3]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -467,7 +774,7 @@ func (x *LinkStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkStatusResponse.ProtoReflect.Descriptor instead.
 func (*LinkStatusResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{3}
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *LinkStatusResponse) GetLinks() []*LinkStatus {
@@ -515,6 +822,11 @@ type LinkStatus struct {
 	RoundsAtLimit uint64 `protobuf:"varint,15,opt,name=rounds_at_limit,json=roundsAtLimit,proto3" json:"rounds_at_limit,omitempty"`
 	// Groups whose offsets are not copied, because they have members here.
 	BusyGroups []string `protobuf:"bytes,16,rep,name=busy_groups,json=busyGroups,proto3" json:"busy_groups,omitempty"`
+	// All fields are set.
+	Options  *LinkOptions     `protobuf:"bytes,890,opt,name=options,proto3" json:"options,omitempty"`
+	Uncopied []*UncopiedState `protobuf:"bytes,891,rep,name=uncopied,proto3" json:"uncopied,omitempty"`
+	// At most 1000.
+	SetAside []*SetAsideCopy `protobuf:"bytes,892,rep,name=set_aside,json=setAside,proto3" json:"set_aside,omitempty"`
 	// Why the last planned promotion was cancelled without an order, or went wrong afterwards. The
 	// next one clears it.
 	PromotionFailure string `protobuf:"bytes,920,opt,name=promotion_failure,json=promotionFailure,proto3" json:"promotion_failure,omitempty"`
@@ -524,7 +836,7 @@ type LinkStatus struct {
 
 func (x *LinkStatus) Reset() {
 	*x = LinkStatus{}
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -536,7 +848,7 @@ func (x *LinkStatus) String() string {
 func (*LinkStatus) ProtoMessage() {}
 
 func (x *LinkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[4]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -549,7 +861,7 @@ func (x *LinkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkStatus.ProtoReflect.Descriptor instead.
 func (*LinkStatus) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{4}
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *LinkStatus) GetSpec() *LinkSpec {
@@ -664,6 +976,27 @@ func (x *LinkStatus) GetBusyGroups() []string {
 	return nil
 }
 
+func (x *LinkStatus) GetOptions() *LinkOptions {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+func (x *LinkStatus) GetUncopied() []*UncopiedState {
+	if x != nil {
+		return x.Uncopied
+	}
+	return nil
+}
+
+func (x *LinkStatus) GetSetAside() []*SetAsideCopy {
+	if x != nil {
+		return x.SetAside
+	}
+	return nil
+}
+
 func (x *LinkStatus) GetPromotionFailure() string {
 	if x != nil {
 		return x.PromotionFailure
@@ -687,7 +1020,7 @@ type LinkedObject struct {
 
 func (x *LinkedObject) Reset() {
 	*x = LinkedObject{}
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -699,7 +1032,7 @@ func (x *LinkedObject) String() string {
 func (*LinkedObject) ProtoMessage() {}
 
 func (x *LinkedObject) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[5]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -712,7 +1045,7 @@ func (x *LinkedObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkedObject.ProtoReflect.Descriptor instead.
 func (*LinkedObject) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{5}
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *LinkedObject) GetAddress() string {
@@ -769,7 +1102,7 @@ type LinkOffsets struct {
 
 func (x *LinkOffsets) Reset() {
 	*x = LinkOffsets{}
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -781,7 +1114,7 @@ func (x *LinkOffsets) String() string {
 func (*LinkOffsets) ProtoMessage() {}
 
 func (x *LinkOffsets) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[6]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -794,7 +1127,7 @@ func (x *LinkOffsets) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkOffsets.ProtoReflect.Descriptor instead.
 func (*LinkOffsets) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{6}
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LinkOffsets) GetPartition() uint32 {
@@ -827,7 +1160,7 @@ type DeleteLinkRequest struct {
 
 func (x *DeleteLinkRequest) Reset() {
 	*x = DeleteLinkRequest{}
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -839,7 +1172,7 @@ func (x *DeleteLinkRequest) String() string {
 func (*DeleteLinkRequest) ProtoMessage() {}
 
 func (x *DeleteLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[7]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -852,7 +1185,7 @@ func (x *DeleteLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteLinkRequest.ProtoReflect.Descriptor instead.
 func (*DeleteLinkRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{7}
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DeleteLinkRequest) GetName() string {
@@ -871,7 +1204,7 @@ type DeleteLinkResponse struct {
 
 func (x *DeleteLinkResponse) Reset() {
 	*x = DeleteLinkResponse{}
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -883,7 +1216,7 @@ func (x *DeleteLinkResponse) String() string {
 func (*DeleteLinkResponse) ProtoMessage() {}
 
 func (x *DeleteLinkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -896,7 +1229,7 @@ func (x *DeleteLinkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteLinkResponse.ProtoReflect.Descriptor instead.
 func (*DeleteLinkResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{8}
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DeleteLinkResponse) GetExisted() bool {
@@ -918,7 +1251,7 @@ type PromoteLinkRequest struct {
 
 func (x *PromoteLinkRequest) Reset() {
 	*x = PromoteLinkRequest{}
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -930,7 +1263,7 @@ func (x *PromoteLinkRequest) String() string {
 func (*PromoteLinkRequest) ProtoMessage() {}
 
 func (x *PromoteLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -943,7 +1276,7 @@ func (x *PromoteLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteLinkRequest.ProtoReflect.Descriptor instead.
 func (*PromoteLinkRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{9}
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PromoteLinkRequest) GetName() string {
@@ -981,7 +1314,7 @@ type DiscardLinkRequest struct {
 
 func (x *DiscardLinkRequest) Reset() {
 	*x = DiscardLinkRequest{}
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -993,7 +1326,7 @@ func (x *DiscardLinkRequest) String() string {
 func (*DiscardLinkRequest) ProtoMessage() {}
 
 func (x *DiscardLinkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1006,7 +1339,7 @@ func (x *DiscardLinkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardLinkRequest.ProtoReflect.Descriptor instead.
 func (*DiscardLinkRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{10}
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DiscardLinkRequest) GetName() string {
@@ -1041,7 +1374,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1053,7 +1386,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1066,7 +1399,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{11}
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReclaimRequest) GetTopics() []string {
@@ -1092,7 +1425,7 @@ type ReclaimResponse struct {
 
 func (x *ReclaimResponse) Reset() {
 	*x = ReclaimResponse{}
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1104,7 +1437,7 @@ func (x *ReclaimResponse) String() string {
 func (*ReclaimResponse) ProtoMessage() {}
 
 func (x *ReclaimResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1117,7 +1450,7 @@ func (x *ReclaimResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimResponse.ProtoReflect.Descriptor instead.
 func (*ReclaimResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{12}
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReclaimResponse) GetObjects() uint64 {
@@ -1140,7 +1473,7 @@ type LinkCredentials struct {
 
 func (x *LinkCredentials) Reset() {
 	*x = LinkCredentials{}
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1152,7 +1485,7 @@ func (x *LinkCredentials) String() string {
 func (*LinkCredentials) ProtoMessage() {}
 
 func (x *LinkCredentials) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1165,7 +1498,7 @@ func (x *LinkCredentials) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkCredentials.ProtoReflect.Descriptor instead.
 func (*LinkCredentials) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{13}
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *LinkCredentials) GetName() string {
@@ -1190,7 +1523,7 @@ type SetLinkCredentialsResponse struct {
 
 func (x *SetLinkCredentialsResponse) Reset() {
 	*x = SetLinkCredentialsResponse{}
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1202,7 +1535,7 @@ func (x *SetLinkCredentialsResponse) String() string {
 func (*SetLinkCredentialsResponse) ProtoMessage() {}
 
 func (x *SetLinkCredentialsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1215,7 +1548,7 @@ func (x *SetLinkCredentialsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLinkCredentialsResponse.ProtoReflect.Descriptor instead.
 func (*SetLinkCredentialsResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{14}
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{19}
 }
 
 // Why a queue or topic takes no messages in this cluster.
@@ -1232,7 +1565,7 @@ type LinkRole struct {
 
 func (x *LinkRole) Reset() {
 	*x = LinkRole{}
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[15]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1244,7 +1577,7 @@ func (x *LinkRole) String() string {
 func (*LinkRole) ProtoMessage() {}
 
 func (x *LinkRole) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[15]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1257,7 +1590,7 @@ func (x *LinkRole) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkRole.ProtoReflect.Descriptor instead.
 func (*LinkRole) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{15}
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *LinkRole) GetKind() LinkRole_Kind {
@@ -1291,7 +1624,7 @@ type LinkFrame struct {
 
 func (x *LinkFrame) Reset() {
 	*x = LinkFrame{}
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[16]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1303,7 +1636,7 @@ func (x *LinkFrame) String() string {
 func (*LinkFrame) ProtoMessage() {}
 
 func (x *LinkFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_links_proto_msgTypes[16]
+	mi := &file_millrace_go_client_v1_links_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1316,7 +1649,7 @@ func (x *LinkFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkFrame.ProtoReflect.Descriptor instead.
 func (*LinkFrame) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{16}
+	return file_millrace_go_client_v1_links_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *LinkFrame) GetContent() []byte {
@@ -1335,16 +1668,38 @@ const file_millrace_go_client_v1_links_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\x12\x16\n" +
 	"\x06topics\x18\x03 \x03(\tR\x06topics\x12\x16\n" +
-	"\x06queues\x18\x04 \x03(\tR\x06queues\"y\n" +
+	"\x06queues\x18\x04 \x03(\tR\x06queues\"\xb8\x01\n" +
 	"\x11CreateLinkRequest\x123\n" +
 	"\x04spec\x18\x01 \x01(\v2\x1f.millrace_go_client.v1.LinkSpecR\x04spec\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x16\n" +
-	"\x06resume\x18\x03 \x01(\bR\x06resume\"'\n" +
+	"\x06resume\x18\x03 \x01(\bR\x06resume\x12=\n" +
+	"\aoptions\x18\xfa\x06 \x01(\v2\".millrace_go_client.v1.LinkOptionsR\aoptions\"\xcc\x01\n" +
+	"\vLinkOptions\x12.\n" +
+	"\x10follow_deletions\x18\x01 \x01(\bH\x00R\x0ffollowDeletions\x88\x01\x01\x12(\n" +
+	"\rcopy_policies\x18\x02 \x01(\bH\x01R\fcopyPolicies\x88\x01\x01\x12<\n" +
+	"\fkeep_deleted\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\vkeepDeletedB\x13\n" +
+	"\x11_follow_deletionsB\x10\n" +
+	"\x0e_copy_policies\"|\n" +
+	"\rUncopiedState\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x19\n" +
+	"\x05count\x18\x02 \x01(\x04H\x00R\x05count\x88\x01\x01\x12\x1a\n" +
+	"\bexamples\x18\x03 \x03(\tR\bexamples\x12\x16\n" +
+	"\x06advice\x18\x04 \x01(\tR\x06adviceB\b\n" +
+	"\x06_count\"\xa8\x01\n" +
+	"\fSetAsideCopy\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1a\n" +
+	"\boriginal\x18\x02 \x01(\tR\boriginal\x120\n" +
+	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x120\n" +
+	"\x05until\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\".\n" +
+	"\x12RestoreCopyRequest\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\"/\n" +
+	"\x13RestoreCopyResponse\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\"'\n" +
 	"\x11LinkStatusRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"o\n" +
 	"\x12LinkStatusResponse\x127\n" +
 	"\x05links\x18\x01 \x03(\v2!.millrace_go_client.v1.LinkStatusR\x05links\x12 \n" +
-	"\vcredentials\x18\x02 \x03(\tR\vcredentials\"\xb1\x06\n" +
+	"\vcredentials\x18\x02 \x03(\tR\vcredentials\"\xf6\a\n" +
 	"\n" +
 	"LinkStatus\x123\n" +
 	"\x04spec\x18\x01 \x01(\v2\x1f.millrace_go_client.v1.LinkSpecR\x04spec\x12=\n" +
@@ -1364,7 +1719,10 @@ const file_millrace_go_client_v1_links_proto_rawDesc = "" +
 	"\x06rounds\x18\x0e \x01(\x04R\x06rounds\x12&\n" +
 	"\x0frounds_at_limit\x18\x0f \x01(\x04R\rroundsAtLimit\x12\x1f\n" +
 	"\vbusy_groups\x18\x10 \x03(\tR\n" +
-	"busyGroups\x12,\n" +
+	"busyGroups\x12=\n" +
+	"\aoptions\x18\xfa\x06 \x01(\v2\".millrace_go_client.v1.LinkOptionsR\aoptions\x12A\n" +
+	"\buncopied\x18\xfb\x06 \x03(\v2$.millrace_go_client.v1.UncopiedStateR\buncopied\x12A\n" +
+	"\tset_aside\x18\xfc\x06 \x03(\v2#.millrace_go_client.v1.SetAsideCopyR\bsetAside\x12,\n" +
 	"\x11promotion_failure\x18\x98\a \x01(\tR\x10promotionFailure\"T\n" +
 	"\x05Stage\x12\x15\n" +
 	"\x11STAGE_UNSPECIFIED\x10\x00\x12\v\n" +
@@ -1434,7 +1792,7 @@ const file_millrace_go_client_v1_links_proto_rawDesc = "" +
 	"\x06MIRROR\x10\x01\x12\v\n" +
 	"\aDEMOTED\x10\x02\"%\n" +
 	"\tLinkFrame\x12\x18\n" +
-	"\acontent\x18\x01 \x01(\fR\acontent2\x95\x05\n" +
+	"\acontent\x18\x01 \x01(\fR\acontent2\xf7\x05\n" +
 	"\x05Links\x12U\n" +
 	"\x06Create\x12(.millrace_go_client.v1.CreateLinkRequest\x1a!.millrace_go_client.v1.LinkStatus\x12]\n" +
 	"\x06Status\x12(.millrace_go_client.v1.LinkStatusRequest\x1a).millrace_go_client.v1.LinkStatusResponse\x12]\n" +
@@ -1442,7 +1800,8 @@ const file_millrace_go_client_v1_links_proto_rawDesc = "" +
 	"\aPromote\x12).millrace_go_client.v1.PromoteLinkRequest\x1a!.millrace_go_client.v1.LinkStatus\x12W\n" +
 	"\aDiscard\x12).millrace_go_client.v1.DiscardLinkRequest\x1a!.millrace_go_client.v1.LinkStatus\x12X\n" +
 	"\aReclaim\x12%.millrace_go_client.v1.ReclaimRequest\x1a&.millrace_go_client.v1.ReclaimResponse\x12k\n" +
-	"\x0eSetCredentials\x12&.millrace_go_client.v1.LinkCredentials\x1a1.millrace_go_client.v1.SetLinkCredentialsResponse2\xaa\x01\n" +
+	"\x0eSetCredentials\x12&.millrace_go_client.v1.LinkCredentials\x1a1.millrace_go_client.v1.SetLinkCredentialsResponse\x12`\n" +
+	"\aRestore\x12).millrace_go_client.v1.RestoreCopyRequest\x1a*.millrace_go_client.v1.RestoreCopyResponse2\xaa\x01\n" +
 	"\n" +
 	"LinkSource\x12N\n" +
 	"\bExchange\x12 .millrace_go_client.v1.LinkFrame\x1a .millrace_go_client.v1.LinkFrame\x12L\n" +
@@ -1461,7 +1820,7 @@ func file_millrace_go_client_v1_links_proto_rawDescGZIP() []byte {
 }
 
 var file_millrace_go_client_v1_links_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_millrace_go_client_v1_links_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_millrace_go_client_v1_links_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_millrace_go_client_v1_links_proto_goTypes = []any{
 	(LinkStatus_Stage)(0),              // 0: millrace_go_client.v1.LinkStatus.Stage
 	(LinkedObject_State)(0),            // 1: millrace_go_client.v1.LinkedObject.State
@@ -1469,62 +1828,76 @@ var file_millrace_go_client_v1_links_proto_goTypes = []any{
 	(LinkRole_Kind)(0),                 // 3: millrace_go_client.v1.LinkRole.Kind
 	(*LinkSpec)(nil),                   // 4: millrace_go_client.v1.LinkSpec
 	(*CreateLinkRequest)(nil),          // 5: millrace_go_client.v1.CreateLinkRequest
-	(*LinkStatusRequest)(nil),          // 6: millrace_go_client.v1.LinkStatusRequest
-	(*LinkStatusResponse)(nil),         // 7: millrace_go_client.v1.LinkStatusResponse
-	(*LinkStatus)(nil),                 // 8: millrace_go_client.v1.LinkStatus
-	(*LinkedObject)(nil),               // 9: millrace_go_client.v1.LinkedObject
-	(*LinkOffsets)(nil),                // 10: millrace_go_client.v1.LinkOffsets
-	(*DeleteLinkRequest)(nil),          // 11: millrace_go_client.v1.DeleteLinkRequest
-	(*DeleteLinkResponse)(nil),         // 12: millrace_go_client.v1.DeleteLinkResponse
-	(*PromoteLinkRequest)(nil),         // 13: millrace_go_client.v1.PromoteLinkRequest
-	(*DiscardLinkRequest)(nil),         // 14: millrace_go_client.v1.DiscardLinkRequest
-	(*ReclaimRequest)(nil),             // 15: millrace_go_client.v1.ReclaimRequest
-	(*ReclaimResponse)(nil),            // 16: millrace_go_client.v1.ReclaimResponse
-	(*LinkCredentials)(nil),            // 17: millrace_go_client.v1.LinkCredentials
-	(*SetLinkCredentialsResponse)(nil), // 18: millrace_go_client.v1.SetLinkCredentialsResponse
-	(*LinkRole)(nil),                   // 19: millrace_go_client.v1.LinkRole
-	(*LinkFrame)(nil),                  // 20: millrace_go_client.v1.LinkFrame
-	nil,                                // 21: millrace_go_client.v1.LinkCredentials.FilesEntry
-	(*durationpb.Duration)(nil),        // 22: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),      // 23: google.protobuf.Timestamp
+	(*LinkOptions)(nil),                // 6: millrace_go_client.v1.LinkOptions
+	(*UncopiedState)(nil),              // 7: millrace_go_client.v1.UncopiedState
+	(*SetAsideCopy)(nil),               // 8: millrace_go_client.v1.SetAsideCopy
+	(*RestoreCopyRequest)(nil),         // 9: millrace_go_client.v1.RestoreCopyRequest
+	(*RestoreCopyResponse)(nil),        // 10: millrace_go_client.v1.RestoreCopyResponse
+	(*LinkStatusRequest)(nil),          // 11: millrace_go_client.v1.LinkStatusRequest
+	(*LinkStatusResponse)(nil),         // 12: millrace_go_client.v1.LinkStatusResponse
+	(*LinkStatus)(nil),                 // 13: millrace_go_client.v1.LinkStatus
+	(*LinkedObject)(nil),               // 14: millrace_go_client.v1.LinkedObject
+	(*LinkOffsets)(nil),                // 15: millrace_go_client.v1.LinkOffsets
+	(*DeleteLinkRequest)(nil),          // 16: millrace_go_client.v1.DeleteLinkRequest
+	(*DeleteLinkResponse)(nil),         // 17: millrace_go_client.v1.DeleteLinkResponse
+	(*PromoteLinkRequest)(nil),         // 18: millrace_go_client.v1.PromoteLinkRequest
+	(*DiscardLinkRequest)(nil),         // 19: millrace_go_client.v1.DiscardLinkRequest
+	(*ReclaimRequest)(nil),             // 20: millrace_go_client.v1.ReclaimRequest
+	(*ReclaimResponse)(nil),            // 21: millrace_go_client.v1.ReclaimResponse
+	(*LinkCredentials)(nil),            // 22: millrace_go_client.v1.LinkCredentials
+	(*SetLinkCredentialsResponse)(nil), // 23: millrace_go_client.v1.SetLinkCredentialsResponse
+	(*LinkRole)(nil),                   // 24: millrace_go_client.v1.LinkRole
+	(*LinkFrame)(nil),                  // 25: millrace_go_client.v1.LinkFrame
+	nil,                                // 26: millrace_go_client.v1.LinkCredentials.FilesEntry
+	(*durationpb.Duration)(nil),        // 27: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),      // 28: google.protobuf.Timestamp
 }
 var file_millrace_go_client_v1_links_proto_depIdxs = []int32{
 	4,  // 0: millrace_go_client.v1.CreateLinkRequest.spec:type_name -> millrace_go_client.v1.LinkSpec
-	8,  // 1: millrace_go_client.v1.LinkStatusResponse.links:type_name -> millrace_go_client.v1.LinkStatus
-	4,  // 2: millrace_go_client.v1.LinkStatus.spec:type_name -> millrace_go_client.v1.LinkSpec
-	0,  // 3: millrace_go_client.v1.LinkStatus.stage:type_name -> millrace_go_client.v1.LinkStatus.Stage
-	22, // 4: millrace_go_client.v1.LinkStatus.lag:type_name -> google.protobuf.Duration
-	22, // 5: millrace_go_client.v1.LinkStatus.progress_lag:type_name -> google.protobuf.Duration
-	23, // 6: millrace_go_client.v1.LinkStatus.last_contact:type_name -> google.protobuf.Timestamp
-	9,  // 7: millrace_go_client.v1.LinkStatus.objects:type_name -> millrace_go_client.v1.LinkedObject
-	1,  // 8: millrace_go_client.v1.LinkedObject.state:type_name -> millrace_go_client.v1.LinkedObject.State
-	10, // 9: millrace_go_client.v1.LinkedObject.only_here:type_name -> millrace_go_client.v1.LinkOffsets
-	2,  // 10: millrace_go_client.v1.PromoteLinkRequest.mode:type_name -> millrace_go_client.v1.PromoteLinkRequest.Mode
-	21, // 11: millrace_go_client.v1.LinkCredentials.files:type_name -> millrace_go_client.v1.LinkCredentials.FilesEntry
-	3,  // 12: millrace_go_client.v1.LinkRole.kind:type_name -> millrace_go_client.v1.LinkRole.Kind
-	5,  // 13: millrace_go_client.v1.Links.Create:input_type -> millrace_go_client.v1.CreateLinkRequest
-	6,  // 14: millrace_go_client.v1.Links.Status:input_type -> millrace_go_client.v1.LinkStatusRequest
-	11, // 15: millrace_go_client.v1.Links.Delete:input_type -> millrace_go_client.v1.DeleteLinkRequest
-	13, // 16: millrace_go_client.v1.Links.Promote:input_type -> millrace_go_client.v1.PromoteLinkRequest
-	14, // 17: millrace_go_client.v1.Links.Discard:input_type -> millrace_go_client.v1.DiscardLinkRequest
-	15, // 18: millrace_go_client.v1.Links.Reclaim:input_type -> millrace_go_client.v1.ReclaimRequest
-	17, // 19: millrace_go_client.v1.Links.SetCredentials:input_type -> millrace_go_client.v1.LinkCredentials
-	20, // 20: millrace_go_client.v1.LinkSource.Exchange:input_type -> millrace_go_client.v1.LinkFrame
-	20, // 21: millrace_go_client.v1.LinkSource.Pull:input_type -> millrace_go_client.v1.LinkFrame
-	8,  // 22: millrace_go_client.v1.Links.Create:output_type -> millrace_go_client.v1.LinkStatus
-	7,  // 23: millrace_go_client.v1.Links.Status:output_type -> millrace_go_client.v1.LinkStatusResponse
-	12, // 24: millrace_go_client.v1.Links.Delete:output_type -> millrace_go_client.v1.DeleteLinkResponse
-	8,  // 25: millrace_go_client.v1.Links.Promote:output_type -> millrace_go_client.v1.LinkStatus
-	8,  // 26: millrace_go_client.v1.Links.Discard:output_type -> millrace_go_client.v1.LinkStatus
-	16, // 27: millrace_go_client.v1.Links.Reclaim:output_type -> millrace_go_client.v1.ReclaimResponse
-	18, // 28: millrace_go_client.v1.Links.SetCredentials:output_type -> millrace_go_client.v1.SetLinkCredentialsResponse
-	20, // 29: millrace_go_client.v1.LinkSource.Exchange:output_type -> millrace_go_client.v1.LinkFrame
-	20, // 30: millrace_go_client.v1.LinkSource.Pull:output_type -> millrace_go_client.v1.LinkFrame
-	22, // [22:31] is the sub-list for method output_type
-	13, // [13:22] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	6,  // 1: millrace_go_client.v1.CreateLinkRequest.options:type_name -> millrace_go_client.v1.LinkOptions
+	27, // 2: millrace_go_client.v1.LinkOptions.keep_deleted:type_name -> google.protobuf.Duration
+	28, // 3: millrace_go_client.v1.SetAsideCopy.since:type_name -> google.protobuf.Timestamp
+	28, // 4: millrace_go_client.v1.SetAsideCopy.until:type_name -> google.protobuf.Timestamp
+	13, // 5: millrace_go_client.v1.LinkStatusResponse.links:type_name -> millrace_go_client.v1.LinkStatus
+	4,  // 6: millrace_go_client.v1.LinkStatus.spec:type_name -> millrace_go_client.v1.LinkSpec
+	0,  // 7: millrace_go_client.v1.LinkStatus.stage:type_name -> millrace_go_client.v1.LinkStatus.Stage
+	27, // 8: millrace_go_client.v1.LinkStatus.lag:type_name -> google.protobuf.Duration
+	27, // 9: millrace_go_client.v1.LinkStatus.progress_lag:type_name -> google.protobuf.Duration
+	28, // 10: millrace_go_client.v1.LinkStatus.last_contact:type_name -> google.protobuf.Timestamp
+	14, // 11: millrace_go_client.v1.LinkStatus.objects:type_name -> millrace_go_client.v1.LinkedObject
+	6,  // 12: millrace_go_client.v1.LinkStatus.options:type_name -> millrace_go_client.v1.LinkOptions
+	7,  // 13: millrace_go_client.v1.LinkStatus.uncopied:type_name -> millrace_go_client.v1.UncopiedState
+	8,  // 14: millrace_go_client.v1.LinkStatus.set_aside:type_name -> millrace_go_client.v1.SetAsideCopy
+	1,  // 15: millrace_go_client.v1.LinkedObject.state:type_name -> millrace_go_client.v1.LinkedObject.State
+	15, // 16: millrace_go_client.v1.LinkedObject.only_here:type_name -> millrace_go_client.v1.LinkOffsets
+	2,  // 17: millrace_go_client.v1.PromoteLinkRequest.mode:type_name -> millrace_go_client.v1.PromoteLinkRequest.Mode
+	26, // 18: millrace_go_client.v1.LinkCredentials.files:type_name -> millrace_go_client.v1.LinkCredentials.FilesEntry
+	3,  // 19: millrace_go_client.v1.LinkRole.kind:type_name -> millrace_go_client.v1.LinkRole.Kind
+	5,  // 20: millrace_go_client.v1.Links.Create:input_type -> millrace_go_client.v1.CreateLinkRequest
+	11, // 21: millrace_go_client.v1.Links.Status:input_type -> millrace_go_client.v1.LinkStatusRequest
+	16, // 22: millrace_go_client.v1.Links.Delete:input_type -> millrace_go_client.v1.DeleteLinkRequest
+	18, // 23: millrace_go_client.v1.Links.Promote:input_type -> millrace_go_client.v1.PromoteLinkRequest
+	19, // 24: millrace_go_client.v1.Links.Discard:input_type -> millrace_go_client.v1.DiscardLinkRequest
+	20, // 25: millrace_go_client.v1.Links.Reclaim:input_type -> millrace_go_client.v1.ReclaimRequest
+	22, // 26: millrace_go_client.v1.Links.SetCredentials:input_type -> millrace_go_client.v1.LinkCredentials
+	9,  // 27: millrace_go_client.v1.Links.Restore:input_type -> millrace_go_client.v1.RestoreCopyRequest
+	25, // 28: millrace_go_client.v1.LinkSource.Exchange:input_type -> millrace_go_client.v1.LinkFrame
+	25, // 29: millrace_go_client.v1.LinkSource.Pull:input_type -> millrace_go_client.v1.LinkFrame
+	13, // 30: millrace_go_client.v1.Links.Create:output_type -> millrace_go_client.v1.LinkStatus
+	12, // 31: millrace_go_client.v1.Links.Status:output_type -> millrace_go_client.v1.LinkStatusResponse
+	17, // 32: millrace_go_client.v1.Links.Delete:output_type -> millrace_go_client.v1.DeleteLinkResponse
+	13, // 33: millrace_go_client.v1.Links.Promote:output_type -> millrace_go_client.v1.LinkStatus
+	13, // 34: millrace_go_client.v1.Links.Discard:output_type -> millrace_go_client.v1.LinkStatus
+	21, // 35: millrace_go_client.v1.Links.Reclaim:output_type -> millrace_go_client.v1.ReclaimResponse
+	23, // 36: millrace_go_client.v1.Links.SetCredentials:output_type -> millrace_go_client.v1.SetLinkCredentialsResponse
+	10, // 37: millrace_go_client.v1.Links.Restore:output_type -> millrace_go_client.v1.RestoreCopyResponse
+	25, // 38: millrace_go_client.v1.LinkSource.Exchange:output_type -> millrace_go_client.v1.LinkFrame
+	25, // 39: millrace_go_client.v1.LinkSource.Pull:output_type -> millrace_go_client.v1.LinkFrame
+	30, // [30:40] is the sub-list for method output_type
+	20, // [20:30] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_links_proto_init() }
@@ -1532,13 +1905,15 @@ func file_millrace_go_client_v1_links_proto_init() {
 	if File_millrace_go_client_v1_links_proto != nil {
 		return
 	}
+	file_millrace_go_client_v1_links_proto_msgTypes[2].OneofWrappers = []any{}
+	file_millrace_go_client_v1_links_proto_msgTypes[3].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_links_proto_rawDesc), len(file_millrace_go_client_v1_links_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   18,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

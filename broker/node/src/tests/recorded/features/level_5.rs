@@ -146,7 +146,7 @@ fn link(kinds: &mut Kinds, command: &LinkCommand) {
         LinkCommand::Promote { promotion: Promotion::Forced, .. },
         LinkCommand::Follow { anew: false, .. }, LinkCommand::Follow { anew: true, .. },
         LinkCommand::Demote { stage: None, .. }, LinkCommand::Demote { stage: Some(_), .. },
-    ], 6: [LinkCommand::Handover(_)]);
+    ], 6: [LinkCommand::Handover(_), LinkCommand::Copies(_)]);
 }
 
 fn role(kinds: &mut Kinds, role: &LinkRole) {
@@ -167,7 +167,7 @@ fn mirror(kinds: &mut Kinds, change: &MirrorChange) {
     variants!(kinds, change, 5: [
         MirrorChange::Append(_), MirrorChange::Queue(_), MirrorChange::Group(_),
         MirrorChange::Fence(_), MirrorChange::Delayed(_),
-    ]);
+    ], 6: [MirrorChange::Copy(_)]);
     match change {
         MirrorChange::Append(append) => {
             settings!(kinds, MirrorAppend = append, 5: [log, epoch, source, from, to, skips, runs]);
@@ -184,7 +184,7 @@ fn mirror(kinds: &mut Kinds, change: &MirrorChange) {
                 settings!(kinds, FailedMessage = one, 5: [offset, attempts, until, parked]);
             }
         }
-        MirrorChange::Group(_) => {}
+        MirrorChange::Group(_) | MirrorChange::Copy(_) => {}
         MirrorChange::Fence(fence) => {
             settings!(kinds, LinkFence = fence, 5: [revision, epochs, sealed, exchanges]);
             for stage in exchanges.values() {

@@ -1,0 +1,196 @@
+//! Reads and applies the state that a link copies beside its logs.
+
+use alloc::vec::Vec;
+
+use millrace_types::{LogId, Refusal};
+
+use super::mirroring::{check_round, outdated};
+use super::{Changes, Shard, own};
+use crate::command::Command;
+use crate::group::{COMMIT_CURSORS_MAX, CursorKey, GroupChange, GroupCursors, GroupName};
+use crate::last_values::ValueContext;
+use crate::limits::DEDUP_IDS_OF_SHARD_MAX;
+use crate::log::Log;
+use crate::mirror::{
+    CopyChange, CopyStep, Demotion, IdCursor, IdPage, LinkRole, Promotion, ShardCopies,
+};
+use crate::outcome::Outcome;
+use crate::refusal;
+
+/// Number of ids, and of producers, with which a page is full.
+const PAGE_IDS: usize = 4_096;
+
+impl Shard {
+    /// False if no queue or partition remembers a dedup id.
+    #[must_use]
+    pub const fn has_dedup_ids(&self) -> bool {
+        self.dedup_ids > 0
+    }
+
+    /// The next ids and sequences of a log, and what is left to read.
+    #[must_use]
+    pub fn id_page(&self, log: LogId, mut asked: IdCursor) -> Option<(IdPage, IdCursor)> {
+        let facts = self.mirror_facts(log, self.stamp.wall)?;
+        let seen = self.log(log)?.seen().1;
+        let has_stopped = facts.role.has_reached(Demotion::Stopped);
+        let from = asked.producers.filter(|_| has_stopped).into_iter();
+        let mut rest = from.flat_map(|key| self.producers.export((log, key)));
+        let page = IdPage {
+            log,
+            source: facts.mark,
+            kept_from: seen.first_message().unwrap_or(facts.end),
+            ids: seen.export(&mut asked.offsets, PAGE_IDS, self.stamp),
+            producers: rest.by_ref().take(PAGE_IDS).collect(),
+        };
+        asked.producers = rest.next().map(|it| it.key);
+        Some((page, asked))
+    }
+
+    /// The groups after one whose cursors the link with this epoch has set.
+    pub fn copied_groups(
+        &self,
+        epoch: u64,
+        after: Option<GroupName>,
+    ) -> impl Iterator<Item = &GroupName> {
+        // No group has the default name, which is the lowest.
+        let start = (epoch, after.unwrap_or_default());
+        let marks = self.copies.groups.after(Some(start));
+        marks
+            .take_while(move |it| it.0.0 == epoch)
+            .map(|it| &it.0.1)
+    }
+
+    /// Applies `MirrorChange::Copy`.
+    pub(super) fn copy(
+        &mut self,
+        change: &CopyChange,
+        changes: &mut Changes,
+    ) -> Result<Outcome, Refusal> {
+        let (epoch, links) = (change.epoch, self.links.as_ref());
+        if !links.is_some_and(|it| it.fence.epochs.contains(&epoch)) {
+            return Err(outdated(epoch));
+        }
+        let latest = self.copies.passes.entry(epoch).or_default();
+        check_round(epoch, change.pass, *latest)?;
+        *latest = change.pass;
+        match &change.step {
+            CopyStep::Ids(pages) => pages.iter().try_for_each(|it| self.copy_ids(epoch, it))?,
+            CopyStep::Values {
+                exchange,
+                origin,
+                values,
+            } => {
+                let context = &mut ValueContext {
+                    stamp: self.stamp,
+                    skip: self.guard.skip,
+                    held: &mut self.held,
+                    changes,
+                };
+                self.last_values
+                    .import(exchange, *origin, values, context)?;
+            }
+            CopyStep::Sessions(new) => {
+                self.on_clients(changes, |clients, work| clients.import(epoch, new, work))?;
+            }
+            CopyStep::RemoveCursors(name, seen) => self.remove_cursors(epoch, name, seen),
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Follows a new fence, in which links may have ended.
+    pub(super) fn end_copies(&mut self, changes: &mut Changes) {
+        let Some(links) = self.links.clone() else {
+            return;
+        };
+        let epochs = &links.fence.epochs;
+        let ShardCopies { passes, groups } = &mut self.copies;
+        if groups.keys().any(|it| !epochs.contains(&it.0)) {
+            let kept = groups.keys().filter(|it| epochs.contains(&it.0));
+            *groups = kept.map(|it| (it.clone(), ())).collect();
+        }
+        if passes.keys().any(|it| !epochs.contains(it)) {
+            passes.retain(|epoch, _| epochs.contains(epoch));
+            self.on_clients(changes, |clients, work| {
+                clients.release_copies(epochs, work)
+            });
+        }
+    }
+
+    /// Records that a link has set cursors of a group, so that its deletion can follow.
+    pub(super) fn note_copied_group(&mut self, epoch: u64, group: &GroupName) {
+        if self.keeps_copies() {
+            self.copies.groups.add((epoch, group.clone()));
+        }
+    }
+
+    /// Comes before a log gets a role. After a forced promotion, the sequences of producers may be
+    /// behind what the source has confirmed, and would refuse their next batches.
+    pub(super) fn note_role(&mut self, log: LogId, role: Option<&LinkRole>) {
+        let promoted = role.and_then(|it| it.source.as_ref()?.promoted);
+        if promoted == Some(Promotion::Forced)
+            && self.keeps_copies()
+            && (self.link_of(log)).is_some_and(|it| it.role.mirror().is_some())
+        {
+            self.producers.forget_log(log);
+            self.schedule_producers();
+        }
+    }
+
+    /// True from `COPIES_LEVEL` on, with which a shard also opens its balances.
+    fn keeps_copies(&self) -> bool {
+        self.balances.is_open()
+    }
+
+    fn copy_ids(&mut self, epoch: u64, page: &IdPage) -> Result<(), Refusal> {
+        let (log, stamp) = (page.log, self.stamp);
+        let end = self.check_mirror(log, epoch, &page.source)?.end;
+        let (before, of_shard) = (self.dedup_ids_of(log), self.dedup_ids);
+        let found = (own(&mut self.partitions, log), own(&mut self.queues, log));
+        let to: &mut dyn Log = match found {
+            (Some(partition), _) => partition,
+            (_, Some(queue)) => queue,
+            (None, None) => return Err(refusal::no_such_log(log)),
+        };
+        let time = to.dedup_time(stamp);
+        let (address, seen) = to.seen_mut();
+        if of_shard >= DEDUP_IDS_OF_SHARD_MAX && !page.ids.is_empty() {
+            let (what, limit) = ("dedup ids of its shard", DEDUP_IDS_OF_SHARD_MAX as u64);
+            return Err(refusal::limit_reached(address, what, limit));
+        }
+        seen.import(&page.ids, page.kept_from..end, time, stamp.wall);
+        self.recount(log, before);
+        for producer in &page.producers {
+            self.producers.import(log, producer, end, stamp.elapsed);
+        }
+        self.schedule_producers();
+        Ok(())
+    }
+
+    fn remove_cursors(&mut self, epoch: u64, name: &GroupName, seen: &GroupCursors) {
+        let mut keys = Vec::new();
+        let idle = self.groups.get(name).filter(|it| it.member_count() == 0);
+        for (topic, cursors) in idle.into_iter().flat_map(|it| it.cursors()) {
+            for (partition, cursor) in cursors {
+                if seen.get(topic).and_then(|it| it.get(partition)) == Some(cursor) {
+                    let (topic, partition, log) = (topic.clone(), *partition, cursor.log);
+                    keys.push(CursorKey {
+                        topic,
+                        partition,
+                        log,
+                    });
+                }
+            }
+        }
+        for some in keys.chunks(COMMIT_CURSORS_MAX) {
+            let forget = Command::group(name.clone(), GroupChange::Forget(some.to_vec()));
+            self.groups.apply(&forget, self.stamp);
+        }
+        let group = self.groups.get(name);
+        if group.is_none_or(|it| it.cursors().is_empty()) {
+            // Refused while the group has members, with which it is this cluster's own.
+            let delete = Command::group(name.clone(), GroupChange::Delete);
+            self.groups.apply(&delete, self.stamp);
+            self.copies.groups.remove(&(epoch, name.clone()));
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! The calls of a link for all that lies beside the logs of its source. They need `COPIES_LEVEL` on
+//! both sides. Variants keep their positions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use millrace_engine::catalogue::link_matches;
+use millrace_engine::client_sessions::{CopiedSessions, PacketIds};
+use millrace_engine::group::GroupName;
+use millrace_engine::mirror::{IdCursor, version_of};
+use millrace_types::{Address, LogId, Offset, ShardId};
+use serde::{Deserialize, Serialize};
+
+use super::wire::NamedLogs;
+
+/// A call to any node of the source. What the caller may not browse is left out of each reply.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum StateCall {
+    /// Reply: `Inventory`.
+    Inventory,
+    /// Reply: `Vec<(Address, Deletion)>`.
+    Deleted(Vec<Address>),
+    /// Reply: `OfferedPolicies` by namespace.
+    Policies,
+    /// Reply: `Vec<(IdPage, IdCursor)>`, for the first logs.
+    Ids(NamedLogs, BTreeMap<LogId, IdCursor>),
+    /// With `Inventory::life`, and the digest of the receiver's copies. Reply: `ListedKeys`.
+    List(KeyRange, u64, u64),
+    /// Reads from an exchange in a shard.
+    Read(ShardId, Address, KeyRead),
+    /// Reply: `Vec<(u64, CursorNames)>`, those that do not exist, with the life of their shard.
+    Gone(Vec<CursorNames>),
+}
+
+/// A call to the leader of a shard, in either cluster.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum StateQuery {
+    /// For a link with these patterns. Reply: `Inventory`.
+    Inventory(Vec<String>),
+    Ids(Vec<(LogId, IdCursor)>),
+    /// With the origin of the copies, unless this is the source, and the number of keys. Reply: the
+    /// life of the shard, and `Vec<Versioned>`.
+    Versions(KeyRange, Option<u64>, u32),
+    Read(Address, KeyRead),
+    Gone(Vec<CursorNames>),
+    /// Reply: `BTreeSet<Offset>`.
+    Lacking(CopiedSessions),
+    /// Of the link with this epoch, after a name. Reply: `Vec<(GroupName, GroupCursors)>`.
+    CopiedGroups(u64, Option<GroupName>),
+}
+
+/// A group, a topic, and some of its partitions.
+pub(super) type CursorNames = (GroupName, Address, Vec<u32>);
+
+/// What a source has in the namespaces of a link.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Inventory {
+    /// Rises when any shard is restored or has lost its data.
+    pub(super) life: u64,
+    pub(super) shards_with_ids: BTreeSet<ShardId>,
+    /// The number of keys. For sessions within the patterns it only says that there are some.
+    pub(super) keys: BTreeMap<(Address, KeyKind), u64>,
+    /// By namespace.
+    pub(super) transactional_ids: BTreeMap<String, u64>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct OfferedPolicies {
+    pub(super) by_name: BTreeMap<String, Bytes>,
+    /// Number of those that the caller may not know.
+    pub(super) hidden: u64,
+}
+
+/// What an exchange keeps by key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum KeyKind {
+    /// Persistent sessions, by client id.
+    Sessions,
+    /// Last values, by subject.
+    Values,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct KeyRange {
+    pub(super) exchange: Address,
+    pub(super) kind: KeyKind,
+    pub(super) ids: PacketIds,
+    pub(super) after: Option<String>,
+    /// Included; `None` stands for the end.
+    pub(super) upto: Option<String>,
+}
+
+/// All keys of a range, or of its first part.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct KeyPage {
+    /// Each with its version and shard.
+    pub(super) keys: BTreeMap<String, (u64, ShardId)>,
+    /// As `KeyRange::upto`.
+    pub(super) upto: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum ListedKeys {
+    /// The exchange is missing, hidden, or itself follows another cluster.
+    NotOffered,
+    /// The receiver's copies are up to date.
+    Same,
+    Page(KeyPage),
+}
+
+/// The reply has the number of keys or offsets that were read, and what was found of them.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum KeyRead {
+    /// Finds `(CopiedValue, Bytes)`.
+    Values(Vec<String>),
+    /// Finds `CopiedSession`.
+    Sessions(Vec<String>, PacketIds),
+    /// Finds `(Offset, Bytes)`, if one of these sessions has the body.
+    Bodies(Vec<String>, Vec<Offset>),
+}
+
+impl KeyPage {
+    /// A hash of the keys whose versions are at least `version_min`.
+    pub(super) fn digest(&self, version_min: u64) -> u64 {
+        let all = self.keys.iter().map(|(key, (version, _))| (key, *version));
+        version_of(&Vec::from_iter(all.filter(|it| it.1 >= version_min)))
+    }
+
+    /// Lets the page end with this key, unless it ends earlier.
+    pub(super) fn end_at(&mut self, last: &str) {
+        if self.upto.as_deref().is_none_or(|it| last < it) {
+            self.upto = Some(last.to_owned());
+        }
+    }
+
+    /// Drops the keys that lie beyond `upto`.
+    pub(super) fn trim(&mut self) {
+        if let Some(upto) = &self.upto {
+            self.keys.retain(|key, _| key <= upto);
+        }
+    }
+}
+
+/// True if one of a link's patterns can select something in a namespace.
+pub(super) fn covers(patterns: &[String], namespace: &str) -> bool {
+    let namespaces = patterns.iter().filter_map(|it| it.split('/').nth(1));
+    let wide = Vec::from_iter(namespaces.map(|it| format!("topic/{it}/*")));
+    let (namespace, name) = (namespace.to_owned(), String::new());
+    link_matches(&wide, &Address::Topic { namespace, name })
+}
