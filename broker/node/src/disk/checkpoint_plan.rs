@@ -17,6 +17,9 @@ const SHORT_FREE_AFTER: Duration = Duration::from_secs(5);
 const FREE_STATE_BYTES: u64 = 16 << 20;
 /// A shard with fewer bytes in segments makes no such checkpoint.
 const FREE_DISK_BYTES_MIN: u64 = 256 << 10;
+/// A link's copies cause a checkpoint at this size, and at no less than so many times the state.
+const COPIES_BYTES: u64 = 8 << 20;
+const COPIES_PER_STATE: u64 = 8;
 
 /// Thresholds for a checkpoint. Reaching any of them is enough.
 #[derive(Clone, Copy, Debug)]
@@ -62,6 +65,14 @@ impl CheckpointPlan {
     /// Counts an applied entry.
     pub(crate) const fn applied(&mut self, bytes: u64) {
         self.journal_bytes += bytes;
+    }
+
+    /// Lets the messages that a link has copied in that entry count several times. No consumer takes
+    /// them, so keeping them in memory saves no write.
+    pub(crate) fn copied(&mut self, bytes: u64, state_bytes: u64) {
+        let due = COPIES_BYTES.max(state_bytes.saturating_mul(COPIES_PER_STATE));
+        let weight = (self.thresholds.journal_bytes / due).clamp(1, 8);
+        self.journal_bytes += bytes * (weight - 1);
     }
 
     /// Counts a further command of that entry.
@@ -192,6 +203,18 @@ mod tests {
         let mut plan = plan();
         plan.applied(100);
         assert!(plan.is_due(few, 0, now));
+    }
+
+    #[test]
+    fn copies_make_a_checkpoint_due_early_unless_the_state_is_large() {
+        let (next, now) = (LogIndex::new(6), Instant::now());
+        for (bytes, state_bytes, is_due) in [(7, 0, false), (8, 0, true), (8, 4, false)] {
+            let mut plan = plan();
+            plan.thresholds.journal_bytes = 64 << 20;
+            plan.applied(bytes << 20);
+            plan.copied(bytes << 20, state_bytes << 20);
+            assert_eq!(plan.is_due(next, 0, now), is_due, "{bytes} {state_bytes}");
+        }
     }
 
     #[test]
