@@ -120,6 +120,7 @@ pub struct Client {
     requests: Arc<Requests>,
     cohorts: Arc<Cohorts>,
     stream_pool: Arc<StreamPool>,
+    may_probe: bool,
 }
 
 impl Client {
@@ -151,6 +152,7 @@ impl Client {
             requests: Arc::default(),
             cohorts: Arc::default(),
             stream_pool: Arc::default(),
+            may_probe: true,
         })
     }
 
@@ -251,6 +253,14 @@ impl Client {
         }
     }
 
+    /// The same client for the control port, which would count a probe as a failed login.
+    pub(crate) fn without_probes(self) -> Self {
+        Self {
+            may_probe: false,
+            ..self
+        }
+    }
+
     pub(crate) fn routing(&self) -> Arc<Routing> {
         Arc::clone(&self.routing)
     }
@@ -318,7 +328,7 @@ impl Client {
     where
         A: Future<Output = Result<tonic::Response<T>, Status>>,
     {
-        if about.is_none() {
+        if about.is_none() && self.may_probe {
             self.routing.leave_if_silent().await;
         }
         self.call_with(OnSilence::Wait, about, wait, ask).await
@@ -349,6 +359,7 @@ impl Client {
         A: Future<Output = Result<tonic::Response<T>, Status>>,
     {
         let limit = self.options.call_timeout.saturating_add(wait);
+        let is_watched = self.may_probe && on_silence != OnSilence::Wait;
         let asked = async {
             // Number of further attempts: one for each configured server, and one for the leader.
             let mut others = self.routing.servers();
@@ -360,7 +371,7 @@ impl Client {
                 let answer = tokio::select! {
                     biased;
                     answer = ask(route.clone()) => answer,
-                    () = self.routing.silent(&route), if on_silence != OnSilence::Wait => {
+                    () = self.routing.silent(&route), if is_watched => {
                         if on_silence == OnSilence::Repeat {
                             continue;
                         }

@@ -45,7 +45,7 @@ impl Control {
     /// # Errors
     /// When the URL is malformed, or the token has characters that are not allowed in a header.
     pub fn connect(options: impl Into<ClientOptions>, token: &str) -> Result<Self, Error> {
-        let client = Client::connect(options)?;
+        let client = Client::connect(options)?.without_probes();
         let authorization = MetadataValue::try_from(format!("Bearer {}", token.trim()));
         let mut authorization = authorization.map_err(|_| {
             let text = "the control token has characters that a header cannot carry".to_owned();
