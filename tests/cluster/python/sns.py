@@ -248,6 +248,29 @@ def settings_read_back() -> None:
     refused("NotFound", "Topic", sns.publish, TopicArn=topic, Message="m")
 
 
+def no_address_leads_nowhere() -> None:
+    topic = sns.create_topic(Name="addresses")["TopicArn"]
+    topics = topic.removesuffix("addresses")
+    for code, named, target in [
+        ("NotFound", "Topic", {"TopicArn": topics + "raw"}),
+        ("NotFound", "Topic", {"TargetArn": topics + "endpoint/GCM/app/1"}),
+        ("InvalidParameter", "fanout", {"TopicArn": topics + "amq.topic"}),
+        ("InvalidParameter", "TopicArn", {"TopicArn": f"{topic}:raw"}),
+        ("UnsupportedOperation", "PhoneNumber", {"PhoneNumber": "+1"}),
+    ]:
+        refused(code, named, sns.publish, Message="m", **target)
+    to_queue = {"TopicArn": topic, "Protocol": "sqs"}
+    for named, queue in [("exist", "none"), ("exist", "addresses"), ("implicit", "small--dead")]:
+        refused("InvalidParameter", named, sns.subscribe, Endpoint=QUEUES + queue, **to_queue)
+    for code, queue in [
+        ("NonExistentQueue", "addresses"),
+        ("NonExistentQueue", "raw.fifo"),
+        ("UnsupportedOperation", "small--dead"),
+    ]:
+        code = f"AWS.SimpleQueueService.{code}"
+        refused(code, "", sqs.send_message, QueueUrl=queue, MessageBody="m", MessageGroupId="g")
+
+
 def a_publisher_may_only_publish() -> None:
     sender = client("sns", "sender")
     topic = sender.create_topic(Name="forms")["TopicArn"]
@@ -275,5 +298,6 @@ filters_read_the_body()
 fifo_topics_deduplicate_separately()
 a_full_queue_holds_up_no_other()
 settings_read_back()
+no_address_leads_nowhere()
 a_publisher_may_only_publish()
 print("all good")

@@ -64,6 +64,8 @@ pub(crate) enum Area {
     Mqtt,
     /// Qpid JMS, Spring and other clients of AMQP 1.0, with ActiveMQ Artemis as the control
     Jms,
+    /// The table of failures: what clients see here, and on Artemis, RabbitMQ, ElasticMQ, Mosquitto
+    Failures,
     /// Lost brokers, full queues and disks, and stalled clients, beside a bystander
     BadDays,
     /// The web page in Chromium, and each verdict from a real fault
@@ -194,6 +196,7 @@ impl Area {
             }
             Self::Mqtt => _ = report.run("mqtt", &[], || nextest::run(house, Group::MqttClients)),
             Self::Jms => _ = report.run("jms", &[], || nextest::run(house, Group::JmsClients)),
+            Self::Failures => failures(house, report),
             Self::BadDays => {
                 _ = report.run("bad days", &[], || nextest::run(house, Group::BadDays))
             }
@@ -314,6 +317,18 @@ fn sqs(house: &House, report: &Report) {
     report.run("moto", &[Need::Python, Need::Namespaces], || moto(house));
     let needs = [Need::Micromamba, Need::Namespaces];
     report.run("terraform", &needs, || terraform(house));
+}
+
+fn failures(house: &House, report: &Report) {
+    let needs = [Need::Java, Need::Micromamba, Need::Namespaces, Need::Python];
+    for peer in ["artemis", "rabbitmq", "elasticmq", "mosquitto"] {
+        report.run(&format!("failures beside {peer}"), &needs, || {
+            house.build(&["millrace"])?;
+            let mut script = house.command(house.root().join("tests/cluster/failures/run"));
+            script.arg(house.binary("millrace"));
+            Tally::count(script.arg(house.cache().join("failures")).arg(peer))
+        });
+    }
 }
 
 fn terraform(house: &House) -> Result<Tally> {

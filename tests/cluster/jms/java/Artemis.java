@@ -3,6 +3,7 @@ import org.apache.activemq.artemis.api.core.RoutingType;
 import org.apache.activemq.artemis.core.config.impl.ConfigurationImpl;
 import org.apache.activemq.artemis.core.server.JournalType;
 import org.apache.activemq.artemis.core.server.embedded.EmbeddedActiveMQ;
+import org.apache.activemq.artemis.core.settings.impl.AddressFullMessagePolicy;
 import org.apache.activemq.artemis.core.settings.impl.AddressSettings;
 
 /** ActiveMQ Artemis on the loopback address, as the control: Artemis PORT FOLDER. */
@@ -18,6 +19,8 @@ final class Artemis {
     configuration.addAcceptorConfiguration("amqp", address + "?protocols=AMQP");
     var settings = new AddressSettings().setDefaultAddressRoutingType(RoutingType.ANYCAST);
     configuration.addAddressSetting("#", settings.setDefaultQueueRoutingType(RoutingType.ANYCAST));
+    var small = new AddressSettings().setAddressFullMessagePolicy(AddressFullMessagePolicy.FAIL);
+    configuration.addAddressSetting("full.#", small.setMaxSizeMessages(2));
     new EmbeddedActiveMQ().setConfiguration(configuration).start();
     System.out.println("true");
     Thread.currentThread().join();
