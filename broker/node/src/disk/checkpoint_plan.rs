@@ -67,8 +67,8 @@ impl CheckpointPlan {
         self.journal_bytes += bytes;
     }
 
-    /// Lets the messages that a link has copied in that entry count several times. No consumer takes
-    /// them, so keeping them in memory saves no write.
+    /// Lets the messages that a link has copied in that entry count several times. No consumer
+    /// takes them, so keeping them in memory saves no write.
     pub(crate) fn copied(&mut self, bytes: u64, state_bytes: u64) {
         let due = COPIES_BYTES.max(state_bytes.saturating_mul(COPIES_PER_STATE));
         let weight = (self.thresholds.journal_bytes / due).clamp(1, 8);
