@@ -133,6 +133,7 @@ pub(super) fn status(
     objects.truncate(OBJECTS_SHOWN_MAX);
     // The first copy lacks messages that are older than the link.
     let behind = book.logs.values().filter(|it| it.lag() > 0);
+    let behind = behind.filter(|it| !it.is_refused() && it.long_transaction().is_none());
     let since = |time| Duration::from_millis(core.time_of_day().wall.millis_since(time));
     let backlog = behind.filter_map(|it| it.reached).min().map(since);
     let age = |known: Option<Instant>| {
