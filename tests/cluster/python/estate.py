@@ -9,6 +9,7 @@ import time
 import traceback
 from pathlib import Path
 
+import estate_regions  # noqa: F401 (it adds events)
 from estate_events import EVENTS
 from estate_fixture import Estate, Row
 from estate_kinds import KINDS
@@ -18,6 +19,7 @@ FATES = {
     "A": "again",  # the same, but a message may arrive twice
     "F": "freed",  # the same as kept, but leases have ended
     "U": "undone",  # the open transaction is aborted
+    "C": "counted",  # what waits for a full queue is lost, as the dry run has said
     "0": "empty",  # only what is sent afterwards arrives
     "T": "aged",  # what is sent afterwards expires
 }
@@ -29,8 +31,8 @@ delayed           =     =        =       =       =        =        =        =
 expiring          =     =        =       =       =        =        =        A
 leased            =     =        =       =       =        F        F        F
 dead-letters      =     =        =       =       =        =        =        =
-outbox            =     =        =       =       =        =        =        =
-deleted           =     =        =       =       =        =        =        =
+outbox            =     =        =       =       =        =        =        C
+deleted           =     =        =       =       =        =        =        C
 topic             =     =        =       =       =        =        =        =
 compacted         =     =        =       =       =        =        =        =
 transaction       =     =        =       =       =        U        U        U
@@ -48,31 +50,31 @@ session           =     =        =       =       =        =        =        =
 shared            =     =        =       =       =        =        =        =
 retained          =     =        =       =       =        =        =        =
 
-kind              declare  delete  policy  disk  quota  enforce
-queue             =        0       T       =     =      =
-ordered           =        0       T       =     =      =
-delayed           =        0       T       =     =      =
-expiring          =        0       T       =     =      =
-leased            =        0       =       =     =      =
-dead-letters      =        0       =       =     =      =
-outbox            =        =       =       =     =      =
-deleted           =        =       =       =     =      =
-topic             =        0       =       =     =      =
-compacted         =        0       =       =     =      =
-transaction       =        0       =       =     =      =
-exchange          =        0       T       =     =      =
-delayed-exchange  =        =       T       =     =      =
-binding           =        0       =       =     =      =
-group             =        0       =       =     =      =
-policy            =        0       =       =     =      =
-deduplication     =        0       =       =     =      =
-idempotent        =        0       =       =     =      =
-stream            =        0       =       =     =      =
-sns               =        0       =       =     =      =
-jms               =        0       T       =     =      =
-session           =        0       =       =     =      =
-shared            =        0       T       =     =      =
-retained          =        0       =       =     =      =
+kind              declare  delete  policy  disk  quota  enforce  failback  disaster
+queue             =        0       T       =     =      =        =         =
+ordered           =        0       T       =     =      =        =         =
+delayed           =        0       T       =     =      =        =         =
+expiring          =        0       T       =     =      =        =         A
+leased            =        0       =       =     =      =        F         F
+dead-letters      =        0       =       =     =      =        =         =
+outbox            =        =       =       =     =      =        =         C
+deleted           =        =       =       =     =      =        =         C
+topic             =        0       =       =     =      =        =         =
+compacted         =        0       =       =     =      =        =         =
+transaction       =        0       =       =     =      =        U         U
+exchange          =        0       T       =     =      =        =         =
+delayed-exchange  =        =       T       =     =      =        =         A
+binding           =        0       =       =     =      =        =         =
+group             =        0       =       =     =      =        =         =
+policy            =        0       =       =     =      =        =         =
+deduplication     =        0       =       =     =      =        =         =
+idempotent        =        0       =       =     =      =        =         A
+stream            =        0       =       =     =      =        =         =
+sns               =        0       =       =     =      =        =         =
+jms               =        0       T       =     =      =        =         =
+session           =        0       =       =     =      =        =         =
+shared            =        0       T       =     =      =        =         =
+retained          =        0       =       =     =      =        =         =
 """
 # Faults that are not mended yet, with their events and kinds. Add none: the list may only shrink.
 KNOWN = {
@@ -80,10 +82,6 @@ KNOWN = {
     "a link copies no deduplication ids": ("planned forced", "deduplication"),
     "a link copies no sequences of producers": ("planned", "idempotent"),
     "a link copies no sessions or retained messages": ("planned forced", "session shared retained"),
-    "one waiting object stops all acks and offsets of a link": (
-        "forced",
-        "outbox deleted transaction",
-    ),
     "a policy of RabbitMQ reaches queues of SQS": ("policy", "leased deduplication sns"),
     "no policy reaches a stream": ("policy", "stream"),
 }

@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from brokers import LIMIT_SECONDS, Cluster, failure, until
+from brokers import Cluster, failure, until
 from estate_clients import Clients
 from estate_fixture import Estate, Row
 from estate_kinds import WAITING, Policy, Timed
@@ -117,16 +117,16 @@ def standby(estate: Estate, seconds: int) -> tuple[Cluster, Cluster]:
     return east, west
 
 
-def catch_up(west: Cluster, seconds: float) -> None:
+def catch_up(standby: Cluster, link: str) -> None:
     """Waits for a whole round of the link that begins after this call."""
     began = time.monotonic()
 
     def has_all() -> bool:
         passed = time.monotonic() - began
-        lag = west.first.show("link show east").get("progress_lag_seconds")
+        lag = standby.first.show(f"link show {link}").get("progress_lag_seconds")
         return lag is not None and lag < passed
 
-    until("the link has copied all acks and offsets", has_all, seconds)
+    until("the link has copied all acks and offsets", has_all)
 
 
 def empty_outboxes(estate: Estate) -> None:
@@ -154,19 +154,23 @@ def planned(estate: Estate) -> None:
     estate.read()
 
 
+def force(estate: Estate, east: Cluster, west: Cluster) -> None:
+    """The source is lost when the link has copied all that it can. The dry run has to count
+    exactly what the readers will miss."""
+    catch_up(west, "east")
+    east.kill()
+    forecast = west.first.show("link promote east --force --dry-run")
+    behind = {it["address"]: it["lag_messages"] for it in forecast["objects"] if it["lag_messages"]}
+    missed = {row.kind.waits_for: len(row.missed()) for row in estate.rows if row.missed()}
+    assert behind == missed, f"the dry run counts {behind}, and readers miss {missed}"
+    assert forecast["lag_messages"] == sum(missed.values()), forecast
+    west.first.run("link promote east --force")
+
+
 @event
 def forced(estate: Estate) -> None:
-    """The source is lost when the link has copied everything."""
     east, west = standby(estate, 45)
-    if stalled := failure(catch_up, west, 20):
-        # These wait at the source. Without them, the other rows can still be judged.
-        for name in ["outbox", "deleted", "transaction"]:
-            estate.row(name).fault = stalled
-        empty_outboxes(estate)
-        estate.at.run("transactions abort long")
-        catch_up(west, LIMIT_SECONDS)
-    east.kill()
-    west.first.run("link promote east --force")
+    force(estate, east, west)
     estate.move_to(west)
     estate.open_balance()
     estate.read()

@@ -51,9 +51,13 @@ class Row:
         self.kind.hold(at, WAITING, seconds)
         self.count(self.kind.sending, len(WAITING))
 
+    def missed(self) -> list[str]:
+        """The messages that have waited at a cluster when it was given up."""
+        return {"undone": WAITING, "counted": WAITING[1:]}.get(self.fate, [])
+
     def wanted(self) -> list[str]:
         first = ["first"] if self.kind.keeps and self.fate != "empty" else []
-        waiting = [] if self.fate in ("empty", "undone") else WAITING
+        waiting = [] if self.fate == "empty" else [it for it in WAITING if it not in self.missed()]
         return first + waiting + ([] if self.fate == "aged" else ["last"])
 
     def take(self, at: Clients) -> list[str]:
@@ -81,7 +85,9 @@ class Estate:
             {"name": it, "token": password(it), "accessKey": {"id": it, "secret": password(it)}}
             for it in ["team", "stranger"]
         ]
-        rights = {kind: ["default/*"] for kind in ["queues", "topics", "consumerGroups"]}
+        rights = {
+            kind: ["default/*", "travel/*"] for kind in ["queues", "topics", "consumerGroups"]
+        }
         rights |= {"users": ["team"], "verbs": ["publish", "consume", "browse", "manage"]}
         new = self.folder / "access.new"
         new.write_text(json.dumps({"mode": mode, "users": users, "rights": [rights]} | more))
@@ -194,7 +200,9 @@ class Estate:
             time.sleep(1)
 
     def compare_balance(self, is_read: bool) -> None:
-        (balance,) = self.at.show("overview")["balances"]
+        (balance,) = (
+            it for it in self.at.show("overview")["balances"] if it["namespace"] == "default"
+        )
         entered, left, missed = (
             Counter({name: it["messages"] for name, it in balance[part].items()})
             for part in ["entered", "left", "missed"]

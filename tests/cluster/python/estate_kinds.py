@@ -23,6 +23,8 @@ class Kind:
     name: ClassVar[str]
     # The object at which a user without permissions is refused, if that is not `queue/NAME`.
     guarded: ClassVar[str] = ""
+    # The object at which messages of this kind can wait, so that no link copies them.
+    waits_for: ClassVar[str] = ""
     # True if reading removes nothing.
     keeps: ClassVar[bool] = False
     is_ordered: ClassVar[bool] = True
@@ -209,6 +211,7 @@ class Outbox(Amqp, name="outbox"):
 
     # A queue that is declared again may overtake the letters of the deleted one.
     is_ordered = False
+    waits_for = "queue/default/outbox.full"
 
     def declare(self, at: Clients) -> None:
         one = {"x-max-length": 1, "x-overflow": "reject-publish"}
@@ -229,6 +232,7 @@ class Deleted(Kind, name="deleted"):
     """The dead letters of a deleted queue wait for a full one."""
 
     is_ordered = False
+    waits_for = "queue/default/deleted.full"
 
     def declare(self, at: Clients) -> None:
         at.run("declare queue/deleted.full --max-messages 1")
@@ -294,6 +298,7 @@ class Transaction(Topic, name="transaction"):
     """The messages that meet the event are in an open transaction."""
 
     guarded = "group/default/short"
+    waits_for = "topic/default/transaction"
     producer: Producer
 
     def send(self, at: Clients, body: str) -> None:

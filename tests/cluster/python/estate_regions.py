@@ -1,0 +1,183 @@
+"""Events in which the estate goes to a second region and back. Both are clusters of three that
+enforce permissions, and their links use TLS."""
+
+import subprocess
+import threading
+import time
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import Any
+
+import pika
+from brokers import HOST, Cluster, failure, until
+from confluent_kafka import Consumer, Producer
+from estate_clients import Clients, password
+from estate_events import catch_up, empty_outboxes, event, force
+from estate_fixture import Estate
+
+PATTERNS = "--topics default/* --queues default/* --topics travel/* --queues travel/*"
+
+
+def regions(estate: Estate, seconds: int) -> tuple[Cluster, Cluster]:
+    """The source with the estate, and a standby whose link has followed it from the start."""
+    logins, key = estate.folder / "logins", estate.folder / "tls.key"
+    for name in ["east", "west"]:
+        (logins / name).mkdir(parents=True)
+        (logins / name / "username").write_text("team")
+        (logins / name / "password").write_text(password("team"))
+    certificate = logins / "east/ca.crt"
+    request = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=millrace"
+    request += f" -addext subjectAltName=IP:{HOST} -addext basicConstraints=CA:FALSE"
+    files = ["-keyout", str(key), "-out", str(certificate)]
+    subprocess.run([*request.split(), *files], check=True, capture_output=True)
+    (logins / "west/ca.crt").write_bytes(certificate.read_bytes())
+    options = [f"--tls-certificate={certificate}", f"--tls-key={key}", "--grpc-tls=optional"]
+    options += [f"--link-credentials={logins}"]
+    estate.set_access("Enforce")
+    east, west = estate.cluster(3, *options), estate.cluster(3, *options)
+    east.start()
+    west.start()
+    link(west, "east", east)
+    estate.make(east, seconds)
+    return east, west
+
+
+def link(standby: Cluster, name: str, source: Cluster) -> None:
+    url = f"https://{source.first.address('grpc')}"
+    standby.first.run(f"link create {name} --source {url} {PATTERNS}")
+
+
+def promote(standby: Cluster, name: str) -> None:
+    dry_run = f"link promote {name} --dry-run"
+    until("a dry run passes", lambda: not failure(standby.first.run, dry_run))
+    standby.first.run(f"link promote {name} --wait 170s")
+
+
+class Travellers:
+    """Clients that have the addresses of both regions, and are never started again."""
+
+    def __init__(self, sides: list[Clients]) -> None:
+        self.sides, self.stop = sides, threading.Event()
+        self.confirmed: dict[str, list[str]] = {"amqp": [], "kafka": []}
+        self.received: dict[str, list[str]] = {"amqp": [], "kafka": []}
+        self.device_at: Clients | None = None
+
+    @contextmanager
+    def working(self) -> Iterator[None]:
+        self.sides[0].run("declare queue/travel/jobs topic/travel/events")
+        works = [self.worker, self.producer, self.member, self.device]
+        threads = [threading.Thread(target=it, daemon=True) for it in works]
+        for thread in threads:
+            thread.start()
+        try:
+            yield
+        finally:
+            self.stop.set()
+            for thread in threads:
+                thread.join(30)
+
+    def worker(self) -> None:
+        """Pika tries the addresses in their order, as Celery and Spring do."""
+        login = pika.PlainCredentials("team", password("team"))
+        ports = [side.node.port["amqp"] for side in self.sides]
+        addresses = [pika.ConnectionParameters(HOST, it, "travel", login) for it in ports]
+
+        def work(channel: Any, method: Any, _: object, body: bytes) -> None:
+            self.received["amqp"].append(body.decode())
+            channel.basic_ack(method.delivery_tag)
+
+        while not self.stop.wait(0.5):
+            with suppress(pika.exceptions.AMQPError), pika.BlockingConnection(addresses) as it:
+                consuming, publishing = it.channel(), it.channel()
+                consuming.basic_consume("jobs", work)
+                publishing.confirm_delivery()
+                while not self.stop.is_set():
+                    publishing.basic_publish("", "jobs", body := str(time.time_ns()))
+                    self.confirmed["amqp"].append(body)
+                    it.sleep(0.5)
+
+    def kafka(self, **more: str) -> dict[str, Any]:
+        both = ",".join(side.node.address("kafka") for side in self.sides)
+        settings = {name.replace("_", "."): value for name, value in more.items()}
+        return self.sides[0].kafka(settings) | {"bootstrap.servers": both}
+
+    def producer(self) -> None:
+        def confirm(body: str, error: object, _: object) -> None:
+            if not error:
+                self.confirmed["kafka"].append(body)
+
+        producer = Producer(self.kafka())
+        while not self.stop.wait(0.5):
+            body = str(time.time_ns())
+            producer.produce("travel/events", body, on_delivery=partial(confirm, body))
+            producer.poll(0)
+        producer.purge()
+
+    def member(self) -> None:
+        consumer = Consumer(self.kafka(group_id="travellers", auto_offset_reset="earliest"))
+        consumer.subscribe(["travel/events"])
+        while not self.stop.is_set():
+            if (record := consumer.poll(0.2)) is not None and not record.error():
+                self.received["kafka"].append((record.value() or b"").decode())
+        consumer.close()
+
+    def device(self) -> None:
+        """Paho's client for Python has one address, so the device tries both itself."""
+        while not self.stop.wait(0.5):
+            for side in self.sides:
+                with suppress(Exception), side.device() as device:
+                    self.device_at = side
+                    while device.client.is_connected() and not self.stop.wait(0.2):
+                        pass
+                    break
+
+    def arrive(self, side: Clients) -> None:
+        """Waits until all work at this side, and have every message that was confirmed."""
+        since = str(time.time_ns())
+        for name, received in self.received.items():
+            until(f"clients of {name} go on", partial(has_later, received, since))
+            confirmed = set(self.confirmed[name])
+            until(f"clients of {name} have all", partial(confirmed.issubset, received))
+            repeated = [body for body, count in Counter(received).items() if count > 1]
+            assert not repeated, f"clients of {name} get {repeated} twice"
+        until("the device is connected", lambda: self.device_at is side)
+
+
+def has_later(bodies: list[str], since: str) -> bool:
+    return any(body > since for body in bodies)
+
+
+@event
+def failback(estate: Estate) -> None:
+    """Two planned promotions, while clients work."""
+    east, west = regions(estate, 150)
+    empty_outboxes(estate)
+    sides = [Clients(it.first, estate.folder) for it in (east, west)]
+    travellers = Travellers(sides)
+    with travellers.working():
+        travellers.arrive(sides[0])
+        promote(west, "east")
+        travellers.arrive(sides[1])
+        link(east, "west", west)
+        promote(east, "west")
+        travellers.arrive(sides[0])
+    west.kill()
+    estate.read()
+
+
+@event
+def disaster(estate: Estate) -> None:
+    """The source is lost, returns as a standby, and takes over again as planned."""
+    east, west = regions(estate, 45)
+    force(estate, east, west)
+    east.start()
+    link(east, "west", west)
+    until("the old side has diverged", lambda: "Diverged" in east.first.run("link show west"))
+    east.first.run("link discard west --save", str(estate.folder / "saved"))
+    catch_up(east, "west")
+    promote(east, "west")
+    west.kill()
+    estate.move_to(east)
+    estate.read()
