@@ -78,10 +78,6 @@ retained          =        0       =       =     =      =        =         =
 """
 # Faults that are not mended yet, with their events and kinds. Add none: the list may only shrink.
 KNOWN = {
-    "a link copies no policy": ("planned forced", "policy"),
-    "a link copies no deduplication ids": ("planned forced", "deduplication"),
-    "a link copies no sequences of producers": ("planned", "idempotent"),
-    "a link copies no sessions or retained messages": ("planned forced", "session shared retained"),
     "a policy of RabbitMQ reaches queues of SQS": ("policy", "leased deduplication sns"),
     "no policy reaches a stream": ("policy", "stream"),
 }

@@ -13,7 +13,7 @@ from pathlib import Path
 from brokers import Cluster, failure, until
 from estate_clients import Clients
 from estate_fixture import Estate, Row
-from estate_kinds import WAITING, Policy, Timed
+from estate_kinds import WAITING, Timed
 
 EVENTS: dict[str, Callable[[Estate], None]] = {}
 # Longer than any patience of a broker with messages that it cannot move.
@@ -144,8 +144,6 @@ def planned(estate: Estate) -> None:
     there, policy = Clients(west.first, estate.folder), estate.row("policy")
     with estate.blaming(policy):
         until("the standby has the policy", lambda: "rejected" in there.run("policy list"), 10)
-    if policy.fault:
-        Policy().put(there)
     until("a dry run passes", lambda: not failure(west.first.run, "link promote east --dry-run"))
     west.first.run("link promote east")
     east.kill()

@@ -6,8 +6,10 @@
 //! - After a forced one, no offset stands for two messages.
 //! - Delayed commands of the link change nothing, also after the promotion.
 //! - The way back makes both sides equal again.
+//! - A queue that the source deletes, or declares again, is the same at the receiver.
 //! - A restored source is not followed.
 
+mod brief;
 mod clients;
 mod holdings;
 mod line;

@@ -53,6 +53,7 @@ impl ConsumeLayer {
                 _ => refusal,
             })?;
             self.depend_on(caller, connect.exchange.clone())?;
+            (self.present_view().topology()?).check_not_standby(&connect.exchange)?;
             let mode = self.access().mode();
             let principal = admitted.principal().filter(|_| mode != Mode::Open);
             let user = principal.map_or("", |principal| principal.user());

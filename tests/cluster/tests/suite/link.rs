@@ -232,14 +232,31 @@ async fn copies_keep_the_bindings_and_settings_of_their_source() -> Result<()> {
     says(&west, "unbind queue/work topic/fan").await?;
     soon_says(&west, route, "queue/default/work").await?;
 
+    let keeping = format!("link create east --source {} {ALL}", east.url());
+    says(&west, &format!("{keeping} --follow-deletions=false")).await?;
     says(&east, "delete topic/log --force").await?;
     says(&east, "declare topic/log").await?;
     soon_says(&west, "link show east", "SourceReplaced").await?;
-    refuses(&west, "link discard east --dry-run", "--only").await
+    refuses(&west, "link discard east --dry-run", "--only").await?;
+
+    says(&east, "publish queue/work kept").await?;
+    soon_says(&west, "peek queue/work", "kept").await?;
+    says(&west, &format!("{keeping} --follow-deletions")).await?;
+    says(&east, "delete queue/work --force").await?;
+    soon_says(&west, "link show east", "queue/default/work.deleted-").await?;
+    let status: serde_json::Value =
+        serde_json::from_str(&says(&west, "link show east -o json").await?)?;
+    let aside = status["set_aside"][0]["address"]
+        .as_str()
+        .unwrap_or_default();
+    says(&west, &format!("link restore {aside}")).await?;
+    let consumed = says(&west, &format!("consume {aside} --count 1")).await?;
+    ensure!(consumed.contains("kept"), "{consumed}");
+    says(&west, "link promote east").await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_planned_promotion_waits_for_the_policies_of_the_source() -> Result<()> {
+async fn a_planned_promotion_waits_for_policies_and_copied_ones_govern_only_copies() -> Result<()> {
     let mut east = Node::new("")?.with(["--client-objects", "10"]);
     let mut west = Node::new("")?.with(["--client-objects", "10"]);
     let file = east.file("policy.yaml");
@@ -250,12 +267,49 @@ async fn a_planned_promotion_waits_for_the_policies_of_the_source() -> Result<()
     let (east, west) = tokio::try_join!(east.start(), west.start())?;
     says(&east, &apply).await?;
     says(&east, "declare queue/work queue/other").await?;
-    link(&east, &west, "east").await?;
-    soon_says(&west, "link show", "default/work: policies are not copied").await?;
-    refuses(&west, "link promote east", "policies are not copied").await?;
+    says(&west, "declare queue/own-work").await?;
+    let create = format!("link create east --source {} {ALL}", east.url());
+    says(&west, &format!("{create} --copy-policies=false")).await?;
+    soon_says(&west, "link show", "default/work: the policies here").await?;
+    soon_says(&west, "link show east", "default/short").await?;
+    refuses(&west, "link promote east", "the policies here").await?;
 
-    says(&west, &apply).await?;
-    says(&west, "link promote east").await.map(drop)
+    says(&west, &format!("{create} --copy-policies")).await?;
+    soon_says(&west, "policy list", "short").await?;
+    refuses(&west, "policy delete short", "at the source").await?;
+    says(&west, "link promote east").await?;
+
+    says(&west, "declare queue/new-work").await?;
+    let takes_six = async |queue: &str| {
+        let line = format!("publish queue/{queue} --lines");
+        anyhow::Ok(run(&west, &line, "1\n2\n3\n4\n5\n6").await?.code == Some(0))
+    };
+    for (queue, is_governed) in [("work", true), ("new-work", true), ("own-work", false)] {
+        ensure!(takes_six(queue).await? != is_governed, "{queue}");
+    }
+    says(&west, "policy delete short").await?;
+    ensure!(takes_six("work").await?, "the deleted policy still governs");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_exchange_that_comes_later_and_outside_the_link_is_named_until_it_is_declared_here()
+-> Result<()> {
+    let mut east = Node::new("")?.with(["--client-objects", "10"]);
+    let mut west = Node::new("")?.with(["--client-objects", "10"]);
+    let (east, west) = tokio::try_join!(east.start(), west.start())?;
+    says(&east, "declare queue/work").await?;
+    let create = format!("link create east --source {}", east.url());
+    says(&west, &format!("{create} --queues default/*")).await?;
+    soon_says(&west, "link promote east --dry-run", "nothing").await?;
+
+    says(&east, "declare topic/fan --exchange fanout").await?;
+    says(&east, "bind queue/work topic/fan").await?;
+
+    soon_says(&west, "link promote east --dry-run", "topic/default/fan").await?;
+    says(&west, "declare topic/fan --exchange fanout").await?;
+    soon_says(&west, "route topic/fan --subject any", "queue/default/work").await?;
+    soon_says(&west, "link promote east --dry-run", "nothing").await
 }
 
 #[tokio::test(flavor = "multi_thread")]

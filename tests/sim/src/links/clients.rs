@@ -17,13 +17,13 @@ use millrace_node::{
 };
 use millrace_proto::v1;
 use millrace_storage::records::push_record;
-use millrace_types::{Offset, Refusal};
+use millrace_types::{Address, Offset, Refusal};
 use prost::Message as _;
 
 use crate::plan::links::{BEGUN, DONE, EVENTS, NEW, TABLE};
 use crate::transactions::Script;
 
-pub(crate) const CLIENT_KINDS: usize = 8;
+pub(crate) const CLIENT_KINDS: usize = 9;
 /// The name of the group, and the subject of every message.
 pub(crate) const GROUP: &str = "linked";
 
@@ -38,6 +38,10 @@ pub(crate) struct JobLedger {
     /// The keys of `TABLE` that are to be deleted.
     keys: Vec<String>,
     pub(crate) is_over: bool,
+    /// True from the order of a planned promotion on.
+    pub(crate) is_promoting: bool,
+    /// True if the brief queue was deleted before that order, and not declared since.
+    pub(crate) is_brief_deleted: bool,
 }
 
 pub(crate) struct LinkClient {
@@ -61,6 +65,7 @@ impl LinkClient {
                 4 => (self.read_events().await, 1_000),
                 5 => (self.transact().await, 6_000),
                 6 => (self.update_table().await, 2_000),
+                7 => (self.use_brief().await, 3_000),
                 _ => (self.block_lanes().await, 8_000),
             };
             self.script.note(&(kind, &done));
@@ -116,7 +121,7 @@ impl LinkClient {
         self.script.sleep(millis).await;
     }
 
-    fn job(&self) -> v1::Message {
+    pub(super) fn job(&self) -> v1::Message {
         let mut ledger = self.ledger.borrow_mut();
         ledger.last += 1;
         let id = ledger.last.to_string();
@@ -134,7 +139,17 @@ impl LinkClient {
         message: &[u8],
         id: Option<DedupId>,
     ) -> Result<(), Refusal> {
-        let (address, mut records) = (self.script.address(object), Vec::new());
+        self.publish_to(self.script.address(object), message, id)
+            .await
+    }
+
+    pub(super) async fn publish_to(
+        &self,
+        address: Address,
+        message: &[u8],
+        id: Option<DedupId>,
+    ) -> Result<(), Refusal> {
+        let mut records = Vec::new();
         push_record(&mut records, message);
         let published = self.script.call(move |broker, _| async move {
             let batch = Batch {

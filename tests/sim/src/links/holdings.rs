@@ -6,7 +6,7 @@ use anyhow::ensure;
 use bytes::Bytes;
 use millrace_node::{Isolation, Peek, Position, Read, Record};
 use millrace_proto::v1;
-use millrace_types::{ErrorCode, Offset, Refusal};
+use millrace_types::{Address, ErrorCode, Offset, Refusal};
 use prost::Message as _;
 
 use super::LinkClient;
@@ -121,21 +121,23 @@ impl LinkClient {
             );
             let dead = address.dead_letter();
             for address in [address].into_iter().chain(dead) {
-                let peek = Peek {
-                    address,
-                    from: Offset::default(),
-                    messages_max: 1_000,
-                    bytes_max: 1 << 20,
-                };
-                let held = self
-                    .script
-                    .call(move |it, _| async move { it.peek(peek).await })
-                    .await?;
-                jobs.extend(held.messages.iter().map(|it| decode(&it.message).id));
+                jobs.extend(self.jobs_in(address).await?);
             }
             jobs.sort();
         }
         Ok(all)
+    }
+
+    pub(super) async fn jobs_in(&self, address: Address) -> Result<Vec<String>, Refusal> {
+        let peek = Peek {
+            address,
+            from: Offset::default(),
+            messages_max: 1_000,
+            bytes_max: 1 << 20,
+        };
+        let peeked = (self.script).call(move |it, _| async move { it.peek(peek).await });
+        let held = peeked.await?.messages;
+        Ok(held.iter().map(|it| decode(&it.message).id).collect())
     }
 
     /// Checks again and again that a forced promotion would miss no job that has arrived.

@@ -4,6 +4,7 @@
 //! created within its patterns. It never reaches an object that this cluster had of its own.
 
 use alloc::collections::BTreeMap;
+use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -107,6 +108,21 @@ impl Topology {
     #[must_use]
     pub fn link_options(&self, link: &str) -> Option<CopyOptions> {
         self.copies.options.get(link).copied()
+    }
+
+    /// Sends a client of an exchange that a link follows to its next address.
+    ///
+    /// # Errors
+    /// `DRAINING`, unless the link has no options: then this cluster may have clients of its own.
+    pub fn check_not_standby(&self, exchange: &Address) -> Result<(), Refusal> {
+        let mut links = self.links().filter(|it| !it.is_promoted());
+        match links.find(|it| it.matches(exchange) && self.link_options(&it.name).is_some()) {
+            Some(ClusterLink { name, .. }) => {
+                let text = format!("link {name} copies {exchange} from another cluster; use that");
+                Err(Refusal::new(ErrorCode::Draining, text).with("reason", "mirror"))
+            }
+            None => Ok(()),
+        }
     }
 
     /// The policies that links have copied into a namespace.

@@ -5,6 +5,7 @@ mod deleted;
 mod exchanges;
 mod promotions;
 mod replication;
+mod state;
 
 use futures::StreamExt as _;
 use millrace_engine::group::GroupName;
@@ -206,6 +207,25 @@ impl Site {
 
     async fn follows(&self) {
         self.link("dr", "shop/*").await.unwrap();
+        self.synced().await;
+    }
+
+    /// Follows as a link of version 0.4.0 does.
+    async fn follows_without_deletions(&self) {
+        self.follows_with(Some(false), None).await;
+    }
+
+    async fn follows_with(&self, follow_deletions: Option<bool>, keep: Option<Duration>) {
+        let asked = v1::CreateLinkRequest {
+            spec: Some(spec("dr", "shop/*")),
+            options: Some(v1::LinkOptions {
+                follow_deletions,
+                copy_policies: None,
+                keep_deleted: keep.map(|it| it.try_into().unwrap()),
+            }),
+            ..Default::default()
+        };
+        self.broker().create_link(asked).await.unwrap();
         self.synced().await;
     }
 
@@ -511,7 +531,7 @@ fn a_lost_right_deletes_nothing_and_prevents_a_planned_promotion() {
 #[test]
 fn rounds_go_on_while_queues_come_and_go_and_one_that_is_made_anew_stops() {
     sites(10, |east, west| async move {
-        west.follows().await;
+        west.follows_without_deletions().await;
         let name = |number: u32| format!("queue/shop/brief-{number}");
         for number in (1..30).chain([20]) {
             let new = queue_with(&name(number), |it| it.deletion = DeletionPolicy::Delete);

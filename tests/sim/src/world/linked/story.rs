@@ -36,6 +36,8 @@ impl LinkedWorlds<'_> {
         let mut discarded = State::Stopped;
         for _ in 0..2 {
             let surplus = self.link(discarded)?;
+            // The old disk of a restored source has no queue that the receiver could copy anew.
+            self.delete_brief()?;
             self.sides[SOURCE].copy_disk(0);
             self.start_clients();
             self.suffer(16)?;
@@ -74,7 +76,16 @@ impl LinkedWorlds<'_> {
             ensure!(status.problem.is_empty() && status.rounds > 0, "{status:?}");
             let original = source.holdings().await?;
             receiver.holdings().await?.check_equal(&original)?;
+            let (here, there) = (receiver.brief().await?, source.brief().await?);
+            ensure!(here == there, "the brief queue has {here:?}, not {there:?}");
             original.surplus_copies()
+        })
+    }
+
+    fn delete_brief(&mut self) -> Result<(), EndOfRun> {
+        self.ledger.borrow_mut().is_promoting = false;
+        self.eventually("deleting", async |source, _| {
+            Ok(source.delete_brief().await?)
         })
     }
 
@@ -139,6 +150,7 @@ impl LinkedWorlds<'_> {
             }
             Ok(promote(receiver, Mode::Planned).await?.stage())
         };
+        self.ledger.borrow_mut().is_promoting = true;
         self.eventually("planned promotion", begin)?;
         self.suffer(5)?;
         if self.random.percent(25) {
@@ -157,6 +169,13 @@ impl LinkedWorlds<'_> {
             ensure!(
                 promoted.surplus_copies()? == surplus,
                 "a binding has copied an event twice"
+            );
+            // The old side can still delete its queue.
+            let (here, there) = (receiver.brief().await?, source.brief().await?);
+            let is_late = there.is_none() && !source.ledger.borrow().is_brief_deleted;
+            ensure!(
+                here == there || is_late,
+                "the brief queue has {here:?}, not {there:?}"
             );
             ensure!(source.feed(NEW).await.is_err(), "both sides are writable");
             Ok(())
@@ -196,6 +215,8 @@ impl LinkedWorlds<'_> {
         self.lines[SOURCE].calm();
         self.stop_clients()?;
         self.ledger.borrow_mut().acknowledged.clear();
+        // A queue that only the old side has would go on serving there.
+        self.delete_brief()?;
         // Jobs in an outbox of the old side would wait for its next promotion.
         self.eventually("resuming", async |source, _| {
             Ok(source.pause(Paused::Nothing).await?)
@@ -230,6 +251,7 @@ impl LinkedWorlds<'_> {
     /// The source's disk comes back from an old copy, with or without its knowledge.
     fn restore_source(&mut self) -> Result<(), EndOfRun> {
         self.stop_clients()?;
+        self.delete_brief()?;
         self.eventually("publishing", async |source, _| Ok(source.feed(NEW).await?))?;
         self.link(State::Stopped)?;
         let (source, is_known) = (&mut self.sides[SOURCE], self.random.percent(50));

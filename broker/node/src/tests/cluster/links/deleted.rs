@@ -1,4 +1,4 @@
-//! Queues that are deleted or declared between a promotion and the way back.
+//! Queues and topics that are deleted or declared while a link runs, or before the way back.
 
 use super::*;
 
@@ -15,6 +15,17 @@ impl Site {
         let removals = vec![Removed { address, uid }];
         self.0.change_topology(Vec::new(), removals).await;
     }
+
+    fn has(&self, name: &str) -> bool {
+        let view = self.broker().catalogue().borrow().clone();
+        view.lookup(&address(name)).is_some()
+    }
+
+    async fn restore(&self, copy: &v1::SetAsideCopy) -> String {
+        let (address, broker) = (copy.address.clone(), self.broker());
+        let restored = broker.restore_copy(v1::RestoreCopyRequest { address });
+        restored.await.unwrap().address
+    }
 }
 
 /// Hands a queue to `west`, deletes it there, and links back.
@@ -26,7 +37,7 @@ async fn leave_behind(east: &Site, west: &Site) {
     west.takes_over().await;
     west.accept_one(BRIEF).await;
     west.delete_brief().await;
-    east.follows().await;
+    east.follows_without_deletions().await;
 }
 
 #[test]
@@ -66,5 +77,141 @@ fn a_forced_way_back_leaves_no_queue_read_only() {
         east.promote(Mode::Forced).await.unwrap();
 
         east.publish(BRIEF, "new").await.unwrap();
+    });
+}
+
+/// Lets `west` copy a queue with one message, and deletes it at the source.
+async fn delete_copied(east: &Site, west: &Site) {
+    east.declare_brief().await;
+    east.publish(BRIEF, "old").await.unwrap();
+    west.synced().await;
+    east.delete_brief().await;
+}
+
+#[test]
+fn a_deleted_queue_does_not_come_back_with_a_promotion_but_on_request() {
+    sites(50, |east, west| async move {
+        west.follows().await;
+        delete_copied(&east, &west).await;
+
+        west.takes_over().await;
+
+        let copy = west.shows(|_| true).await.set_aside.remove(0);
+        assert_eq!((&*copy.original, west.has(BRIEF)), (BRIEF, false));
+        let refused = west.publish(&copy.address, "no").await;
+        assert_eq!(refused, Err(ErrorCode::NotAllowed));
+        assert_eq!(west.restore(&copy).await, BRIEF);
+        west.publish(BRIEF, "new").await.unwrap();
+        assert_eq!(west.take(BRIEF).await, ["old", "new"]);
+    });
+}
+
+#[test]
+fn a_queue_that_is_declared_again_is_copied_again_beside_its_old_messages() {
+    sites(51, |east, west| async move {
+        west.follows().await;
+        east.declare_brief().await;
+        west.synced().await;
+        east.delete_brief().await;
+        delete_copied(&east, &west).await;
+        east.declare_brief().await;
+        east.publish(BRIEF, "new").await.unwrap();
+
+        let status = west.synced().await;
+
+        assert_eq!((status.trouble(), status.set_aside.len()), (None, 1));
+        let copy = &status.set_aside[0];
+        assert_eq!(west.restore(copy).await, copy.address);
+        assert_eq!(west.take(&copy.address).await, ["old"]);
+        west.promote(Mode::Forced).await.unwrap();
+        assert_eq!(west.take(BRIEF).await, ["new"]);
+    });
+}
+
+#[test]
+fn a_link_follows_deletions_once_it_is_told_to_and_keeps_copies_for_their_time() {
+    sites(52, |east, west| async move {
+        west.follows_without_deletions().await;
+        delete_copied(&east, &west).await;
+        let status = west.synced().await;
+        assert_eq!(shown(&status, BRIEF).state(), State::SourceMissing);
+
+        west.follows_with(Some(true), Some(2 * SOON)).await;
+
+        let mut status = west.shows(|it| !it.set_aside.is_empty()).await;
+        let copy = status.set_aside.remove(0);
+        assert!(west.has(&copy.address) && !west.has(BRIEF));
+        west.shows(|it| it.set_aside.is_empty()).await;
+        assert!(!west.has(&copy.address));
+    });
+}
+
+#[test]
+fn a_deletion_is_not_told_to_a_link_that_may_not_browse_the_name() {
+    sites(53, |east, west| async move {
+        west.follows().await;
+        east.declare_brief().await;
+        west.synced().await;
+        east.set(Fault::NoBrowseOf(BRIEF));
+
+        east.delete_brief().await;
+
+        let status = west.synced().await;
+        assert_eq!(shown(&status, BRIEF).state(), State::SourceMissing);
+    });
+}
+
+#[test]
+fn a_topic_whose_resource_is_removed_is_set_aside_although_the_source_keeps_an_orphan() {
+    sites(54, |east, west| async move {
+        west.follows().await;
+        let Declared { address, uid, .. } = topic(TOPIC, 1);
+
+        let removals = vec![Removed { address, uid }];
+        east.0.change_topology(Vec::new(), removals).await;
+
+        let status = west.synced().await;
+        assert_eq!(
+            (&*status.set_aside[0].original, west.has(TOPIC)),
+            (TOPIC, false)
+        );
+        assert_eq!(status.trouble(), None);
+    });
+}
+
+#[test]
+fn the_same_resources_can_come_and_go_at_the_standby_first_or_last() {
+    const BILLS: &str = "queue/shop/bills";
+    sites(55, |east, west| async move {
+        west.follows().await;
+        west.0.declare(vec![bound(BILLS, TOPIC, "#")]).await;
+        west.declare_brief().await;
+        assert!(shown(&west.synced().await, BILLS).problem.contains("waits"));
+        assert_eq!(west.publish(BILLS, "no").await, Err(ErrorCode::NotAllowed));
+
+        east.0.declare(vec![bound(BILLS, TOPIC, "#")]).await;
+        delete_copied(&east, &west).await;
+        let status = west.synced().await;
+        assert_eq!(shown(&status, BILLS).state(), State::Copying);
+        assert!(shown(&status, BRIEF).problem.contains("waits"));
+        west.delete_brief().await;
+
+        west.takes_over().await;
+
+        assert_eq!(west.take(BILLS).await, ["1", "2"]);
+        assert_eq!(west.shows(|_| true).await.set_aside.len(), 1);
+    });
+}
+
+#[test]
+fn the_way_back_sets_aside_what_the_other_side_has_deleted() {
+    sites(56, |east, west| async move {
+        leave_behind(&east, &west).await;
+
+        east.follows_with(Some(true), None).await;
+        east.shows(|it| it.set_aside.len() == 1).await;
+        east.takes_over().await;
+
+        assert_eq!(east.take(BRIEF).await, [""; 0]);
     });
 }
