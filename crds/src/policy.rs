@@ -108,14 +108,15 @@ pub struct QueuePolicySpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alerts: Option<QueueAlerts>,
 
-    /// Makes this a policy of RabbitMQ, in place of `applyTo`. It governs the objects of these types
-    /// that RabbitMQ's clients declare, and resources with `takesPolicies`: `Classic`, `Quorum`,
-    /// `Stream`, `Exchange`. Default: none.
+    /// Makes this a policy of RabbitMQ, in place of `applyTo`. It governs the objects of these
+    /// types that RabbitMQ's clients declare, and resources with `takesPolicies`: `Classic`,
+    /// `Quorum`, `Stream`, `Exchange`. Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 4))]
     pub amqp_types: Vec<AmqpObjectType>,
 
-    /// The type of new durable queues that RabbitMQ's clients declare without one. Default: Classic.
+    /// The type of new durable queues that RabbitMQ's clients declare without one.
+    /// Default: Classic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default_queue_type: Option<AmqpQueueType>,
 }

@@ -18,11 +18,11 @@ use clap::ValueEnum;
 use millrace_types::rabbitmq::host_mapping;
 use serde_json::{Value, json};
 
-use self::definitions::Definitions;
+use self::definitions::{Definitions, default_queue_type};
 use self::findings::Findings;
 use self::names::Namespaces;
 use self::policies::Policies;
-use self::resources::Resources;
+use self::resources::{ResourceKey, Resources};
 use crate::exit::Failure;
 use crate::output::YamlOrJson;
 
@@ -100,7 +100,7 @@ fn topology(
 ) -> Vec<Value> {
     let policies = Policies::new(definitions, findings);
     for exchange in &definitions.exchanges {
-        exchanges::add(exchange, &policies, &mut resources, findings);
+        exchanges::add(exchange, &mut resources, findings);
     }
     for queue in &definitions.queues {
         queues::add(queue, &policies, &mut resources, findings);
@@ -110,6 +110,23 @@ fn topology(
     }
     resources.add_hosts(findings);
     policies.add_resources(&mut resources, findings);
+    for host in &definitions.vhosts {
+        let Some(name) = host.get("name").and_then(Value::as_str) else {
+            continue;
+        };
+        match default_queue_type(host) {
+            None => {}
+            Some("quorum") => {
+                let key = ResourceKey::new(name, "policy", "default-queue-type");
+                let spec = json!({"pattern": "", "defaultQueueType": "Quorum"});
+                resources.add(key, spec, findings);
+            }
+            Some(other) => {
+                let why = format!("its default queue type {other:?} becomes classic");
+                findings.lose(&format!("vhost {name:?}"), why);
+            }
+        }
+    }
     definitions.report_rest(findings);
     resources.checked(findings)
 }

@@ -65,7 +65,7 @@ pub struct QueueRules {
     /// True while the queue has a limit and its dead-letter exchange is missing. Its dead letters
     /// then take no room, and the oldest are dropped at `LEAVING_MAX` or `LEAVING_BYTES_MAX`.
     pub sheds_dead: bool,
-    /// Whether the limit of bytes counts only bodies. The leader then sets `BatchHeader::overheads`.
+    /// Whether the limit of bytes counts only bodies; see `BatchHeader::overheads`.
     pub counts_bodies: bool,
     /// Whether a message that a client of RabbitMQ requeues goes behind those that are there.
     pub requeues_last: bool,

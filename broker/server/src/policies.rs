@@ -103,7 +103,7 @@ pub(crate) fn warn_about_skipped(broker: &Broker, changes: &[PolicyChange]) {
         {
             for what in policy.skipped(topology) {
                 let (namespace, name) = (&change.namespace, &change.name);
-                tracing::warn!(%namespace, %name, %what, "a policy leaves out objects that it matches");
+                tracing::warn!(%namespace, %name, %what, "a policy skips objects");
             }
         }
     }

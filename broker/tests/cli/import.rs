@@ -38,16 +38,18 @@ fn spec(resources: &[Value], name: &str) -> Value {
 }
 
 #[test]
-fn policies_are_folded_in_and_the_rest_is_listed() {
+fn objects_keep_their_own_arguments_and_the_rest_is_listed() {
     let (code, yaml, list) = run("import rabbitmq -", DEFINITIONS.as_bytes());
     let resources = checked(&yaml);
 
     for (name, field, expected) in [
-        ("audit", "/limits/maxMessages", json!(500)),
-        ("audit", "/limits/overflow", json!("Reject")),
+        ("audit", "/limits/maxMessages", json!(1000)),
+        ("audit", "/limits/overflow", json!("DropOldest")),
+        ("audit", "/takesPolicies", json!(true)),
         ("audit", "/expiry/after", Value::Null),
-        ("pdf", "/expiry/after", json!("24h")),
-        ("pdf", "/limits/maxBytes", json!("1000000")),
+        ("pdf", "/limits/maxBytes", Value::Null),
+        ("orders", "/amqpType", json!("Quorum")),
+        ("default-queue-type", "/defaultQueueType", json!("Quorum")),
         ("orders.retry", "/expiry/after", json!("30s")),
         ("orders.retry", "/deadLetter/subject", json!("orders")),
         ("orders", "/delivery/maxDeliveries", json!(6)),
@@ -58,7 +60,7 @@ fn policies_are_folded_in_and_the_rest_is_listed() {
         ("log", "/retention/age", json!("168h")),
         ("log", "/amqpStream", json!(true)),
         ("vhost:Billing_EU", "/internal", json!(true)),
-        ("all", "/applyTo", json!("ClassicQueues")),
+        ("all", "/amqpTypes", json!(["Classic"])),
         ("limits", "/defaults/limits/overflow", json!("Reject")),
         (
             "operator-cap",

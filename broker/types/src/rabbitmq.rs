@@ -17,8 +17,6 @@ pub const STREAM_SUFFIX: &str = "--stream";
 pub const EXCHANGE_SUFFIX: &str = "--amqp-exchange";
 /// Followed by a virtual host, this names the Topic by which a namespace claims that host.
 pub const HOST_PREFIX: &str = "vhost:";
-/// The `client_data` of an exchange that was declared as not durable. It is kept all the same.
-pub const TRANSIENT: &[u8] = b"transient";
 /// Upper bound of a DNS label.
 pub const LABEL_BYTES_MAX: usize = 63;
 

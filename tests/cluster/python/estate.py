@@ -77,10 +77,7 @@ shared            =        0       T       =     =      =        =         =
 retained          =        0       =       =     =      =        =         =
 """
 # Faults that are not mended yet, with their events and kinds. Add none: the list may only shrink.
-KNOWN = {
-    "a policy of RabbitMQ reaches queues of SQS": ("policy", "leased deduplication sns"),
-    "no policy reaches a stream": ("policy", "stream"),
-}
+KNOWN: dict[str, tuple[str, str]] = {}
 
 
 def fates() -> dict[tuple[str, str], str]:

@@ -197,7 +197,10 @@ def delete(estate: Estate) -> None:
 
 @event
 def policy(estate: Estate) -> None:
-    """RabbitMQ's tools give all queues a TTL for new messages, and all streams a retention."""
+    """RabbitMQ's tools give all its queues a TTL for new messages, and all streams a retention.
+
+    A QueuePolicy does the same for the queues of the other protocols, except those of SQS.
+    """
     estate.make(estate.cluster(), 1)
     # A message that comes due later would be new to its queue.
     for row in estate.rows:
@@ -208,6 +211,11 @@ def policy(estate: Estate) -> None:
     with estate.blaming(estate.row("stream")):
         streams = {"pattern": ".*", "apply-to": "streams", "definition": {"max-age": "7D"}}
         estate.at.policy("PUT", "streams", streams)
+    (file := estate.folder / "others.yaml").write_text(
+        "apiVersion: millrace.dev/v1alpha1\nkind: QueuePolicy\nmetadata: {name: others}\n"
+        "spec: {pattern: '^(?!leased|deduplication|sns)', defaults: {expiry: {after: 10s}}}"
+    )
+    estate.at.run(f"policy apply {file}")
     for name in ["queue", "outbox.full"]:
         until("the policy holds", partial(is_governed, estate.at, name))
     estate.read(pause=13)

@@ -200,6 +200,18 @@ def queues_of_sqs_read_back_as_declared_and_keep_their_order() -> None:
 
 
 @case
+def a_policy_of_rabbitmq_spares_a_queue_of_sqs_and_says_so() -> None:
+    url = sqs("CreateQueue", QueueName="idle-sqs")["QueueUrl"]
+    connect().queue_declare("idle-amqp", durable=True)
+    api("PUT", "policies/%2F/idle", 201, {"pattern": "^idle", "definition": {"expires": 1}})
+    until(lambda: "idle-amqp" not in run("list"))
+    assert url in sqs("ListQueues")["QueueUrls"]
+    outcome = apply("named", "pattern: ^idle, amqpTypes: [Classic], defaults: {}", "--dry-run")
+    [skipped] = outcome["skipped"]
+    assert skipped.endswith("other protocols, or has subject rules: queue/default/idle-sqs")
+
+
+@case
 def a_shared_subscription_takes_limits_and_alerts_and_never_refuses() -> None:
     defaults = "defaults: {unusedTTL: 1ms, limits: {maxMessages: 2, overflow: Reject}}"
     apply("shared", f"pattern: '^share:', {defaults}, alerts: {{oldest: 26h}}")
@@ -233,12 +245,12 @@ def a_wrong_policy_is_refused_with_its_fault() -> None:
         ({"pattern": "a" * 1025}, "1024"),
         ({"pattern": "a" * 9000}, "8192 bytes"),
         ({"priority": 1 << 40}, "priority"),
-        ({"apply-to": "exchanges"}, "apply-to"),
+        ({"apply-to": "topics"}, "apply-to"),
         ({"apply-to": "classic_queues", "definition": {"delivery-limit": 1}}, "no type of queue"),
         ({"definition": {"max-length": 0}}, "max-length cannot be 0"),
         ({"definition": {"message-ttl": (1 << 64) - 1}}, "10 years"),
         ({"definition": {"federation-upstream": "a"}}, "federation-upstream"),
-        ({"definition": {"dead-letter-routing-key": "a"}}, "subject"),
+        ({"definition": {"max-age": "soon"}}, "max-age"),
     ]
     for fields, words in faults:
         reply = api("PUT", "policies/%2F/wrong", 400, {"pattern": "^$", "definition": {}} | fields)

@@ -8,7 +8,7 @@ use crate::targets::Target;
 
 /// Each crate of the workspace with the crates that it may depend on. Dependencies of tests are not
 /// restricted.
-const ALLOWED: [(&str, &[&str]); 34] = [
+const ALLOWED: [(&str, &[&str]); 35] = [
     ("millrace-types", &[]),
     ("millrace-engine", &["millrace-types"]),
     ("millrace-storage", &["millrace-types"]),
@@ -183,6 +183,17 @@ const ALLOWED: [(&str, &[&str]); 34] = [
             "millrace-proto",
             "millrace-replica",
             "millrace-storage",
+            "millrace-types",
+        ],
+    ),
+    // The HTTP API declares, binds and gets by the methods of AMQP.
+    (
+        "millrace-rabbithttp",
+        &[
+            "millrace-amqp",
+            "millrace-cluster",
+            "millrace-front",
+            "millrace-proto",
             "millrace-types",
         ],
     ),

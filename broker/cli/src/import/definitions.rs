@@ -127,6 +127,13 @@ impl Definitions {
         for objects in [&mut all.exchanges, &mut all.queues] {
             objects.sort_by_cached_key(|it| (it.vhost.clone(), it.name.clone()));
         }
+        for queue in &mut all.queues {
+            // RabbitMQ's own import gives such a queue the default type of its host.
+            let host = all.vhosts.iter().find(|it| text(it, "name") == queue.vhost);
+            if queue.kind.is_none() && !queue.arguments.contains_key("x-queue-type") {
+                queue.kind = host.and_then(default_queue_type).map(str::to_owned);
+            }
+        }
         all.bindings.sort_by_cached_key(|it| {
             let arguments = Value::from(it.arguments.clone()).to_string();
             let names = [&it.vhost, &it.destination, &it.source, &it.routing_key];
@@ -165,6 +172,16 @@ impl Definitions {
             let subject = format!("limits of vhost {:?}", text(vhost, "name"));
             findings.lose(&subject, "set quotas in the BrokerCluster");
         }
+        for vhost in &self.vhosts {
+            if ["description", "tags"]
+                .iter()
+                .any(|it| is_set(host_setting(vhost, it)))
+                && text(vhost, "name") != "/"
+            {
+                let subject = format!("vhost {:?}", text(vhost, "name"));
+                findings.note(&subject, "its description and tags are left out");
+            }
+        }
         let globals = self.global_parameters.iter().map(|it| text(it, "name"));
         for name in globals.filter(|name| !DESCRIPTIVE_PARAMETERS.contains(name)) {
             findings.lose(&format!("global parameter {name:?}"), "is not known");
@@ -178,6 +195,19 @@ impl Definitions {
             findings.note("users", "--print rbac or --print access gives them");
         }
     }
+}
+
+fn host_setting<'a>(host: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
+    let own = host
+        .get(name)
+        .filter(|it| is_set(Some(it)) && *it != "undefined");
+    own.or_else(|| host.get("metadata")?.get(name))
+}
+
+/// The default type of a virtual host, unless it is the usual one.
+pub(super) fn default_queue_type(host: &Map<String, Value>) -> Option<&str> {
+    let kind = host_setting(host, "default_queue_type")?.as_str();
+    kind.filter(|it| !["", "undefined", "classic"].contains(it))
 }
 
 /// An object as the list of findings names it.

@@ -4,7 +4,6 @@ use serde_json::json;
 
 use super::definitions::{ExportedObject, named};
 use super::findings::Findings;
-use super::policies::{ObjectType, Policies};
 use super::resources::{MESSAGE_SIZE, ResourceKey, Resources};
 use super::settings::ObjectSettings;
 
@@ -12,7 +11,6 @@ const DELAYED: &str = "x-delayed-message";
 
 pub(super) fn add(
     exchange: &ExportedObject,
-    policies: &Policies<'_>,
     resources: &mut Resources<'_>,
     findings: &mut Findings,
 ) {
@@ -20,13 +18,13 @@ pub(super) fn add(
     if exchange.name.is_empty() || exchange.name.starts_with("amq.") {
         return;
     }
+    let subject = named("exchange", &exchange.name, &exchange.vhost);
     if exchange.auto_delete || !exchange.durable {
-        let subject = named("exchange", &exchange.name, &exchange.vhost);
         findings.note(&subject, "is temporary, and left to its clients");
         resources.leave_to_clients(key);
         return;
     }
-    let mut settings = ObjectSettings::new(exchange, ObjectType::Exchange, policies, findings);
+    let mut settings = ObjectSettings::new(subject, &exchange.arguments, findings);
     let mut routing = exchange.kind.clone().unwrap_or_default();
     let is_delayed = routing == DELAYED;
     if is_delayed {
@@ -40,7 +38,7 @@ pub(super) fn add(
         "x-consistent-hash" => "ConsistentHash",
         other => return settings.lose(&format!("there is no exchange of type {other:?}")),
     };
-    let mut spec = json!({"storage": "None", "type": kind});
+    let mut spec = json!({"storage": "None", "type": kind, "takesPolicies": true});
     if let Some(name) = settings.text("alternate-exchange") {
         spec["alternateRef"] = json!({"name": name});
     }

@@ -1,23 +1,16 @@
-//! Finds the policy and the operator policy of a queue or exchange, as RabbitMQ 4 does, and turns
-//! each policy into a QueuePolicy for the queues that clients declare.
+//! Turns each policy and operator policy into a QueuePolicy, which governs the imported objects and
+//! those that clients declare later.
 
 use millrace_crds::NamePattern;
+use millrace_proto::v1::AmqpType;
+use millrace_types::rabbitmq::age_ms;
 use serde_json::{Map, Value, json};
 
 use super::definitions::{Definitions, ExportedObject, OPERATOR_POLICY, host, named, text};
 use super::findings::Findings;
-use super::queues::{DELIVERIES_MAX, duration};
-use super::resources::{ResourceKey, Resources};
+use super::queues::{DELIVERIES_MAX, duration, overflow};
+use super::resources::{NO_RESOURCE, ResourceKey, Resources};
 use super::settings::ObjectSettings;
-
-/// What a policy can apply to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ObjectType {
-    Exchange,
-    Classic,
-    Quorum,
-    Stream,
-}
 
 /// The policies and the operator policies, each with the highest priority first.
 #[derive(Debug)]
@@ -28,7 +21,7 @@ struct Policy<'a> {
     name: &'a str,
     expression: &'a str,
     vhost: &'a str,
-    apply_to: &'a str,
+    types: Vec<AmqpType>,
     priority: i64,
     pattern: NamePattern,
     definition: &'a Map<String, Value>,
@@ -52,43 +45,38 @@ impl<'a> Policies<'a> {
         Self(all)
     }
 
-    /// Adds a QueuePolicy for each policy that can match a queue.
     pub(super) fn add_resources(&self, resources: &mut Resources<'_>, findings: &mut Findings) {
         let parts = [("policy", "defaults"), ("operator policy", "ceilings")];
         for (policies, (noun, part)) in self.0.iter().zip(parts) {
             for policy in policies {
                 let subject = named(noun, policy.name, policy.vhost);
-                let kinds = [ObjectType::Classic, ObjectType::Quorum];
-                let target = match kinds.map(|kind| policy.is_for(kind)) {
-                    [true, true] => "Queues",
-                    [true, false] => "ClassicQueues",
-                    [false, true] => "QuorumQueues",
-                    [false, false] => {
-                        findings.note(
-                            &subject,
-                            "is only written into the resources that it matches",
-                        );
-                        continue;
-                    }
-                };
-                let mut given = ObjectSettings::of_policy(subject, policy.definition, findings);
+                if policy.types.is_empty() {
+                    findings.note(
+                        &subject,
+                        "is left out: no type of object has all of its keys",
+                    );
+                    continue;
+                }
+                let mut given = ObjectSettings::new(subject, policy.definition, findings);
                 let mut spec = json!({"pattern": policy.expression, "priority": policy.priority});
-                spec["applyTo"] = target.into();
+                spec["amqpTypes"] = policy.types.iter().map(|it| format!("{it:?}")).collect();
                 spec[part] = limits(&mut given);
                 if part == "defaults" {
                     add_actions(&mut given, &mut spec[part]);
-                } else if policies
-                    .iter()
-                    .any(|it| it.vhost == policy.vhost && it.priority > policy.priority)
-                {
-                    given.note("its ceilings also hold where a higher operator policy matches");
+                    let defaults = &spec[part];
+                    let exchanges = [
+                        &defaults["deadLetter"]["topicRef"],
+                        &defaults["alternateRef"],
+                    ];
+                    for name in exchanges.iter().filter_map(|it| it["name"].as_str()) {
+                        if resources.lacks_exchange(policy.vhost, name) {
+                            given.note(&format!("its exchange {name:?} {NO_RESOURCE}"));
+                        }
+                    }
                 }
                 given.finish();
-                resources.add(
-                    ResourceKey::new(policy.vhost, noun, policy.name),
-                    spec,
-                    findings,
-                );
+                let key = ResourceKey::new(policy.vhost, noun, policy.name);
+                resources.add(key, spec, findings);
             }
         }
     }
@@ -97,7 +85,7 @@ impl<'a> Policies<'a> {
     pub(super) fn of(
         &self,
         object: &ExportedObject,
-        kind: ObjectType,
+        kind: AmqpType,
     ) -> impl Iterator<Item = &'a Map<String, Value>> {
         let first = |policies: &[Policy<'a>]| {
             let found = policies.iter().find(|policy| policy.covers(object, kind));
@@ -117,14 +105,16 @@ impl<'a> Policy<'a> {
     ) -> Option<Self> {
         let subject = named(kind, text(entry, "name"), host(entry));
         let policy = fields.and_then(|fields| {
+            let definition = fields.get("definition")?.as_object()?;
+            let keys = Vec::from_iter(definition.keys().map(String::as_str));
             Some(Self {
                 name: text(entry, "name"),
                 expression: text(fields, "pattern"),
                 vhost: host(entry),
-                apply_to: text(fields, "apply-to"),
+                types: AmqpType::governed_by(text(fields, "apply-to"), &keys),
                 priority: fields.get("priority").map_or(Some(0), Value::as_i64)?,
                 pattern: NamePattern::new(fields.get("pattern")?.as_str()?).ok()?,
-                definition: fields.get("definition")?.as_object()?,
+                definition,
             })
         });
         if policy.is_none() {
@@ -135,47 +125,10 @@ impl<'a> Policy<'a> {
         policy
     }
 
-    fn covers(&self, object: &ExportedObject, kind: ObjectType) -> bool {
-        self.is_for(kind) && self.vhost == object.vhost && self.pattern.matches(&object.name)
-    }
-
-    fn is_for(&self, kind: ObjectType) -> bool {
-        let is_of_type = match self.apply_to {
-            "" | "all" => true,
-            "exchanges" => kind == ObjectType::Exchange,
-            "queues" => kind != ObjectType::Exchange,
-            "classic_queues" => kind == ObjectType::Classic,
-            "quorum_queues" => kind == ObjectType::Quorum,
-            "streams" => kind == ObjectType::Stream,
-            _ => false,
-        };
-        is_of_type && !self.definition.keys().any(|key| kind.refuses(key))
-    }
-}
-
-impl ObjectType {
-    /// True if RabbitMQ passes over a whole policy with this key for such an object.
-    fn refuses(self, key: &str) -> bool {
-        match key {
-            _ if self == Self::Exchange => false,
-            "max-age" | "stream-max-segment-size-bytes" | "initial-cluster-size" => {
-                self != Self::Stream
-            }
-            "delivery-limit"
-            | "dead-letter-strategy"
-            | "max-in-memory-length"
-            | "max-in-memory-bytes"
-            | "target-group-size" => self != Self::Quorum,
-            "max-priority" | "queue-mode" | "queue-master-locator" => self != Self::Classic,
-            _ if key.starts_with("ha-") => self != Self::Classic,
-            "expires"
-            | "message-ttl"
-            | "dead-letter-exchange"
-            | "dead-letter-routing-key"
-            | "max-length"
-            | "overflow" => self == Self::Stream,
-            _ => false,
-        }
+    fn covers(&self, object: &ExportedObject, kind: AmqpType) -> bool {
+        self.types.contains(&kind)
+            && self.vhost == object.vhost
+            && self.pattern.matches(&object.name)
     }
 }
 
@@ -197,6 +150,12 @@ fn limits(given: &mut ObjectSettings<'_>) -> Value {
         let limit = Some(limit).filter(|it| (0..DELIVERIES_MAX).contains(it));
         all["delivery"]["maxDeliveries"] = limit.map_or(0, |it| it + 1).into();
     }
+    if let Some(millis) = given.take("consumer-timeout", Value::as_u64) {
+        all["delivery"]["consumerTimeout"] = duration(millis).into();
+    }
+    if let Some(millis) = given.take("max-age", |it| age_ms(it.as_str()?)) {
+        all["maxAge"] = duration(millis).into();
+    }
     all
 }
 
@@ -214,14 +173,16 @@ fn add_actions(given: &mut ObjectSettings<'_>, all: &mut Value) {
         displaced = "DeadLetter";
         all["expiry"]["action"] = displaced.into();
     }
-    match given.text("overflow").as_deref() {
-        None => {}
-        Some("drop-head") => all["limits"]["overflow"] = displaced.into(),
-        Some(other) => {
-            if other != "reject-publish" {
-                given.lose(&format!("overflow {other:?} becomes reject-publish"));
-            }
-            all["limits"]["overflow"] = "Reject".into();
-        }
+    if given.text("dead-letter-routing-key").is_some() {
+        given.lose(
+            "its routing key without an exchange is only written into the imported queues; for \
+             others, put the policy through the HTTP API",
+        );
+    }
+    if let Some(overflow) = overflow(given, displaced) {
+        all["limits"]["overflow"] = overflow.into();
+    }
+    if let Some(name) = given.text("alternate-exchange") {
+        all["alternateRef"] = json!({"name": name});
     }
 }

@@ -1,12 +1,13 @@
 //! Turns a queue into a Queue that has RabbitMQ's defaults written out, and a stream into a stored
-//! Topic.
+//! Topic. Both have only their own arguments, and take the rest from policies.
 
+use millrace_proto::v1::AmqpType;
 use millrace_types::IN_FLIGHT_MAX;
 use serde_json::{Value, json};
 
 use super::definitions::{ExportedObject, named, text};
 use super::findings::Findings;
-use super::policies::{ObjectType, Policies};
+use super::policies::Policies;
 use super::resources::{MESSAGE_SIZE, ResourceKey, Resources};
 use super::settings::ObjectSettings;
 
@@ -33,25 +34,38 @@ pub(super) fn add(
     }
     let declared = text(&queue.arguments, "x-queue-type");
     let kind = match queue.kind.as_deref().unwrap_or(declared) {
-        "" | "classic" => ObjectType::Classic,
-        "quorum" => ObjectType::Quorum,
-        "stream" => ObjectType::Stream,
+        "" | "classic" => AmqpType::Classic,
+        "quorum" => AmqpType::Quorum,
+        "stream" => AmqpType::Stream,
         other => return findings.lose(&subject, format!("there is no queue of type {other:?}")),
     };
-    let mut settings = ObjectSettings::new(queue, kind, policies, findings);
-    if kind == ObjectType::Stream {
+    let mut settings = ObjectSettings::new(subject, &queue.arguments, findings);
+    if kind == AmqpType::Stream {
         let spec = stream(&mut settings);
         settings.finish();
         return resources.add_stream(key, spec, findings);
     }
-    let spec = spec(&mut settings, kind, resources, &queue.vhost);
+    let mut spec = spec(&mut settings, kind, resources, &queue.vhost);
+    for definition in policies.of(queue, kind) {
+        if definition.contains_key("expires") {
+            settings.lose("a policy's expires deletes no resource; let a client declare the queue");
+        }
+        // A QueuePolicy gives its routing key only to queues with the same exchange.
+        if let Some(key) = definition.get("dead-letter-routing-key")
+            && let Some(own) = queue.arguments.get("x-dead-letter-exchange")
+            && definition.get("dead-letter-exchange") != Some(own)
+            && spec["deadLetter"].get("subject").is_none()
+        {
+            spec["deadLetter"]["subject"] = key.clone();
+        }
+    }
     settings.finish();
     resources.add(key, spec, findings);
 }
 
 fn spec(
     settings: &mut ObjectSettings<'_>,
-    kind: ObjectType,
+    kind: AmqpType,
     resources: &Resources<'_>,
     vhost: &str,
 ) -> Value {
@@ -78,6 +92,8 @@ fn spec(
         None => ("DropOldest", "Drop"),
     };
     let mut spec = json!({
+        "amqpType": format!("{kind:?}"),
+        "takesPolicies": true,
         "delivery": delivery(settings, kind),
         "deadLetter": dead_letter,
         "limits": limits(settings, displaced),
@@ -92,8 +108,8 @@ fn spec(
     spec
 }
 
-fn delivery(settings: &mut ObjectSettings<'_>, kind: ObjectType) -> Value {
-    let is_quorum = kind == ObjectType::Quorum;
+fn delivery(settings: &mut ObjectSettings<'_>, kind: AmqpType) -> Value {
+    let is_quorum = kind == AmqpType::Quorum;
     let usual = if is_quorum { QUORUM_DELIVERY_LIMIT } else { -1 };
     // RabbitMQ limits the redeliveries, and a queue here all deliveries. 0 stands for no limit.
     let limit = settings.take("delivery-limit", Value::as_i64);
@@ -121,6 +137,9 @@ fn delivery(settings: &mut ObjectSettings<'_>, kind: ObjectType) -> Value {
         "backoff": {"initial": "0s", "max": "0s"},
         "priorities": priorities.min(PRIORITIES_MAX),
     });
+    if let Some(millis) = settings.take("consumer-timeout", Value::as_u64) {
+        delivery["consumerTimeout"] = duration(millis).into();
+    }
     if settings.take("single-active-consumer", Value::as_bool) == Some(true) {
         delivery["singleConsumer"] = true.into();
     }
@@ -128,27 +147,30 @@ fn delivery(settings: &mut ObjectSettings<'_>, kind: ObjectType) -> Value {
 }
 
 /// `displaced` is the overflow that stands for `drop-head`.
+pub(super) fn overflow(
+    settings: &mut ObjectSettings<'_>,
+    displaced: &'static str,
+) -> Option<&'static str> {
+    settings.take("overflow", |it| match it.as_str()? {
+        "drop-head" => Some(displaced),
+        "reject-publish" => Some("Reject"),
+        "reject-publish-dlx" => Some("DeadLetterNewest"),
+        _ => None,
+    })
+}
+
 fn limits(settings: &mut ObjectSettings<'_>, displaced: &'static str) -> Value {
     let mut limits = json!({"maxMessageBytes": MESSAGE_SIZE});
-    let overflow = match settings.text("overflow").as_deref() {
-        None | Some("drop-head") => displaced,
-        Some("reject-publish") => "Reject",
-        Some(other) => {
-            settings.lose(&format!("overflow {other:?} becomes reject-publish"));
-            "Reject"
-        }
-    };
+    limits["overflow"] = overflow(settings, displaced).unwrap_or(displaced).into();
     let messages = settings.positive("max-length");
     let bytes = settings.positive("max-length-bytes");
     if let Some(messages) = messages {
         limits["maxMessages"] = messages.into();
     }
     if let Some(bytes) = bytes {
-        settings.note("maxBytes counts whole messages, where RabbitMQ counts their bodies");
         limits["maxBytes"] = bytes.to_string().into();
     }
     if messages.or(bytes).is_some() {
-        limits["overflow"] = overflow.into();
         limits["excludeInFlight"] = true.into();
     }
     limits
@@ -164,7 +186,12 @@ fn stream(settings: &mut ObjectSettings<'_>) -> Value {
     if let Some(bytes) = settings.positive("max-length-bytes") {
         retention["bytes"] = bytes.to_string().into();
     }
-    json!({"amqpStream": true, "retention": retention, "limits": {"maxMessageBytes": MESSAGE_SIZE}})
+    json!({
+        "amqpStream": true,
+        "takesPolicies": true,
+        "retention": retention,
+        "limits": {"maxMessageBytes": MESSAGE_SIZE},
+    })
 }
 
 /// A duration in the largest unit that divides it.

@@ -120,6 +120,11 @@ impl<'a> Resources<'a> {
         }
     }
 
+    pub(super) fn lacks_exchange(&self, vhost: &str, name: &str) -> bool {
+        self.exchange_type(vhost, name).is_none()
+            && !self.is_left_to_clients(&ResourceKey::exchange(vhost, name))
+    }
+
     pub(super) fn bind(
         &mut self,
         destination: &ResourceKey,
@@ -142,11 +147,7 @@ impl<'a> Resources<'a> {
     pub(super) fn checked(self, findings: &mut Findings) -> Vec<Value> {
         for (key, draft) in &self.drafts {
             let alternate = draft.document["spec"]["alternateRef"]["name"].as_str();
-            let is_missing = |name: &&str| {
-                self.exchange_type(&key.vhost, name).is_none()
-                    && !self.is_left_to_clients(&ResourceKey::exchange(&key.vhost, name))
-            };
-            if let Some(name) = alternate.filter(is_missing) {
+            if let Some(name) = alternate.filter(|it| self.lacks_exchange(&key.vhost, it)) {
                 let why = format!("its alternate exchange {name:?} {NO_RESOURCE}");
                 findings.lose(&key.subject(), why);
             }

@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 
 use crate::base::rules;
 use crate::catalogue::CatalogueLayer;
-use crate::catalogue::lookup::QueueDeclaration;
+use crate::catalogue::lookup::{self, QueueDeclaration};
 use checked::Reach;
 use merge::QueueFlavour;
 use set::PolicySet;
@@ -77,6 +77,15 @@ impl CatalogueLayer {
     #[must_use]
     pub fn default_queue_type(&self, queue: &Address) -> Option<v1::AmqpType> {
         self.policies_of(queue)?.default_queue_type(queue.name())
+    }
+
+    /// The type for a declaration that names none: that of a client's queue if it exists, because a
+    /// new default must not fail the programs that declare it at each start.
+    #[must_use]
+    pub fn type_for_declaration(&self, queue: &Address) -> Option<v1::AmqpType> {
+        let usual = self.default_queue_type(queue)?;
+        let existing = lookup::read(&self.broker().catalogue().borrow(), queue);
+        existing.map_or(Some(usual), |it| it.spec.rabbitmq_type())
     }
 
     /// The consumer timeout of a queue's declaration or policies, whichever is shorter.

@@ -25,6 +25,12 @@ impl CatalogueLayer {
         self.broker().catalogue().borrow().exchange_topic(plain)
     }
 
+    /// True if YAML declares the queue or topic, as far as this node knows.
+    #[must_use]
+    pub fn is_from_yaml(&self, address: &Address) -> bool {
+        self.broker().catalogue().borrow().is_from_yaml(address)
+    }
+
     /// True if this node knows the topic as a stream.
     #[must_use]
     pub fn knows_stream(&self, topic: &Address) -> bool {

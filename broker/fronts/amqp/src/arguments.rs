@@ -12,7 +12,7 @@ use millrace_types::ErrorCode;
 use crate::fault::{Code, Fault};
 use crate::wire::{Table, Value};
 
-pub(crate) use queue::{QueueSettings, ack_timeout, kept_arguments};
+pub(crate) use queue::{QUEUE_TYPE, QueueSettings, ack_timeout, kept_arguments};
 
 const ACK_TIMEOUT: &str = "x-consumer-timeout";
 

@@ -6,6 +6,7 @@ mod consume;
 mod exchanges;
 mod holder;
 mod leases;
+pub(crate) mod management;
 mod outgoing;
 mod publishes;
 mod queues;

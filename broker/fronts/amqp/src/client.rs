@@ -10,6 +10,7 @@ use millrace_front::{Link, ListenerSettings, Reservation};
 use millrace_types::{Address, ErrorCode, Refusal};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::Locks;
@@ -65,6 +66,7 @@ pub(crate) struct Alarms {
     failed: Notify,
     /// Number of tasks whose publishes wait for resources.
     blocks: Mutex<usize>,
+    unblocked_at: Mutex<Option<Instant>>,
 }
 
 /// The client is told that it is blocked while one of these exists.
@@ -145,6 +147,12 @@ impl Client {
         Block(Arc::clone(self))
     }
 
+    /// True if the client is blocked, or was within this time.
+    pub(crate) fn was_blocked_within(&self, time: Duration) -> bool {
+        let is_blocked = *self.alarms.blocks.lock() > 0;
+        is_blocked || (self.alarms.unblocked_at.lock()).is_some_and(|at| at.elapsed() < time)
+    }
+
     pub(crate) fn queue(&self, name: &str) -> Result<Address, Fault> {
         names::queue(&self.terms.namespace, name).ok_or_else(|| bad_name("queue", name))
     }
@@ -154,7 +162,9 @@ impl Client {
             let text = "operation not permitted on the default exchange";
             return Err(Fault::new(Code::AccessRefused, text));
         }
-        names::exchange(&self.terms.namespace, name).ok_or_else(|| bad_name("exchange", name))
+        let plain = names::exchange(&self.terms.namespace, name);
+        let plain = plain.ok_or_else(|| bad_name("exchange", name))?;
+        Ok(self.cluster.exchange_topic(plain))
     }
 
     /// A queue or exchange as RabbitMQ names it in errors.
@@ -207,6 +217,7 @@ impl Drop for Block {
     fn drop(&mut self) {
         let mut blocks = self.0.alarms.blocks.lock();
         *blocks -= 1;
+        *self.0.alarms.unblocked_at.lock() = Some(Instant::now());
         if *blocks == 0 && self.0.terms.takes_blocked {
             self.0.outbox.reply(0, Reply::Unblocked);
         }

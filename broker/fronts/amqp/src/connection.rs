@@ -85,6 +85,7 @@ fn last_frame(out: &mut BytesMut, ending: &Ending) {
 /// Serves an open connection, and cleans up after it.
 async fn converse(mut welcome: Welcome, source: &mut FrameSource) -> Ending {
     let client = Arc::clone(&welcome.client);
+    source.client = Arc::downgrade(&client);
     let mut dispatcher = Dispatcher::new(Arc::clone(&client));
     let mut draining = pin!(client.link.draining());
     let ending = loop {

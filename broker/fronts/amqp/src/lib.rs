@@ -22,5 +22,6 @@ mod server;
 mod v1;
 mod wire;
 
+pub use channel::management::{HostLogin, Management};
 pub use message::edited_origin;
 pub use server::MOUNT;

@@ -1,5 +1,6 @@
 //! Translates between the names that clients use in a virtual host, and addresses. Pure.
 
+use millrace_types::rabbitmq::plain_name;
 use millrace_types::{Address, NAME_BYTES_MAX};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -32,7 +33,7 @@ pub(crate) fn exchange(namespace: &str, name: &str) -> Option<Address> {
 pub(crate) fn of(address: &Address) -> String {
     match address {
         Address::DeadLetter { name, .. } => format!("{name}{DEAD_SUFFIX}"),
-        Address::Queue { name, .. } | Address::Topic { name, .. } => name.clone(),
+        Address::Queue { .. } | Address::Topic { .. } => plain_name(address, false).to_owned(),
     }
 }
 

@@ -1,23 +1,26 @@
 //! Logs the client of a request in, and chooses what answers the request.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::body::Incoming;
-use hyper::header::AUTHORIZATION;
+use hyper::header::{AUTHORIZATION, HeaderName, ORIGIN};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
+use millrace_amqp::{HostLogin, Management};
 use millrace_cluster::{Caller, Cluster, List, Login, RetryPolicy};
-use millrace_front::Link;
+use millrace_front::{Link, ListenerSettings};
 use millrace_types::{Address, ErrorCode, Refusal};
 use serde_json::{Value, json};
+use tokio::sync::SemaphorePermit;
 use tokio::time::timeout;
 
 use crate::fault::HttpFault;
 use crate::server::HttpFront;
 use crate::target::Target;
-use crate::{connections, exchanges, health, listing, queues};
+use crate::{connections, definitions, exchanges, health, hosts, listing, queues, writes};
 
 /// KEDA gives a request three seconds.
 const LEADER_WAIT: RetryPolicy = RetryPolicy::up_to(Duration::from_secs(2));
@@ -35,17 +38,49 @@ pub(crate) struct Call<'a> {
     user: String,
     /// The namespace that the virtual host `/` stands for.
     home: String,
+    link: &'a Link,
+    settings: &'a Arc<ListenerSettings>,
 }
 
-/// Returns `None` for a reply without content, and `null` if it has created something. `namespace`
-/// is that of the listener.
+#[derive(Debug)]
+pub(crate) struct Answer {
+    pub(crate) status: StatusCode,
+    pub(crate) text: String,
+    pub(crate) headers: Vec<(HeaderName, String)>,
+}
+
+impl Answer {
+    pub(crate) fn of(body: &Value) -> Self {
+        Self {
+            status: StatusCode::OK,
+            text: body.to_string(),
+            headers: Vec::new(),
+        }
+    }
+
+    pub(crate) const fn empty(status: StatusCode) -> Self {
+        Self {
+            status,
+            text: String::new(),
+            headers: Vec::new(),
+        }
+    }
+}
+
 pub(crate) async fn run(
     front: &HttpFront,
     link: &Link,
-    namespace: &str,
+    settings: &Arc<ListenerSettings>,
     head: &Parts,
     body: Incoming,
-) -> Result<Option<Value>, HttpFault> {
+) -> Result<Answer, HttpFault> {
+    let is_read = matches!(head.method, Method::GET | Method::HEAD);
+    // This port serves no pages, so a browser can only be acting for the page of another site.
+    let site = head.headers.get("sec-fetch-site");
+    if !is_read && (head.headers.contains_key(ORIGIN) || site.is_some_and(|it| it != "none")) {
+        let text = "this API takes no changes from web pages";
+        return Err(Refusal::new(ErrorCode::NotAllowed, text).into());
+    }
     let target = Target::parse(&head.uri)?;
     let (name, password) = credentials(head)?;
     let login = Login {
@@ -63,8 +98,10 @@ pub(crate) async fn run(
         user: principal.map_or(&*name, |it| it.user()).to_owned(),
         home: principal
             .and_then(|it| it.namespace())
-            .unwrap_or(namespace)
+            .unwrap_or(&settings.namespace)
             .to_owned(),
+        link,
+        settings,
     };
     if let Some(unread) = link.unread() {
         unread.ready().await?;
@@ -75,30 +112,10 @@ pub(crate) async fn run(
     {
         front.cluster.learn_host(&call.caller, host).await?;
     }
-    match (&head.method, &path[..]) {
-        (&Method::GET | &Method::HEAD, ["api", rest @ ..]) => call.get(rest).await.map(Some),
-        (&Method::PUT, ["api", "policies", host, name]) => {
-            let is_new = crate::policies::put(&call, host, name, body).await?;
-            Ok(is_new.then_some(Value::Null))
-        }
-        (&Method::DELETE, ["api", "policies", host, name]) => {
-            crate::policies::delete(&call, host, name)
-                .await
-                .map(|()| None)
-        }
-        (&Method::DELETE, ["api", "connections", id]) => {
-            let reason = head.headers.get("x-reason").and_then(|it| it.to_str().ok());
-            connections::close(&call, id, reason).await.map(|()| None)
-        }
-        // Every virtual host exists, and none has settings.
-        (&Method::PUT, ["api", "vhosts", host]) if has_no_settings(head) => {
-            call.namespace(host).map(|_| None)
-        }
-        (&Method::GET | &Method::HEAD, _) => Err(not_served()),
-        _ => Err(HttpFault::new(
-            StatusCode::METHOD_NOT_ALLOWED,
-            "this API only sets policies and closes connections: declare over AMQP, or in YAML",
-        )),
+    match path.split_first() {
+        Some((&"api", rest)) if is_read => Ok(Answer::of(&call.get(rest).await?)),
+        Some((&"api", rest)) => writes::run(&call, head, rest, body).await,
+        _ => Err(not_served()),
     }
 }
 
@@ -110,9 +127,8 @@ impl Call<'_> {
             ["aliveness-test", _] => health::aliveness(self, "alarms").await?,
             ["healthchecks", "node"] => health::aliveness(self, "local-alarms").await?,
             ["feature-flags"] => return Ok(health::feature_flags()),
-            ["vhosts", host] => self
-                .namespace(host)
-                .map(|it| json!({"name": host, "namespace": it}))?,
+            ["vhosts", host] => hosts::one(self, host).await?,
+            ["vhost-limits"] | ["vhost-limits", _] => return Ok(json!([])),
             ["queues", host, name] => queues::one(self, host, name).await?,
             ["exchanges", host, name] => exchanges::one(self, host, name).await?,
             _ => return self.list(path).await,
@@ -122,10 +138,7 @@ impl Call<'_> {
 
     /// Answers a request whose work grows with the cluster.
     async fn list(&self, path: &[&str]) -> Result<Value, HttpFault> {
-        let Ok(Ok(_turn)) = timeout(TURN_WITHIN, self.front.lists.acquire()).await else {
-            let text = "too many lists are asked for at the same time";
-            return Err(Refusal::new(ErrorCode::Overloaded, text).into());
-        };
+        let _turn = self.turn().await?;
         match *path {
             ["overview"] => Ok(listing::columns(self.target, queues::overview(self).await?)),
             ["queues"] => queues::all(self, None).await,
@@ -139,7 +152,24 @@ impl Call<'_> {
             ["exchanges", host, name, "bindings", "destination"] => {
                 exchanges::of_destination(self, host, name).await
             }
-            ["vhosts"] => exchanges::hosts(self).await,
+            ["vhosts"] => listing::of_objects(self.target, hosts::all(self).await?, "name").await,
+            ["definitions"] => definitions::export(self, None).await,
+            ["definitions", host] => definitions::export(self, Some(host)).await,
+            [
+                "bindings",
+                host,
+                "e",
+                source,
+                kind @ ("q" | "e"),
+                name,
+                ref key @ ..,
+            ] => {
+                let all = exchanges::between(self, host, source, kind, name).await?;
+                match key {
+                    [] => Ok(all.into()),
+                    _ => exchanges::with_key(all, &key.join("/")),
+                }
+            }
             ["bindings"] => exchanges::bindings(self, None).await,
             ["bindings", host] => exchanges::bindings(self, Some(host)).await,
             [kind @ ("policies" | "operator-policies"), ref rest @ ..] => {
@@ -149,6 +179,25 @@ impl Call<'_> {
             ["connections", id] => connections::one(self, id).await,
             _ => Err(not_served()),
         }
+    }
+
+    /// Waits until this node takes another request whose work grows with the cluster.
+    pub(crate) async fn turn(&self) -> Result<SemaphorePermit<'_>, HttpFault> {
+        let turn = timeout(TURN_WITHIN, self.front.lists.acquire()).await;
+        let text = "too many lists are asked for at the same time";
+        let late = || Refusal::new(ErrorCode::Overloaded, text).into();
+        turn.ok().and_then(Result::ok).ok_or_else(late)
+    }
+
+    /// The methods of AMQP in a virtual host.
+    pub(crate) async fn management(&self, host: &str) -> Result<Management, HttpFault> {
+        let login = HostLogin {
+            caller: self.caller.clone(),
+            user: self.user.clone(),
+            virtual_host: host.to_owned(),
+            namespace: self.namespace(host)?,
+        };
+        Ok(Management::open(self.cluster, self.link, self.settings, login).await?)
     }
 
     /// The namespace of a virtual host, as over AMQP.
@@ -197,17 +246,10 @@ fn credentials(head: &Parts) -> Result<(String, Vec<u8>), HttpFault> {
     parse().ok_or_else(|| HttpFault::new(StatusCode::UNAUTHORIZED, text))
 }
 
-/// True if the body is no longer than `{}`.
-fn has_no_settings(head: &Parts) -> bool {
-    let length = head.headers.get("content-length");
-    !head.headers.contains_key("transfer-encoding")
-        && length.is_none_or(|it| it == "0" || it == "2")
-}
-
 fn not_served() -> HttpFault {
     HttpFault::not_found(
         "below /api, Millrace serves overview, whoami, health/checks, aliveness-test, \
-         feature-flags, vhosts, queues, exchanges, bindings, policies, operator-policies and \
-         connections",
+         feature-flags, vhosts, queues, exchanges, bindings, policies, operator-policies, \
+         definitions and connections",
     )
 }

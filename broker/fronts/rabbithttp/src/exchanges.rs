@@ -1,13 +1,15 @@
 //! Exchanges and their bindings. A stored topic is shown as an exchange of type `topic`, as over
 //! AMQP, and without its bindings.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_cluster::{ExchangeDeclaration, List};
+use millrace_proto::TRANSIENT_EXCHANGE;
 use millrace_proto::v1;
 use millrace_proto::v1::binding::Match;
 use millrace_proto::v1::exchange::Type;
 use millrace_proto::v1::header::Value as HeaderValue;
+use millrace_types::rabbitmq::{HOST_PREFIX, plain_name};
 use millrace_types::{Address, Refusal};
 use serde_json::{Map, Value, json};
 
@@ -17,7 +19,7 @@ use crate::listing::{self, Selection};
 use crate::{queues, streams};
 
 /// The exchanges that every namespace has.
-const BUILT_IN: [&str; 5] = [
+pub(crate) const BUILT_IN: [&str; 5] = [
     "amq.direct",
     "amq.fanout",
     "amq.headers",
@@ -28,16 +30,16 @@ const BUILT_IN: [&str; 5] = [
 const BINDINGS_MAX: usize = 2 * listing::ITEMS_MAX;
 
 pub(crate) async fn one(call: &Call<'_>, host: &str, name: &str) -> Result<Value, HttpFault> {
-    Ok(object(host, &find(call, host, name).await?))
+    Ok(object(call, host, &find(call, host, name).await?))
 }
 
 pub(crate) async fn all(call: &Call<'_>, host: Option<&str>) -> Result<Value, HttpFault> {
     let addresses = visible(call, host).await?;
-    let selection = Selection::new(call.target, addresses, Address::name).await?;
+    let selection = Selection::new(call.target, addresses, name).await?;
     let mut objects = Vec::new();
     for address in &selection.items {
         let found = unless_hidden(call.cluster.exchange(&call.caller, address).await)?;
-        objects.extend(found.map(|it| object(&call.host(host, address), &it)));
+        objects.extend(found.map(|it| object(call, &call.host(host, address), &it)));
     }
     Ok(selection.reply(call.target, objects))
 }
@@ -82,24 +84,65 @@ pub(crate) async fn of_destination(
     listing::of_objects(call.target, objects, "source").await
 }
 
-/// The caller's own virtual host, and those in which it may browse something.
-pub(crate) async fn hosts(call: &Call<'_>) -> Result<Value, HttpFault> {
-    let mut addresses = visible(call, None).await?;
-    addresses.dedup_by(|a, b| a.namespace() == b.namespace());
-    let object = |it: &Address| json!({"name": call.host(None, it), "namespace": it.namespace()});
-    listing::of_objects(call.target, addresses.iter().map(object).collect(), "name").await
+/// The bindings from an exchange to a queue (`kind` is `q`) or exchange.
+pub(crate) async fn between(
+    call: &Call<'_>,
+    host: &str,
+    source: &str,
+    kind: &str,
+    name: &str,
+) -> Result<Vec<Value>, HttpFault> {
+    let source = find(call, host, source).await?.address;
+    let destination = match kind {
+        "q" => queues::find(call, host, name).await?,
+        _ => find(call, host, name).await?.address,
+    };
+    call.cluster
+        .exchange_bindings(&call.caller, &source)
+        .await?;
+    collect(call, Some(host), vec![source], Some(&destination)).await
 }
 
-async fn find(call: &Call<'_>, host: &str, name: &str) -> Result<ExchangeDeclaration, HttpFault> {
+pub(crate) fn with_key(bindings: Vec<Value>, key: &str) -> Result<Value, HttpFault> {
+    let found = bindings.into_iter().find(|it| it["properties_key"] == key);
+    found.ok_or_else(|| HttpFault::not_found("there is no such binding"))
+}
+
+/// The exchanges for definitions: neither built in, nor stored topics, nor topics of SNS.
+pub(crate) async fn declared(call: &Call<'_>, host: Option<&str>) -> Result<Vec<Value>, HttpFault> {
+    let mut objects = Vec::new();
+    for address in &visible(call, host).await? {
+        let found = unless_hidden(call.cluster.exchange(&call.caller, address).await)?;
+        if let Some(found) = found
+            && let Some(exchange) = &found.exchange
+            && (exchange.client_data.is_empty() || exchange.client_data == TRANSIENT_EXCHANGE)
+            && !BUILT_IN.contains(&address.name())
+            && !address.name().starts_with(HOST_PREFIX)
+        {
+            objects.push(object(call, &call.host(host, address), &found));
+        }
+    }
+    Ok(objects)
+}
+
+pub(crate) async fn find(
+    call: &Call<'_>,
+    host: &str,
+    name: &str,
+) -> Result<ExchangeDeclaration, HttpFault> {
     let address = topic(&call.namespace(host)?, name);
     if address.to_string().parse::<Address>().is_err() {
         return Err(HttpFault::not_found("no exchange can have this name"));
     }
+    let address = call.cluster.exchange_topic(address);
     Ok(call.cluster.exchange(&call.caller, &address).await?)
 }
 
 /// The topics that the caller may browse, and the built-in exchanges of the namespaces in use.
-async fn visible(call: &Call<'_>, host: Option<&str>) -> Result<Vec<Address>, HttpFault> {
+pub(crate) async fn visible(
+    call: &Call<'_>,
+    host: Option<&str>,
+) -> Result<Vec<Address>, HttpFault> {
     let kinds = List {
         queues: host.is_none(),
         topics: true,
@@ -118,7 +161,7 @@ async fn visible(call: &Call<'_>, host: Option<&str>) -> Result<Vec<Address>, Ht
 }
 
 /// The bindings of exchanges, to one destination or to all.
-async fn collect(
+pub(crate) async fn collect(
     call: &Call<'_>,
     host: Option<&str>,
     sources: Vec<Address>,
@@ -140,15 +183,16 @@ async fn collect(
             // For a stored topic, the cluster lists the bindings that lead to it.
             if binding.topic == source.to_string() && destination.is_none_or(|it| *it == bound) {
                 let is_queue = bound.is_queue() || call.cluster.knows_stream(&bound);
-                objects.push(json!({
-                    "source": source.name(),
+                let mut object = json!({
+                    "source": name(source),
                     "vhost": call.host(host, source),
-                    "destination": if is_queue { streams::name(&bound) } else { bound.name() },
+                    "destination": if is_queue { streams::name(&bound) } else { name(&bound) },
                     "destination_type": if is_queue { "queue" } else { "exchange" },
                     "routing_key": binding.pattern,
                     "arguments": arguments(&binding),
-                    "properties_key": properties_key(&binding.pattern),
-                }));
+                });
+                object["properties_key"] = properties_key(&object).into();
+                objects.push(object);
             }
         }
         if objects.len() > BINDINGS_MAX {
@@ -159,7 +203,11 @@ async fn collect(
     Ok(objects)
 }
 
-fn object(host: &str, declared: &ExchangeDeclaration) -> Value {
+fn name(exchange: &Address) -> &str {
+    plain_name(exchange, false)
+}
+
+fn object(call: &Call<'_>, host: &str, declared: &ExchangeDeclaration) -> Value {
     let exchange = declared.exchange.clone().unwrap_or_default();
     let mut kind = match exchange.r#type() {
         Type::Topic => "topic",
@@ -173,17 +221,22 @@ fn object(host: &str, declared: &ExchangeDeclaration) -> Value {
         arguments["x-delayed-type"] = std::mem::replace(&mut kind, "x-delayed-message").into();
     }
     if let Ok(alternate) = exchange.alternate.parse::<Address>() {
-        arguments["alternate-exchange"] = alternate.name().into();
+        arguments["alternate-exchange"] = name(&alternate).into();
     }
-    json!({
-        "name": declared.address.name(),
+    let mut object = json!({
+        "name": name(&declared.address),
         "vhost": host,
         "type": kind,
-        "durable": true,
+        "durable": exchange.client_data != TRANSIENT_EXCHANGE,
         "auto_delete": exchange.auto_delete,
         "internal": exchange.internal,
         "arguments": arguments,
-    })
+    });
+    crate::policies::add_policy(
+        call.cluster.topic_policy(&declared.address).as_ref(),
+        &mut object,
+    );
+    object
 }
 
 fn of_default_exchange(host: &str, queue: &Address) -> Value {
@@ -193,23 +246,36 @@ fn of_default_exchange(host: &str, queue: &Address) -> Value {
         "destination": streams::name(queue),
         "destination_type": "queue",
         "routing_key": streams::name(queue),
-        "properties_key": properties_key(streams::name(queue)),
+        "properties_key": escaped(streams::name(queue)),
         "arguments": {},
     })
 }
 
-/// A routing key as RabbitMQ writes it in the URL of a binding without arguments.
-fn properties_key(key: &str) -> String {
-    let escaped = key.bytes().map(|byte| match byte {
+/// A name or routing key as RabbitMQ writes it in a URL.
+pub(crate) fn escaped(text: &str) -> String {
+    let escaped = text.bytes().map(|byte| match byte {
         b' ' => "+".to_owned(),
         _ if byte.is_ascii_alphanumeric() || b".-_".contains(&byte) => char::from(byte).into(),
         _ => format!("%{byte:02X}"),
     });
-    if key.is_empty() {
-        "~".to_owned()
-    } else {
-        escaped.collect()
+    escaped.collect()
+}
+
+/// Tells a binding from the others between the same objects, however its `x-match` is spelled.
+pub(crate) fn properties_key(binding: &Value) -> String {
+    let key = escaped(binding["routing_key"].as_str().unwrap_or_default());
+    let mut arguments = BTreeMap::from_iter(binding["arguments"].as_object().into_iter().flatten());
+    let is_alone = arguments.len() == 1;
+    arguments.retain(|name, value| *name != "x-match" || !(is_alone || **value == "all"));
+    if arguments.is_empty() {
+        return if key.is_empty() { "~".to_owned() } else { key };
     }
+    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    let hash = json!(arguments)
+        .to_string()
+        .bytes()
+        .fold(0xcbf2_9ce4_8422_2325, step);
+    format!("{key}~{hash:016x}")
 }
 
 /// A value that JSON has no type for is null.

@@ -52,6 +52,12 @@ impl HttpFault {
         }
     }
 
+    /// Names the part of the request that has failed.
+    pub(crate) fn about(mut self, subject: &str) -> Self {
+        self.reason = format!("{subject}: {}", self.reason);
+        self
+    }
+
     pub(crate) fn body(&self) -> Value {
         if let Some(check) = &self.check {
             return Value::clone(check);

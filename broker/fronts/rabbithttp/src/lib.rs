@@ -1,5 +1,5 @@
-//! The part of RabbitMQ's HTTP API that autoscalers and test suites ask: it shows queues,
-//! exchanges, bindings and connections, and closes a connection.
+//! The part of RabbitMQ's HTTP API that autoscalers and tools use: queues, exchanges, bindings,
+//! policies, virtual hosts, definitions and connections.
 //!
 //! A figure that the cluster does not have is left out. A list that would be incomplete is an
 //! error, because an autoscaler takes a missing queue for an empty one.
@@ -7,9 +7,11 @@
 mod arguments;
 mod call;
 mod connections;
+mod definitions;
 mod exchanges;
 mod fault;
 mod health;
+mod hosts;
 mod listing;
 mod policies;
 mod queues;
@@ -17,5 +19,6 @@ mod rates;
 mod server;
 mod streams;
 mod target;
+mod writes;
 
 pub use server::MOUNT;

@@ -3,38 +3,29 @@
 
 use std::time::Duration;
 
-use http_body_util::{BodyExt as _, Limited};
-use hyper::body::Incoming;
+use millrace_proto::v1::AmqpType;
 use millrace_proto::v1::queue_policy::Target;
 use millrace_proto::v1::queue_rules::Overflow;
 use millrace_proto::{DELIVERIES_UNLIMITED, v1};
 use millrace_types::Address;
+use millrace_types::rabbitmq::{RABBITMQ_LEVEL, age_ms, plain_name};
 use serde_json::{Map, Value, json};
-use tokio::time::timeout;
 
 use crate::call::Call;
 use crate::fault::HttpFault;
 
-const BODY_BYTES_MAX: usize = 8 << 10;
-const BODY_WITHIN: Duration = Duration::from_secs(10);
+/// Begins the stored name of an operator policy, which may have the name of a policy.
+const OPERATOR_PREFIX: &str = "operator:";
 /// A higher limit becomes none, since a lower one would drop messages that RabbitMQ keeps.
 const DELIVERY_LIMIT_MAX: u32 = 999;
 /// Beginnings of the keys that tune RabbitMQ's storage and replication, and have no effect here.
-const TUNING: [&str; 5] = [
+const TUNING: [&str; 7] = [
+    "stream-",
+    "initial-cluster-size",
     "ha-",
     "queue-",
     "max-in-memory-",
     "dead-letter-strategy",
-    "target-group-size",
-];
-
-/// Beginnings of the keys that only classic queues have.
-const CLASSIC_KEYS: [&str; 3] = ["ha-", "queue-mode", "queue-master-locator"];
-/// Beginnings of the keys that only quorum queues have.
-const QUORUM_KEYS: [&str; 4] = [
-    "delivery-limit",
-    "dead-letter-strategy",
-    "max-in-memory-",
     "target-group-size",
 ];
 
@@ -62,7 +53,7 @@ pub(crate) async fn get(call: &Call<'_>, kind: &str, rest: &[&str]) -> Result<Va
         let host = host.or(object["vhost"].as_str().filter(is_current));
         let host = call.host(host, &Address::Queue { namespace, name });
         object["vhost"] = json!(host);
-        object["name"] = json!(policy.name);
+        object["name"] = json!(shown_name(&policy.name));
         object["pattern"] = json!(policy.pattern);
         object["priority"] = json!(policy.priority);
         Some(object)
@@ -74,43 +65,85 @@ pub(crate) async fn get(call: &Call<'_>, kind: &str, rest: &[&str]) -> Result<Va
     }
 }
 
-/// Returns true for a new policy.
+/// `kind` is `policies` or `operator-policies`.
 pub(crate) async fn put(
     call: &Call<'_>,
+    kind: &str,
     host: &str,
     name: &str,
-    body: Incoming,
-) -> Result<bool, HttpFault> {
+    body: &Value,
+) -> Result<v1::PolicyOutcome, HttpFault> {
     let namespace = call.namespace(host)?;
-    let Ok(Ok(body)) = timeout(BODY_WITHIN, Limited::new(body, BODY_BYTES_MAX).collect()).await
-    else {
-        let text =
-            format!("a policy is at most {BODY_BYTES_MAX} bytes, sent within {BODY_WITHIN:?}");
-        return Err(HttpFault::bad(text));
-    };
-    let parsed = serde_json::from_slice(&body.to_bytes()).map_err(|it| format!("no JSON: {it}"));
-    let policy = parsed.and_then(|it: Value| parse(&it, host, namespace, name));
-    let policy =
-        policy.map_err(|why| HttpFault::bad(format!("policy {name:?} is not applied: {why}")))?;
-    let request = v1::PutPolicyRequest {
-        policy: Some(policy),
-        dry_run: false,
-    };
-    Ok(!call
-        .cluster
-        .put_policy(&call.caller, request)
-        .await?
-        .existed)
+    let wrong = |why| HttpFault::bad(format!("policy {name:?} is not applied: {why}"));
+    let mut policy = parse(body, host, namespace, stored_name(kind, name)?).map_err(wrong)?;
+    if let Some(given) = &mut policy.defaults {
+        let dead = given.dead_letter.as_mut().map(|it| &mut it.topic);
+        for exchange in dead.into_iter().chain([&mut given.alternate]) {
+            if let Ok(plain) = exchange.parse::<Address>() {
+                *exchange = call.cluster.exchange_topic(plain).to_string();
+            }
+        }
+    }
+    if kind != "policies" {
+        policy.ceilings = policy.defaults.take();
+    } else if !call.cluster.has_level(RABBITMQ_LEVEL).await {
+        for_level_5(&mut policy);
+    }
+    let (policy, dry_run) = (Some(policy), false);
+    let request = v1::PutPolicyRequest { policy, dry_run };
+    Ok(call.cluster.put_policy(&call.caller, request).await?)
 }
 
-pub(crate) async fn delete(call: &Call<'_>, host: &str, name: &str) -> Result<(), HttpFault> {
+/// Gives a policy for queues the reach that earlier brokers know.
+fn for_level_5(policy: &mut v1::QueuePolicy) {
+    let has = |kind| policy.amqp_types().any(|it| it == kind);
+    let target = match (has(AmqpType::Classic), has(AmqpType::Quorum)) {
+        (true, true) => Target::Queues,
+        (true, false) => Target::ClassicQueues,
+        (false, true) => Target::QuorumQueues,
+        (false, false) => return,
+    };
+    policy.set_apply_to(target);
+    policy.amqp_types.clear();
+}
+
+pub(crate) async fn delete(
+    call: &Call<'_>,
+    kind: &str,
+    host: &str,
+    name: &str,
+) -> Result<(), HttpFault> {
     let request = v1::DeletePolicyRequest {
         namespace: call.namespace(host)?,
-        name: name.to_owned(),
+        name: stored_name(kind, name)?,
         dry_run: false,
     };
     let outcome = call.cluster.delete_policy(&call.caller, request).await?;
     outcome.existed.then_some(()).ok_or_else(unknown)
+}
+
+fn stored_name(kind: &str, name: &str) -> Result<String, HttpFault> {
+    match kind {
+        _ if name.starts_with(OPERATOR_PREFIX) => Err(HttpFault::bad(format!(
+            "{OPERATOR_PREFIX} cannot begin a name"
+        ))),
+        "policies" => Ok(name.to_owned()),
+        _ => Ok(format!("{OPERATOR_PREFIX}{name}")),
+    }
+}
+
+fn shown_name(stored: &str) -> &str {
+    stored.strip_prefix(OPERATOR_PREFIX).unwrap_or(stored)
+}
+
+/// Adds the policy that gives its defaults to the object of a queue, stream or exchange.
+pub(crate) fn add_policy(policy: Option<&v1::QueuePolicy>, object: &mut Value) {
+    if let Some(policy) = policy
+        && let Some(defaults) = &policy.defaults
+    {
+        object["policy"] = json!(policy.name);
+        object["effective_policy_definition"] = as_put(policy, defaults)["definition"].take();
+    }
 }
 
 /// Adds what policies make of a queue to its object.
@@ -118,15 +151,10 @@ pub(crate) fn add_to_queue(call: &Call<'_>, address: &Address, object: &mut Valu
     let Some(governed) = call.cluster.governed(address) else {
         return;
     };
-    if let Some(policy) = &governed.policy
-        && let Some(defaults) = &policy.defaults
-    {
-        object["policy"] = json!(policy.name);
-        object["effective_policy_definition"] = as_put(policy, defaults)["definition"].take();
-    }
+    add_policy(governed.policy.as_ref(), object);
     let mut sources = governed.sources.iter();
     if let Some(ceiling) = sources.find(|it| it.kind() == v1::setting_source::Kind::Ceiling) {
-        object["operator_policy"] = json!(ceiling.policy);
+        object["operator_policy"] = json!(shown_name(&ceiling.policy));
     }
     if let Some(limit) = object.get_mut("delivery_limit") {
         *limit = match governed
@@ -149,53 +177,36 @@ fn parse(
     body: &Value,
     host: &str,
     namespace: String,
-    name: &str,
+    name: String,
 ) -> Result<v1::QueuePolicy, String> {
     let definition = body["definition"]
         .as_object()
         .ok_or("definition must be an object")?;
     let apply_to = body.get("apply-to").map_or(Some("all"), Value::as_str);
-    let target = queues_meant(apply_to, definition)?;
+    let keys = Vec::from_iter(definition.keys().map(String::as_str));
+    let types = AmqpType::governed_by(apply_to.unwrap_or("none"), &keys);
+    if types.is_empty() {
+        let named = &body["apply-to"];
+        return Err(format!(
+            "apply-to {named} is not known, or no type of queue there has all keys"
+        ));
+    }
     let priority = body.get("priority").map_or(Some(0), Value::as_i64);
     let priority = priority.and_then(|it| i32::try_from(it).ok());
     let sent = json!({"apply-to": apply_to, "definition": definition, "vhost": host});
     Ok(v1::QueuePolicy {
         defaults: Some(settings(definition, &namespace)?),
         namespace,
-        name: name.to_owned(),
+        name,
         pattern: body["pattern"]
             .as_str()
             .ok_or("pattern must be a text")?
             .to_owned(),
         priority: priority.ok_or("priority must be an integer of 32 bits")?,
-        apply_to: target.into(),
+        amqp_types: types.into_iter().map(i32::from).collect(),
         client_data: sent.to_string(),
         ..v1::QueuePolicy::default()
     })
-}
-
-/// RabbitMQ passes over a whole policy for a type of queue that lacks one of its keys.
-fn queues_meant(apply_to: Option<&str>, definition: &Map<String, Value>) -> Result<Target, String> {
-    let cause = |only: &'static str, starts: &[&str]| {
-        let mut keys = definition.keys().map(String::as_str);
-        let key = keys.find(|key| starts.iter().any(|it| key.starts_with(*it)));
-        key.or((apply_to == Some(only)).then_some(only))
-    };
-    if !matches!(
-        apply_to,
-        Some("all" | "queues" | "classic_queues" | "quorum_queues")
-    ) {
-        return Err("apply-to must be all, queues, classic_queues or quorum_queues".into());
-    }
-    let classic = cause("classic_queues", &CLASSIC_KEYS);
-    match (classic, cause("quorum_queues", &QUORUM_KEYS)) {
-        (None, None) => Ok(Target::Queues),
-        (Some(_), None) => Ok(Target::ClassicQueues),
-        (None, Some(_)) => Ok(Target::QuorumQueues),
-        (Some(one), Some(other)) => {
-            Err(format!("no type of queue fits both {one:?} and {other:?}"))
-        }
-    }
 }
 
 fn settings(
@@ -203,6 +214,10 @@ fn settings(
     namespace: &str,
 ) -> Result<v1::PolicySettings, String> {
     let mut all = v1::PolicySettings::default();
+    let topic = |name: &str| {
+        let (namespace, name) = (namespace.to_owned(), name.to_owned());
+        Address::Topic { namespace, name }.to_string()
+    };
     for (key, value) in definition {
         let wrong = || format!("{key} cannot be {value}");
         let positive = || value.as_u64().filter(|it| *it > 0).ok_or_else(wrong);
@@ -210,6 +225,9 @@ fn settings(
         match (key.as_str(), value.as_str()) {
             ("message-ttl", _) => all.ttl = span(value.as_u64().ok_or_else(wrong)?),
             ("expires", _) => all.unused_ttl = span(positive()?),
+            ("consumer-timeout", _) => all.consumer_timeout = span(positive()?),
+            ("max-age", Some(age)) => all.max_age = span(age_ms(age).ok_or_else(wrong)?),
+            ("alternate-exchange", Some(name)) => all.alternate = topic(name),
             ("max-length", _) => all.max_messages = positive()?,
             ("max-length-bytes", _) => all.max_bytes = positive()?,
             ("delivery-limit", _) => {
@@ -220,25 +238,27 @@ fn settings(
             }
             ("overflow", Some("drop-head")) => all.set_overflow(Overflow::DropOldest),
             ("overflow", Some("reject-publish")) => all.set_overflow(Overflow::Reject),
+            ("overflow", Some("reject-publish-dlx")) => {
+                all.set_overflow(Overflow::DeadLetterNewest)
+            }
             ("dead-letter-exchange", Some("")) => {
                 all.dead_letter.get_or_insert_default().by_subject = true
             }
             ("dead-letter-exchange", Some(name)) => {
-                let (namespace, name) = (namespace.to_owned(), name.to_owned());
-                let topic = Address::Topic { namespace, name };
-                all.dead_letter.get_or_insert_default().topic = topic.to_string();
+                all.dead_letter.get_or_insert_default().topic = topic(name);
             }
             ("dead-letter-routing-key", Some(subject)) => {
                 all.dead_letter.get_or_insert_default().subject = Some(subject.to_owned());
             }
-            ("overflow" | "dead-letter-exchange" | "dead-letter-routing-key", _) => {
+            ("overflow" | "dead-letter-exchange" | "dead-letter-routing-key", _)
+            | ("max-age" | "alternate-exchange", _) => {
                 return Err(wrong());
             }
             _ if TUNING.iter().any(|it| key.starts_with(it)) => {}
             _ => return Err(format!("Millrace has no setting like {key:?}")),
         }
     }
-    all.bury_expired = all.dead_letter.is_some();
+    all.bury_expired = definition.contains_key("dead-letter-exchange");
     if all.bury_expired && all.overflow() == Overflow::DropOldest {
         all.set_overflow(Overflow::DeadLetter);
     }
@@ -251,20 +271,38 @@ fn as_put(policy: &v1::QueuePolicy, given: &v1::PolicySettings) -> Value {
     let made = sent["definition"]
         .as_object()
         .map(|it| settings(it, &policy.namespace));
-    if made.is_some_and(|it| it.as_ref() == Ok(given)) {
+    let definition = definition(given);
+    if made.is_some_and(|it| it.is_ok_and(|it| self::definition(&it) == definition)) {
         return sent;
     }
-    let [ttl, expires] = [given.ttl, given.unused_ttl]
+    let apply_to = match Vec::from_iter(policy.amqp_types())[..] {
+        [] => policy.apply_to().as_str_name().to_lowercase(),
+        [AmqpType::Classic] => "classic_queues".to_owned(),
+        [AmqpType::Quorum] => "quorum_queues".to_owned(),
+        [AmqpType::Stream] => "streams".to_owned(),
+        [AmqpType::Exchange] => "exchanges".to_owned(),
+        [.., AmqpType::Exchange] => "all".to_owned(),
+        _ => "queues".to_owned(),
+    };
+    json!({"apply-to": apply_to, "definition": definition})
+}
+
+/// Settings under RabbitMQ's keys.
+pub(crate) fn definition(given: &v1::PolicySettings) -> Map<String, Value> {
+    let [ttl, expires, timeout] = [given.ttl, given.unused_ttl, given.consumer_timeout]
         .map(|it| it.map(|it| it.seconds * 1_000 + i64::from(it.nanos / 1_000_000)));
     let dead = given.dead_letter.clone().unwrap_or_default();
     let name = |address: &str| {
         address
             .parse::<Address>()
             .ok()
-            .map(|it| it.name().to_owned())
+            .map(|it| plain_name(&it, false).to_owned())
     };
     let is_direct = dead.by_subject || !dead.queue.is_empty();
-    let mut definition = json!({
+    let all = json!({
+        "consumer-timeout": timeout,
+        "max-age": given.max_age.map(|it| format!("{}s", it.seconds)),
+        "alternate-exchange": name(&given.alternate),
         "message-ttl": ttl,
         "expires": expires,
         "max-length": Some(given.max_messages).filter(|it| *it > 0),
@@ -281,9 +319,7 @@ fn as_put(policy: &v1::QueuePolicy, given: &v1::PolicySettings) -> Value {
         "dead-letter-exchange": name(&dead.topic).or(is_direct.then(String::new)),
         "dead-letter-routing-key": name(&dead.queue).or(dead.subject),
     });
-    if let Some(fields) = definition.as_object_mut() {
-        fields.retain(|_, value| !value.is_null());
-    }
-    let apply_to = policy.apply_to().as_str_name().to_lowercase();
-    json!({"apply-to": apply_to, "definition": definition})
+    let mut fields = all.as_object().cloned().unwrap_or_default();
+    fields.retain(|_, value| !value.is_null());
+    fields
 }

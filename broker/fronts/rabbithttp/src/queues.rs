@@ -233,7 +233,6 @@ impl QueueState {
         let mut object = json!({
             "name": name,
             "vhost": host,
-            "durable": !self.is_exclusive,
             "auto_delete": self.auto_delete,
             "exclusive": self.is_exclusive,
             "consumers": u64::from(stats.consumers),

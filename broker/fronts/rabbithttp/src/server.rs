@@ -16,11 +16,13 @@ use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use millrace_cluster::{Cluster, VirtualHosts, WhenCutOff};
-use millrace_front::{Connection, Front, Link, Listener, Mount, OpenPort, Portion};
+use millrace_front::{
+    Connection, Front, Link, Listener, ListenerSettings, Mount, OpenPort, Portion,
+};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::call;
+use crate::call::{self, Answer};
 use crate::rates::Samples;
 
 /// Time limit for the head of a request, and for the pause between two requests.
@@ -77,18 +79,22 @@ impl AsRef<[u8]> for CountedText {
 
 impl Front for HttpFront {
     fn serve(&self, listener: Listener) -> BoxFuture<'static, Result<(), String>> {
-        let (front, namespace) = (self.clone(), listener.settings().namespace.clone());
+        let (front, settings) = (self.clone(), Arc::clone(listener.settings()));
         let listener = listener.when_cut_off(WhenCutOff::CloseOld);
-        listener.serve_each(move |it| front.clone().converse(namespace.clone(), it))
+        listener.serve_each(move |it| front.clone().converse(Arc::clone(&settings), it))
     }
 }
 
 impl HttpFront {
-    async fn converse(self, namespace: String, connection: Connection) -> io::Result<()> {
+    async fn converse(
+        self,
+        settings: Arc<ListenerSettings>,
+        connection: Connection,
+    ) -> io::Result<()> {
         let link = connection.link().clone();
         let service = service_fn(|request| {
-            let (front, link, namespace) = (self.clone(), link.clone(), namespace.clone());
-            async move { Ok::<_, Infallible>(front.answer(&link, &namespace, request).await) }
+            let (front, link, settings) = (self.clone(), link.clone(), Arc::clone(&settings));
+            async move { Ok::<_, Infallible>(front.answer(&link, &settings, request).await) }
         });
         let mut server = http1::Builder::new();
         server
@@ -112,23 +118,22 @@ impl HttpFront {
     async fn answer(
         &self,
         link: &Link,
-        namespace: &str,
+        settings: &Arc<ListenerSettings>,
         request: Request<Incoming>,
     ) -> Response<Full<Bytes>> {
         link.greeted();
         link.count_request();
         let (head, body) = request.into_parts();
-        let answered = call::run(self, link, namespace, &head, body).await;
+        let answered = Box::pin(call::run(self, link, settings, &head, body)).await;
         link.consumed_all();
-        let (status, text) = match answered {
-            Ok(Some(serde_json::Value::Null)) => (StatusCode::CREATED, String::new()),
-            Ok(Some(value)) => (StatusCode::OK, value.to_string()),
-            Ok(None) => (StatusCode::NO_CONTENT, String::new()),
-            Err(fault) => {
-                link.count_refusals(fault.code, 1);
-                (fault.status, fault.body().to_string())
+        let answer = answered.unwrap_or_else(|fault| {
+            link.count_refusals(fault.code, 1);
+            Answer {
+                status: fault.status,
+                ..Answer::of(&fault.body())
             }
-        };
+        });
+        let (status, text) = (answer.status, answer.text);
         let memory = link.unread().map(|it| it.enter(text.len() as u64));
         let body = Bytes::from_owner(CountedText {
             text,
@@ -139,6 +144,11 @@ impl HttpFront {
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        for (name, text) in answer.headers {
+            if let Ok(value) = HeaderValue::try_from(text) {
+                headers.append(name, value);
+            }
+        }
         if status == StatusCode::UNAUTHORIZED {
             let challenge = HeaderValue::from_static("Basic realm=\"Millrace\"");
             headers.insert(WWW_AUTHENTICATE, challenge);

@@ -4,7 +4,7 @@ use millrace_cluster::SummaryKind;
 use millrace_proto::v1;
 use millrace_proto::v1::topology_object::Spec;
 use millrace_types::Address;
-use millrace_types::rabbitmq::STREAM_SUFFIX;
+use millrace_types::rabbitmq::{age_ms, plain_name};
 use prost::Message as _;
 use serde_json::{Value, json};
 
@@ -14,10 +14,7 @@ use crate::queues::summaries;
 
 /// The name of a queue or stream for clients.
 pub(crate) fn name(address: &Address) -> &str {
-    let plain = address.name().strip_suffix(STREAM_SUFFIX);
-    plain
-        .filter(|_| !address.is_queue())
-        .unwrap_or(address.name())
+    plain_name(address, true)
 }
 
 /// Leaves out the streams that are gone.
@@ -44,11 +41,22 @@ pub(crate) async fn objects(
                 let (seconds, unit) = unit.unwrap_or((1, 's'));
                 arguments["x-max-age"] = format!("{}{unit}", age.seconds / seconds).into();
             }
+            // Kafka's clients may have changed the age since.
+            let age = retention
+                .age
+                .and_then(|it| u64::try_from(it.seconds * 1_000).ok());
+            for v1::Label { name, value } in &spec.labels {
+                if name.starts_with("x-") && (name != "x-max-age" || age_ms(value) == age) {
+                    arguments[name] = value
+                        .parse::<u64>()
+                        .map_or_else(|_| json!(value), Value::from);
+                }
+            }
             if retention.bytes > 0 {
                 arguments["x-max-length-bytes"] = retention.bytes.into();
             }
         }
-        objects.push(json!({
+        let mut object = json!({
             "name": name(address),
             "vhost": call.host(host, address),
             "type": "stream",
@@ -60,7 +68,9 @@ pub(crate) async fn objects(
             "messages": facts.messages,
             "messages_ready": facts.messages,
             "messages_unacknowledged": 0,
-        }));
+        });
+        crate::policies::add_policy(call.cluster.topic_policy(address).as_ref(), &mut object);
+        objects.push(object);
     }
     Ok(objects)
 }

@@ -40,13 +40,18 @@ async fn node() -> Node {
 }
 
 async fn ask(node: &Node, request: &str, login: &str) -> (u16, Value) {
+    send(node, request, login, "").await
+}
+
+async fn send(node: &Node, request: &str, login: &str, body: &str) -> (u16, Value) {
     let address = node.running().addresses().listeners["rabbithttp"];
     let mut socket = TcpStream::connect(address).await.unwrap();
     let login = match login {
         "" => String::new(),
         login => format!("authorization: {login}\r\n"),
     };
-    let head = format!("{request} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{login}\r\n");
+    let more = format!("{login}content-length: {}\r\n\r\n{body}", body.len());
+    let head = format!("{request} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{more}");
     socket.write_all(head.as_bytes()).await.unwrap();
     let mut reply = String::new();
     within(socket.read_to_string(&mut reply)).await.unwrap();
@@ -95,6 +100,46 @@ async fn a_login_sees_only_what_its_user_may_browse() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_change_needs_the_permission_of_its_method() {
+    let node = node().await;
+    using(
+        &node,
+        &format!("{USERS}- {{users: [eve], verbs: [consume], queues: [test/other]}}"),
+    );
+    let (get, message) = (
+        r#"{"ackmode": "ack_requeue_true"}"#,
+        r#"{"routing_key": "orders", "payload": ""}"#,
+    );
+    let policy = r#"{"pattern": "^orders$", "definition": {"max-length": 1}}"#;
+    for (request, login, body, expected) in [
+        ("POST /api/queues/test/orders/get", ANN, get, 403),
+        ("POST /api/queues/test/other/get", EVE, get, 200),
+        (
+            "POST /api/exchanges/test/amq.default/publish",
+            ANN,
+            message,
+            403,
+        ),
+        (
+            "POST /api/exchanges/test/amq.default/publish",
+            EVE,
+            message,
+            200,
+        ),
+        ("DELETE /api/queues/test/orders/contents", ANN, "", 403),
+        ("DELETE /api/queues/test/orders", EVE, "", 403),
+        ("PUT /api/operator-policies/test/p", ANN, policy, 403),
+        ("PUT /api/vhosts/test", EVE, r#"{"description": "a"}"#, 403),
+        ("POST /api/definitions", "", "{}", 401),
+    ] {
+        let (status, said) = send(&node, request, login, body).await;
+        assert_eq!(status, expected, "{request} {login}: {said}");
+    }
+    let found = ask(&node, "GET /api/queues/test/orders?disable_stats=true", ANN).await;
+    assert_eq!(found.1["messages_ready"], 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_request_gets_its_reason() {
     let node = node().await;
     for (request, expected, words) in [
@@ -107,7 +152,8 @@ async fn a_wrong_request_gets_its_reason() {
         ("GET /api/queues/test/%0A", 404, "this name"),
         ("GET /api/nodes", 404, "serves overview"),
         ("GET /api/nodes", 404, "policies"),
-        ("PUT /api/queues/test/new", 405, "over AMQP"),
+        ("PUT /api/users/ann", 405, "access file"),
+        ("POST /api/queues/test/orders/get", 400, "ackmode"),
     ] {
         let (status, body) = ask(&node, request, "").await;
         assert_eq!(status, expected, "{request}: {body}");

@@ -95,6 +95,21 @@ async fn messages_pass_between_pika_and_grpc_with_their_properties() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_tools_of_rabbitmq_manage_imported_and_new_objects() -> Result<()> {
+    let definitions = include_str!("../../python/rabbitmq_tools.json");
+    let imported = program::run(program::command("import rabbitmq -")?, definitions).await?;
+    assert_eq!(imported.code, Some(0), "{}", imported.stderr);
+    let closed = "apiVersion: millrace.dev/v1alpha1\nkind: Queue\nmetadata: {name: closed}";
+    let topology = format!("{closed}\n---\n{}", imported.lines.join("\n"));
+    let addresses = [ports::free()?, ports::free()?];
+    let mut node = Node::new(&topology)?.with(["--client-objects", "1000"]);
+    node.set(["--amqp-listen", &addresses[0].to_string()]);
+    node.set(["--rabbithttp-listen", &addresses[1].to_string()]);
+    let _broker = node.start().await?;
+    passes("rabbitmq_tools.py", &addresses).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn frameworks_and_monitors_find_their_virtual_hosts_and_checks() -> Result<()> {
     let topology = include_str!("../../python/amqp_surroundings.yaml");
     let addresses = [ports::free()?, ports::free()?];

@@ -5,9 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_engine::catalogue::DeclaredSpec;
 use millrace_node::is_stream;
+use millrace_proto::TRANSIENT_EXCHANGE;
 use millrace_proto::v1::{self, AmqpType, topology_object::Spec};
 use millrace_types::Address;
-use millrace_types::rabbitmq::{TRANSIENT, plain_name};
+use millrace_types::rabbitmq::plain_name;
 use prost::Message as _;
 
 use super::checked::Reach;
@@ -43,7 +44,8 @@ impl AmqpTopic {
     /// True for a topic of SNS, and for an exchange whose subject rules an alternate would bypass.
     pub(super) fn is_foreign(&self) -> bool {
         self.spec.exchange.as_ref().is_some_and(|it| {
-            !(it.subjects.is_empty() && (it.client_data.is_empty() || it.client_data == TRANSIENT))
+            !(it.subjects.is_empty()
+                && (it.client_data.is_empty() || it.client_data == TRANSIENT_EXCHANGE))
         })
     }
 

@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use millrace_cluster::QueueDeclaration;
 use millrace_proto::DELIVERIES_UNLIMITED;
 use millrace_proto::v1::queue_rules::Overflow;
-use millrace_proto::v1::{self, queue_spec};
+use millrace_proto::v1::{self, AmqpType, queue_spec};
 use millrace_types::{IN_FLIGHT_MAX, MESSAGE_BYTES_MAX};
 
 use super::{ACK_TIMEOUT, Arguments, inequivalent, not_served, quoted};
@@ -16,7 +16,7 @@ use crate::message::{TTL_MS_MAX, duration};
 use crate::names;
 use crate::wire::{DeclareQueue, Fields, Table, Value};
 
-pub(super) const QUEUE_TYPE: &str = "x-queue-type";
+pub(crate) const QUEUE_TYPE: &str = "x-queue-type";
 const DEAD_EXCHANGE: &str = "x-dead-letter-exchange";
 const DEAD_KEY: &str = "x-dead-letter-routing-key";
 const FLAGS: [&str; 2] = ["durable", "auto_delete"];
@@ -48,6 +48,11 @@ const NOT_SERVED: [&str; 7] = [
 const PRIORITIES_MAX: u32 = 31;
 /// The number of redeliveries in a quorum queue that sets no limit.
 const QUORUM_DELIVERY_LIMIT: u32 = 20;
+
+/// RabbitMQ's default for the time in which a consumer has to settle a message.
+const CONSUMER_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// Upper bound of the encoded arguments of a queue.
+const KEPT_BYTES_MAX: usize = 4096;
 
 #[derive(Debug)]
 pub(crate) struct QueueSettings {
@@ -102,11 +107,36 @@ impl QueueSettings {
         Ok(Self { asked, whole, kept })
     }
 
+    /// Gives a new queue the habits of its type, which need feature level 6. It also keeps the
+    /// arguments without an effect, because tools compare what they read with what they have sent.
+    pub(crate) fn add_habits(&mut self, arguments: &Table) {
+        let kind = self.whole.rabbitmq_type().unwrap_or_default();
+        self.whole.set_amqp_type(kind);
+        let mut all = self.kept.clone();
+        for (name, value) in &arguments.0 {
+            let is_plain = value.integer().is_some() || value.text().is_some();
+            if std::str::from_utf8(name)
+                .is_ok_and(|it| it.starts_with("x-") && self.kept.get(it).is_none())
+                && (is_plain || matches!(value, Value::Bool(_)))
+            {
+                all.0.push((name.clone(), value.clone()));
+            }
+        }
+        let mut encoded = BytesMut::new();
+        all.encode(&mut encoded);
+        if encoded.len() <= KEPT_BYTES_MAX {
+            self.whole.client_arguments = encoded.freeze();
+        }
+    }
+
     /// Compares the flags and arguments with those of the client that has created a queue.
     pub(crate) fn compare(&self, existing: &QueueDeclaration, object: &str) -> Result<(), Fault> {
-        let Some(current) = kept_arguments(existing) else {
+        let Some(mut current) = kept_arguments(existing) else {
             return Ok(());
         };
+        if existing.spec.rabbitmq_type() == Some(AmqpType::Classic) {
+            current.remove(QUEUE_TYPE);
+        }
         for name in FLAGS.into_iter().chain(KEPT) {
             let [received, current] = match (self.kept.get(name), current.get(name)) {
                 (Some(received), Some(current)) => [received, current].map(|it| quoted(plain(it))),
@@ -120,10 +150,16 @@ impl QueueSettings {
     }
 }
 
-/// The time in which consumers of a queue have to settle each message.
-pub(crate) fn ack_timeout(queue: &QueueDeclaration) -> Option<Duration> {
-    let millis = kept_arguments(queue)?.get(ACK_TIMEOUT)?.integer()?;
-    millis.try_into().ok().map(Duration::from_millis)
+/// The time in which consumers of a queue have to settle each message. `governed` is that
+/// of its YAML and policies.
+pub(crate) fn ack_timeout(
+    queue: &QueueDeclaration,
+    governed: Option<Duration>,
+) -> Option<Duration> {
+    let millis = kept_arguments(queue).and_then(|it| it.get(ACK_TIMEOUT)?.integer());
+    let own = millis.and_then(|it| it.try_into().ok().map(Duration::from_millis));
+    let named = own.into_iter().chain(governed).min();
+    named.or((queue.spec.amqp_type() != AmqpType::Unspecified).then_some(CONSUMER_TIMEOUT))
 }
 
 /// The flags and arguments with which a client has declared the queue.
@@ -180,12 +216,7 @@ fn with_defaults(
         None | Some("drop-head") if has_target => Overflow::DeadLetter,
         None | Some("drop-head") => Overflow::DropOldest,
         Some("reject-publish") => Overflow::Reject,
-        Some("reject-publish-dlx") => {
-            return Err(not_served(
-                "x-overflow=reject-publish-dlx",
-                arguments.object,
-            ));
-        }
+        Some("reject-publish-dlx") => Overflow::DeadLetterNewest,
         Some(_) => return Err(arguments.invalid("x-overflow", "invalid_overflow")),
     });
     let replicas = arguments.count("x-quorum-initial-group-size")?;
@@ -283,5 +314,44 @@ fn millis(arguments: Arguments<'_>, name: &str) -> Result<Option<u64>, Fault> {
             Err(arguments.invalid(name, format!("{{value_too_large,{millis}}}")))
         }
         millis => Ok(millis),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_new_queue_has_the_default_consumer_timeout() {
+        let minutes = |own: Option<i64>, is_new: bool, governed: Option<u64>| {
+            let mut arguments = Table::default();
+            if let Some(minutes) = own {
+                arguments.set(ACK_TIMEOUT, Value::I64(minutes * 60_000));
+            }
+            let declare = DeclareQueue {
+                name: "q".to_owned(),
+                passive: false,
+                durable: true,
+                exclusive: false,
+                auto_delete: false,
+                no_wait: false,
+                arguments,
+            };
+            let mut settings = QueueSettings::parse(&declare, "shop", "q").unwrap();
+            if is_new {
+                settings.add_habits(&declare.arguments);
+            }
+            let queue = QueueDeclaration {
+                address: names::queue("shop", "q").unwrap(),
+                by_client: true,
+                spec: settings.whole,
+            };
+            let governed = governed.map(|it| Duration::from_secs(it * 60));
+            ack_timeout(&queue, governed).map(|it| it.as_secs() / 60)
+        };
+        assert_eq!(minutes(None, false, None), None);
+        assert_eq!(minutes(None, true, None), Some(30));
+        assert_eq!(minutes(None, true, Some(120)), Some(120));
+        assert_eq!(minutes(Some(60), true, Some(120)), Some(60));
     }
 }

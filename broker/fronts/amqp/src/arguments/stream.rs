@@ -108,6 +108,33 @@ pub(crate) fn label() -> v1::Label {
     v1::Label { name, value }
 }
 
+/// Makes a new stream RabbitMQ's own, which needs feature level 6. Labels keep the arguments that
+/// its settings do not tell, because tools compare what they read with what they have sent.
+pub(crate) fn add_habits(spec: &mut v1::TopicSpec, arguments: &Table) {
+    spec.takes_policies = true;
+    for name in [
+        "x-initial-cluster-size",
+        MAX_AGE,
+        "x-queue-leader-locator",
+        "x-stream-filter-size-bytes",
+        "x-stream-max-segment-size-bytes",
+    ] {
+        let text = |it: &Value| {
+            it.integer()
+                .map(|it| it.to_string())
+                .or(it.text().map(str::to_owned))
+        };
+        let value = arguments
+            .get(name)
+            .and_then(text)
+            .filter(|it| it.len() <= 64);
+        let name = name.to_owned();
+        spec.labels
+            .extend(value.map(|value| v1::Label { name, value }));
+    }
+    spec.labels.sort_by(|a, b| a.name.cmp(&b.name));
+}
+
 /// The topic for a new stream.
 pub(crate) fn topic(declare: &DeclareQueue, object: &str) -> Result<v1::TopicSpec, Fault> {
     for (property, is_set) in [

@@ -14,7 +14,7 @@ use super::holder::{Delivery, HolderId, Notice, Order, settlement};
 use super::stream_consumer::StreamConsumer;
 use super::subscription::{SESSION_TTL, Subscription, Wishes};
 use super::{Channel, leases, replies};
-use crate::arguments::{self, ConsumerArguments};
+use crate::arguments::ConsumerArguments;
 use crate::client::{general_fault, random_name};
 use crate::fault::{Code, Fault};
 use crate::names::{self, DIRECT_REPLY};
@@ -133,7 +133,7 @@ impl Channel {
         let wishes = Wishes {
             tag: consume.tag,
             no_ack: consume.no_ack,
-            ack_timeout: asked.ack_timeout.or_else(|| arguments::ack_timeout(&queue)),
+            ack_timeout: asked.ack_timeout,
             queue,
         };
         let run = |post| Subscription::run(post, wishes, consumer, callers).map(|()| drop(memory));

@@ -6,6 +6,7 @@ use millrace_proto::TRANSIENT_EXCHANGE;
 use millrace_proto::v1;
 use millrace_proto::v1::exchange::Type;
 use millrace_types::Address;
+use millrace_types::rabbitmq::EXCHANGE_SUFFIX;
 
 use super::Channel;
 use super::queues::{not_removed, reserved};
@@ -89,6 +90,12 @@ impl Client {
             found.map_err(|refusal| self.refused(&address, &refusal))?;
         } else {
             let described = self.describe(&address);
+            if name.ends_with(EXCHANGE_SUFFIX) {
+                let why = format!("the ending {EXCHANGE_SUFFIX} is reserved");
+                return Err(Fault::precondition(format!(
+                    "{described} is not created: {why}"
+                )));
+            }
             let asked = exchange(self, declare, &described)?;
             let existing = if name.starts_with(RESERVED_PREFIX) {
                 match self.cluster.exchange(&caller, &address).await {

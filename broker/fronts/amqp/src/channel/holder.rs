@@ -239,8 +239,8 @@ impl Outlet {
         self.notices.send(notice);
     }
 
-    /// Converts a stored message. As in a quorum queue, consumers learn how often a message has
-    /// failed if their queue limits that.
+    /// Converts a stored message. Consumers learn how often a message has failed in a quorum
+    /// queue, and in any other that limits that.
     pub(super) fn outbound(
         &self,
         one: &Delivered,
@@ -248,7 +248,8 @@ impl Outlet {
     ) -> Result<Outbound, Fault> {
         let limit = spec.delivery.as_ref().map(|it| it.max_deliveries);
         let is_limited = limit != Some(millrace_proto::DELIVERIES_UNLIMITED);
-        let failures = Some(one.attempts).filter(|failures| is_limited && *failures > 0);
+        let is_told = || is_limited || spec.rabbitmq_type() == Some(v1::AmqpType::Quorum);
+        let failures = Some(one.attempts).filter(|failures| *failures > 0 && is_told());
         self.decode(one.message.clone(), failures)
     }
 

@@ -67,7 +67,7 @@ fn extension(tag: Bytes) -> SettleTag {
     SettleTag { tag, settle, lease }
 }
 
-async fn settle(client: &Client, tags: &[SettleTag]) -> Result<(), Refusal> {
+pub(super) async fn settle(client: &Client, tags: &[SettleTag]) -> Result<(), Refusal> {
     for part in tags.chunks(SETTLE_TAGS_MAX) {
         let caller = client.caller();
         let results = client.cluster.settle_own(&caller, part.to_vec()).await?;

@@ -202,7 +202,7 @@ impl Target {
         Self::Queues(queues.collect())
     }
 
-    /// Replaces the queues that are streams by their topics.
+    /// Replaces the names that are no queues by what they stand for, such as the topic of a stream.
     pub(super) async fn find_streams(&mut self, client: &Client) -> Result<(), Refusal> {
         let queues = match self {
             Self::Queue(queue) => std::slice::from_mut(queue),
@@ -212,8 +212,8 @@ impl Target {
         for queue in queues {
             if queue.is_queue() && !client.cluster.knows_queue(queue) {
                 let found = client.cluster.find_stream(&client.caller(), queue).await?;
-                if let Some(topic) = found {
-                    *queue = topic;
+                if let Some(other) = found.or_else(|| meant_by(client, queue)) {
+                    *queue = other;
                 }
             }
         }
@@ -238,6 +238,19 @@ fn reply_exchange(incoming: &mut Incoming) -> Option<Address> {
     let reply = ReplySubject::parse(&inbox)?;
     publish.routing_key = reply.subject;
     Some(reply.exchange)
+}
+
+/// What the broker itself has shown under the name of a missing queue: a dead-letter queue, which
+/// refuses publishes, or the `reply-to` of a request from another namespace or protocol.
+fn meant_by(client: &Client, queue: &Address) -> Option<Address> {
+    if client.cluster.knows_queue(queue) {
+        return None;
+    }
+    let parent = queue.name().strip_suffix(names::DEAD_SUFFIX);
+    let parent = parent.and_then(|it| names::queue(queue.namespace(), it));
+    let dead = parent.and_then(|it| it.dead_letter());
+    let dead = dead.filter(|it| client.cluster.knows_queue(it) && !it.name().starts_with("amq."));
+    dead.or_else(|| queue.name().parse().ok())
 }
 
 async fn to_queue(client: &Client, queue: &Address, message: v1::Message) -> Copies {

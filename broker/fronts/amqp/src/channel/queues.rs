@@ -5,12 +5,15 @@
 
 use std::time::Duration;
 
+use millrace_cluster::argument::destination;
 use millrace_cluster::{Deletion, QueueCounts, QueueDeclaration};
+use millrace_proto::v1::{AmqpType, queue_rules::Overflow};
+use millrace_types::rabbitmq::RABBITMQ_LEVEL;
 use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::time::sleep;
 
 use super::Channel;
-use crate::arguments::QueueSettings;
+use crate::arguments::{QUEUE_TYPE, QueueSettings, not_served};
 use crate::client::{Client, general_fault, is_missing, random_name};
 use crate::fault::{Code, Fault};
 use crate::names::{self, DEAD_SUFFIX, DIRECT_REPLY, RESERVED_PREFIX};
@@ -78,7 +81,10 @@ impl Client {
         declare: &DeclareQueue,
     ) -> Result<(String, QueueCounts), Fault> {
         let mut name = declare.name.replace(['\r', '\n'], "");
-        let counts = if name == DIRECT_REPLY || names::reply_inbox(&name).is_some() {
+        let is_inbox = names::reply_inbox(&name).is_some_and(|it| {
+            destination(&it).is_ok() || millrace_cluster::ReplySubject::parse(&it).is_some()
+        });
+        let counts = if name == DIRECT_REPLY || is_inbox {
             let (ready, consumers) = (0, 1);
             QueueCounts { ready, consumers }
         } else if declare.passive {
@@ -164,6 +170,44 @@ impl Client {
     }
 }
 
+/// The declaration, with what this cluster adds to it.
+async fn settings(
+    client: &Client,
+    queue: &Address,
+    declare: &DeclareQueue,
+) -> Result<QueueSettings, Fault> {
+    let (cluster, described) = (&client.cluster, client.describe(queue));
+    let (name, mut arguments) = (String::new(), declare.arguments.clone());
+    let is_lasting = declare.durable && !declare.exclusive && !declare.auto_delete;
+    if is_lasting
+        && arguments.get(QUEUE_TYPE).is_none()
+        && cluster.type_for_declaration(queue) == Some(AmqpType::Quorum)
+    {
+        arguments.set(QUEUE_TYPE, "quorum".into());
+    }
+    let typed = DeclareQueue {
+        name,
+        arguments,
+        ..*declare
+    };
+    let mut settings = QueueSettings::parse(&typed, &client.terms.namespace, &described)?;
+    let overflow = settings.whole.rules.unwrap_or_default().overflow();
+    if cluster.has_level(RABBITMQ_LEVEL).await {
+        settings.add_habits(&typed.arguments);
+    } else if overflow == Overflow::DeadLetterNewest {
+        return Err(not_served("x-overflow=reject-publish-dlx", &described));
+    }
+    if let Some(dead) = &mut settings.whole.dead_letter
+        && let Ok(plain) = dead.topic.parse::<Address>()
+        && let topic = cluster.exchange_topic(plain).to_string()
+        && topic != dead.topic
+    {
+        // A queue that is older than the stream of that name has the plain address.
+        (dead.topic, settings.asked.dead_letter) = (topic, None);
+    }
+    Ok(settings)
+}
+
 /// Creates a queue, or compares the one that exists.
 async fn create(
     client: &Client,
@@ -171,7 +215,7 @@ async fn create(
     declare: &DeclareQueue,
 ) -> Result<QueueCounts, Fault> {
     let described = client.describe(queue);
-    let settings = QueueSettings::parse(declare, &client.terms.namespace, &described)?;
+    let settings = settings(client, queue, declare).await?;
     let compare = |existing: &QueueDeclaration| {
         if existing.spec.owner.is_some() != declare.exclusive {
             return Err(client.locked(queue));

@@ -3,7 +3,7 @@
 use millrace_cluster::{Deletion, QueueCounts, is_stream};
 use millrace_proto::v1;
 use millrace_proto::v1::topology_object::Spec;
-use millrace_types::rabbitmq::STREAM_SUFFIX;
+use millrace_types::rabbitmq::{RABBITMQ_LEVEL, STREAM_SUFFIX};
 use millrace_types::{Address, ErrorCode, Refusal};
 use prost::Message as _;
 
@@ -109,7 +109,10 @@ impl Client {
             let text = format!("{object} is not created: the ending {STREAM_SUFFIX} is reserved");
             return Err(Fault::precondition(text));
         }
-        let asked = stream::topic(declare, &object)?;
+        let mut asked = stream::topic(declare, &object)?;
+        if cluster.has_level(RABBITMQ_LEVEL).await {
+            stream::add_habits(&mut asked, &declare.arguments);
+        }
         if self.find_stream(name).await?.is_none() && cluster.knows_queue(&queue) {
             let kept = kept_arguments(&self.find_queue(name).await?).unwrap_or_default();
             return Err(stream::other_type(

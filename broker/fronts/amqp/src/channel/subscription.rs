@@ -32,7 +32,7 @@ pub(super) struct Wishes {
     pub(super) tag: String,
     pub(super) queue: QueueDeclaration,
     pub(super) no_ack: bool,
-    /// Time in which the client has to settle each message.
+    /// Time in which the client has to settle each message, in place of that of the queue.
     pub(super) ack_timeout: Option<Duration>,
 }
 
@@ -141,11 +141,17 @@ impl Subscription {
         // Results of settlements wait behind deliveries while the client does not read.
         self.send_gathered()?;
         let outlet = &self.post.outlet;
-        let is_over = |limit: &Duration| {
-            let oldest = outlet.oldest(self.post.id);
-            oldest.is_some_and(|since| since.elapsed() > *limit)
+        let Some(since) = (self.held > 0)
+            .then(|| outlet.oldest(self.post.id))
+            .flatten()
+        else {
+            return Ok(());
         };
-        match self.wishes.ack_timeout.filter(is_over) {
+        // A policy may have changed since the consumer began.
+        let (cluster, queue) = (&outlet.client.cluster, &self.wishes.queue);
+        let of_queue = || crate::arguments::ack_timeout(queue, cluster.consumer_timeout(queue));
+        let limit = self.wishes.ack_timeout.or_else(of_queue);
+        match limit.filter(|limit| since.elapsed() > *limit) {
             None => Ok(()),
             Some(limit) => {
                 let text = format!(

@@ -101,6 +101,8 @@ impl Dispatcher {
             } else {
                 pause_max
             };
+            // An incomplete message keeps memory, for which others may be blocked.
+            source.excuses_blocked = self.partial.is_empty();
             let frame = source.next(patience).await?;
             let number = frame.channel;
             let partial = match frame.kind {

@@ -4,6 +4,7 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
+use std::sync::Weak;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use tokio::io::{AsyncReadExt as _, ReadHalf};
 use tokio::time::timeout;
 
 use super::Ending;
+use crate::client::Client;
 use crate::fault::Fault;
 use crate::wire::{Frame, FrameKind, Method, PROTOCOL_HEADER};
 
@@ -33,6 +35,9 @@ pub(crate) struct FrameSource {
     /// False during the handshake, so that a client without a login gets no large buffer.
     is_open: bool,
     frame_bytes_max: usize,
+    /// Its silence does not count while it is blocked: py-amqp sends no heartbeats while it waits.
+    pub(super) client: Weak<Client>,
+    pub(super) excuses_blocked: bool,
 }
 
 impl FrameSource {
@@ -44,6 +49,8 @@ impl FrameSource {
             is_busy: false,
             is_open: false,
             frame_bytes_max: GREETING_FRAME_BYTES_MAX,
+            client: Weak::new(),
+            excuses_blocked: false,
         }
     }
 
@@ -108,8 +115,18 @@ impl FrameSource {
     }
 
     async fn fill(&mut self, silence_max: Option<Duration>) -> Result<(), Ending> {
-        let read = poll_fn(|context| self.poll_fill(context));
-        match timeout(silence_max.unwrap_or(Duration::MAX), read).await {
+        let limit = silence_max.unwrap_or(Duration::MAX);
+        let is_excused = |it: &Self| {
+            let client = it.client.upgrade().filter(|_| it.excuses_blocked);
+            client.is_some_and(|it| it.was_blocked_within(limit))
+        };
+        let read = loop {
+            let read = timeout(limit, poll_fn(|context| self.poll_fill(context))).await;
+            if read.is_ok() || !is_excused(self) {
+                break read;
+            }
+        };
+        match read {
             Ok(Ok(1..)) => {
                 self.is_busy = self.is_open && self.buffer.len() == self.buffer.capacity();
                 return Ok(());

@@ -108,6 +108,14 @@ impl Node {
         }
     }
 
+    /// Finds the exchange whose name a stream has.
+    pub(super) fn beside_streams(self, cluster: &millrace_cluster::Cluster) -> Self {
+        match self {
+            Self::Exchange(plain, key) => Self::Exchange(cluster.exchange_topic(plain), key),
+            other => other,
+        }
+    }
+
     /// True for a temporary queue. Its end must not fail the transaction of a worker that replies.
     pub(super) fn is_temporary(&self) -> bool {
         matches!(self, Self::Queue(it) if it.name().starts_with(TEMPORARY_PREFIX))

@@ -114,7 +114,7 @@ async fn open(container: &Container, asked: Attach) -> Result<(Source, Feed), Fa
     if address == management::ADDRESS {
         return Ok((source, Feed::Replies));
     }
-    let node = Node::parse(&client.terms.namespace, address, kind)?;
+    let node = Node::parse(&client.terms.namespace, address, kind)?.beside_streams(&client.cluster);
     if let (Some(exchange), Some(key)) = (node.address(), node.key()) {
         check_owner(container, &node)?;
         let selector = selector(&source, Some(&container.id_hash))?;

@@ -59,6 +59,26 @@ async fn a_blocked_publish_is_repeated_only_for_the_queue_that_lacks_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_blocked_publisher_needs_no_heartbeats() {
+    let (node, address) = node().await;
+    let paused = subscriber("a", |spec| {
+        (spec.rules.get_or_insert_default()).set_paused(v1::Paused::PublishingPaused);
+    });
+    node.declare(vec![paused]).await;
+    let wire = Wire::login(address, "PLAIN", b"\0guest\0guest").await;
+    let mut wire = wire.open(1).await;
+    wire.send(&to_all(b"1")).await;
+    // The broker sends two heartbeats a second, and closes after two seconds of silence.
+    for _ in 0..8 {
+        assert!(wire.frame().await.is_some(), "the connection is closed");
+    }
+
+    node.declare(vec![subscriber("a", |_| {})]).await;
+
+    assert_eq!(until(&node, A, "1").await, ["1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_message_that_is_too_large_for_one_queue_gets_a_nack() {
     let (node, address) = node().await;
     let small = subscriber("b", |spec| {

@@ -76,7 +76,7 @@ impl LinkTarget {
     /// Replaces the name of a topic with what it stands for now.
     async fn resolve(&self, node: Node) -> Result<Node, Fault> {
         let Node::TopicName(shared, name) = node else {
-            return Ok(node);
+            return Ok(node.beside_streams(&self.container.client.cluster));
         };
         let known = self.last_topic.lock().as_deref().and_then(|it| {
             (it.name == name && it.since.elapsed() < KNOWN_FOR).then(|| it.node.clone())
