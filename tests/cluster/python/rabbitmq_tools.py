@@ -144,6 +144,7 @@ def a_host_has_a_default_type_for_new_lasting_queues() -> None:
     assert "still has queues" in api("DELETE vhosts/typed", 400)["reason"]
     for name in types:
         api(f"DELETE queues/typed/{name}", 204)
+    api("DELETE vhost-limits/typed/max-queues", 204)
     api("DELETE vhosts/typed", 204)
     assert "default_queue_type" not in api("GET vhosts/typed")
     connect("safe").queue_declare("new", durable=True)

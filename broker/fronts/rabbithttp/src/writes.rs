@@ -130,6 +130,8 @@ async fn delete(call: &Call<'_>, path: &[&str]) -> Result<Answer, HttpFault> {
             policies::delete(call, kind, host, name).await?;
         }
         ["vhosts", host] => hosts::delete(call, host).await?,
+        // No host has such a limit. Terraform removes them at each change of a host.
+        ["vhost-limits", _, _] => {}
         ["queues", host, name] => {
             queues::find(call, host, name).await?;
             call.management(host)
