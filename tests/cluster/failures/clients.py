@@ -305,7 +305,7 @@ class Standard(Client):
     )
 
     def connect(self) -> None:
-        self.name = self.queue.name.replace(".", "-") + self.suffix
+        self.name = self.queue.name + self.suffix
         self.got: deque[Any] = deque()
 
     def create(self, name: str, attributes: dict[str, str]) -> str:

@@ -124,7 +124,7 @@ def observe(system: str, peer: str, rows: list[str]) -> Table:
             table |= side_by_side(
                 {
                     f"{name} {row}": partial(
-                        ROWS[row], Cell(client, Queue(f"{row}.{name}"), barrier.wait)
+                        ROWS[row], Cell(client, Queue(f"{row}-{name}"), barrier.wait)
                     )
                     for name, client in columns.items()
                     for row in part

@@ -20,7 +20,8 @@ final class Artemis {
     var settings = new AddressSettings().setDefaultAddressRoutingType(RoutingType.ANYCAST);
     configuration.addAddressSetting("#", settings.setDefaultQueueRoutingType(RoutingType.ANYCAST));
     var small = new AddressSettings().setAddressFullMessagePolicy(AddressFullMessagePolicy.FAIL);
-    configuration.addAddressSetting("full.#", small.setMaxSizeMessages(2));
+    configuration.addAddressSetting("full-jms", small.setMaxSizeMessages(2));
+    configuration.addAddressSetting("full-proton", small);
     new EmbeddedActiveMQ().setConfiguration(configuration).start();
     System.out.println("true");
     Thread.currentThread().join();
