@@ -113,9 +113,9 @@ impl Definitions {
     pub(super) fn read(file: &Path) -> Result<Self, Failure> {
         let name = file.display();
         let wrong = |why: &dyn std::fmt::Display| Failure::failed(format!("{name}: {why}"));
-        let text = millrace_crds::decode(bytes(file).map_err(|error| wrong(&error))?);
-        let text = text.map_err(|error| wrong(&error))?;
-        let mut all: Self = serde_json::from_str(&text).map_err(|error| match error.is_data() {
+        let json = millrace_crds::decode(bytes(file).map_err(|error| wrong(&error))?);
+        let json = json.map_err(|error| wrong(&error))?;
+        let mut all: Self = serde_json::from_str(&json).map_err(|error| match error.is_data() {
             true => wrong(&error),
             false => wrong(&format_args!("is not JSON: {error}")),
         })?;
