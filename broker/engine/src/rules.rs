@@ -73,6 +73,8 @@ pub struct QueueRules {
     pub displaces_newest: bool,
     /// Whether policies govern the queue although YAML declares it.
     pub takes_policies: bool,
+    /// Whether expired messages become dead letters also while the clock is not proven.
+    pub buries_overdue: bool,
 }
 
 /// Changes when a queue gets a verdict.
@@ -132,6 +134,7 @@ numbered! { struct QueueRules {
     851: requeues_last since RABBITMQ_LEVEL,
     852: displaces_newest since RABBITMQ_LEVEL,
     853: takes_policies since RABBITMQ_LEVEL,
+    854: buries_overdue since RABBITMQ_LEVEL,
     860: drops_if_missing since DELETED_OUTBOX_LEVEL,
     861: sheds_dead since DELETED_OUTBOX_LEVEL,
 } }

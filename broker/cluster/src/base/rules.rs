@@ -98,6 +98,8 @@ pub(crate) fn all_rules(spec: &v1::QueueSpec) -> Result<QueueRules, Refusal> {
             && deliveries == Some(millrace_proto::DELIVERIES_UNLIMITED)
             && rules.ordering == Ordering::None,
         takes_policies: spec.takes_policies,
+        // RabbitMQ's clients retry by expiry, which must not wait for the clock after an outage.
+        buries_overdue: spec.amqp_type != 0 && rules.buries_expired && dropping.is_none(),
         drops_dead: dropping.is_some(),
         drops_if_missing: (spec.dead_letter.as_ref()).and_then(|it| it.drop_if_missing),
         auto_delete: spec.auto_delete,

@@ -2,6 +2,7 @@
 //! a jump of the clock has skipped is *overdue*: it is not delivered, and it keeps its key. The
 //! queue removes it once its time is over for certain, and delivers it if the clock goes back.
 //! A message that had expired when it was restored is overdue until a person decides.
+//! With `buries_overdue`, an expired message only moves, and no skip holds it back.
 
 use core::ops::RangeInclusive;
 
@@ -19,7 +20,8 @@ impl Queue {
     }
 
     fn skip(&self) -> Option<Skip> {
-        self.notes.as_ref()?.skip
+        let skip = self.notes.as_ref()?.skip;
+        skip.filter(|_| !self.spec.rules.buries_overdue)
     }
 
     /// Whether a message that has expired by the time of day must not be removed yet.

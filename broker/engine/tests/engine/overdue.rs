@@ -30,11 +30,15 @@ struct Machine {
 
 impl Machine {
     fn new(ordering: Ordering) -> Self {
+        Self::with(QueueRules {
+            ordering,
+            ..QueueRules::default()
+        })
+    }
+
+    fn with(rules: QueueRules) -> Self {
         let mut bench = Bench::new(QueueSpec {
-            rules: QueueRules {
-                ordering,
-                ..QueueRules::default()
-            },
+            rules,
             ..queue_spec()
         });
         let semantics = Semantics::Current;
@@ -153,6 +157,22 @@ fn due(millis: u64) -> Mark {
     Mark {
         due: Some(wall(millis)),
         ..Mark::default()
+    }
+}
+
+#[test]
+fn a_retry_queue_passes_its_messages_on_at_once_after_an_outage() {
+    for (buries_overdue, right) in [(false, (1, 0)), (true, (0, 1))] {
+        let mut machine = Machine::with(QueueRules {
+            buries_expired: true,
+            buries_overdue,
+            ..QueueRules::default()
+        });
+        machine.publish(expiring(HOUR));
+        machine.start_a_day_ahead();
+        machine.pass(1);
+        let stats = machine.shard.queue(QUEUE).unwrap().stats();
+        assert_eq!((stats.overdue, stats.dying), right);
     }
 }
 

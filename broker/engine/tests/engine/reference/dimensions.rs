@@ -164,6 +164,7 @@ impl Row {
                 counts_bodies: false,
                 requeues_last: false,
                 displaces_newest: false,
+                buries_overdue: false,
                 default_priority: 0,
             },
         }
