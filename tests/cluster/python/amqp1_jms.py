@@ -172,8 +172,14 @@ def a_selector_can_name_a_thousand_requests(peer: Peer, queue: str) -> None:
     selector = " OR ".join(f"JMSCorrelationID='{it}'" for it in ids[1:])
     for port in PORTS:
         waiting = Peer(port)
+        waiting.transport.max_frame_size = 1 << 20
         same(bodies(drained(waiting, consumer(waiting, queue, selector=selector))), "b")
         waiting.close(waiting.connection)
+    small = Peer(PORTS[0])
+    small.transport.max_frame_size = 1 << 15
+    link = small.receiver(queue)
+    link.source.filter.put_dict({symbol("selector"): Described(SELECTOR, selector)})
+    same(refusal(small, link), "amqp:frame-size-too-small")
 
 
 @case

@@ -8,7 +8,7 @@ use fe2o3_amqp_types::performatives::Attach;
 use fe2o3_amqp_types::primitives::Value;
 use futures::FutureExt as _;
 use millrace_cluster::ConsumerOptions;
-use millrace_types::{Address, Expression};
+use millrace_types::{Address, Expression, SELECTOR_BYTES_MAX};
 
 use super::address::{Node, NodeKind};
 use super::browser::Browser;
@@ -31,6 +31,9 @@ const OUTCOMES: [&str; 4] = [
 /// The numeric and the symbolic descriptor of each filter.
 const SELECTOR: (u64, &str) = (0x468C_0000_0004, "apache.org:selector-filter:string");
 const NO_LOCAL: (u64, &str) = (0x468C_0000_0003, "apache.org:no-local-filter:list");
+
+/// Upper estimate of the answer to `attach`, without its selector.
+const ANSWER_BYTES: usize = 2 << 10;
 
 enum Feed {
     Replies,
@@ -162,6 +165,13 @@ async fn queue_feed(
     options: ConsumerOptions,
 ) -> Result<Feed, Fault> {
     let client = &container.client;
+    let bytes = Expression::text_of(options.selector.as_ref()).len();
+    if bytes > SELECTOR_BYTES_MAX && bytes + ANSWER_BYTES > client.terms.frame_bytes_max {
+        let text = format!(
+            "the answer repeats the selector of {bytes} bytes, and needs a larger max-frame-size"
+        );
+        return Err(Fault::invalid_field(text).named("amqp:frame-size-too-small"));
+    }
     let queue = match node {
         Node::JmsQueue(queue) => container.jms_queue(queue).await?.address,
         Node::Queue(queue) => client.find_queue(queue.name()).await?.address,
