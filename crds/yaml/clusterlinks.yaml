@@ -70,6 +70,29 @@ spec:
                 required:
                 - name
                 type: object
+              copyPolicies:
+                description: |-
+                  Lets the source's policies govern the copies. Default: true for a new link; a link of
+                  version 0.4.0 waits for this field. Removing it changes nothing.
+                type: boolean
+              followDeletions:
+                description: |-
+                  Deletes what the source deletes, but sets copies with messages aside. Default: true for a
+                  new link; a link of version 0.4.0 waits for this field. Removing it changes nothing.
+                type: boolean
+              keepDeleted:
+                description: |-
+                  How long a copy stays after it was set aside, as a duration. 1s to 10 years. Default: until
+                  a person deletes it.
+                maxLength: 20
+                type: string
+                x-kubernetes-validations:
+                - message: >-
+                    must be 1s to 87600h, in hours, minutes and seconds like 36h, 1h30m or 500ms (a
+                    day is 24h, a week 168h)
+                  rule: >-
+                    self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
+                    duration('1s') && duration(self) <= duration('87600h')
               promote:
                 description: How the receiving cluster takes over.
                 enum:

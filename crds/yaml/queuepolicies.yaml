@@ -89,6 +89,21 @@ spec:
                         self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
                         duration('1s') && duration(self) <= duration('87600h')
                 type: object
+              amqpTypes:
+                description: |-
+                  Makes this a policy of RabbitMQ, in place of `applyTo`. It governs the objects of these
+                  types that RabbitMQ's clients declare, and resources with `takesPolicies`: `Classic`,
+                  `Quorum`, `Stream`, `Exchange`. Default: none.
+                items:
+                  description: The type of an object for RabbitMQ's clients.
+                  enum:
+                  - Classic
+                  - Quorum
+                  - Stream
+                  - Exchange
+                  type: string
+                maxItems: 4
+                type: array
               applyTo:
                 default: Queues
                 description: |-
@@ -106,6 +121,22 @@ spec:
                   Limits that hold whatever the client or another policy says. Without `deadLetter`,
                   `expiry.action` and `limits.overflow`.
                 properties:
+                  alternateRef:
+                    description: "With `amqpTypes`, in `defaults`: the alternate of exchanges that name none."
+                    properties:
+                      name:
+                        description: |-
+                          Name of a topic in the same namespace: the `spec.name` of the Topic, or the name of the
+                          resource if it has none. 1 to 255 bytes.
+                        maxLength: 255
+                        minLength: 1
+                        type: string
+                        x-kubernetes-validations:
+                        - message: must have at most 255 bytes and no control characters
+                          rule: size(bytes(self)) <= 255 && !self.matches('\\p{Cc}')
+                    required:
+                    - name
+                    type: object
                   deadLetter:
                     description: |-
                       Where the dead letters of queues go that name no target. `{}` stands for each queue's own
@@ -210,6 +241,19 @@ spec:
                   delivery:
                     description: How often a message is delivered.
                     properties:
+                      consumerTimeout:
+                        description: |-
+                          Time in which a consumer of AMQP 0-9-1 has to settle each message, as a duration. 1ms to 10
+                          years.
+                        maxLength: 20
+                        type: string
+                        x-kubernetes-validations:
+                        - message: >-
+                            must be 1ms to 87600h, in hours, minutes and seconds like 36h, 1h30m or 500ms
+                            (a day is 24h, a week 168h)
+                          rule: >-
+                            self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
+                            duration('1ms') && duration(self) <= duration('87600h')
                       maxDeliveries:
                         description: |-
                           Number of failed deliveries after which a message becomes a dead letter. 1 to 1000; with 0,
@@ -261,8 +305,22 @@ spec:
                         - Reject
                         - DropOldest
                         - DeadLetter
+                        - DeadLetterNewest
                         type: string
                     type: object
+                  maxAge:
+                    description: |-
+                      With `amqpTypes`: how long a stream keeps messages, as a duration. 1s to 10 years. In
+                      `defaults`, this and `limits.maxBytes` replace the stream's own retention.
+                    maxLength: 20
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        must be 1s to 87600h, in hours, minutes and seconds like 36h, 1h30m or 500ms (a
+                        day is 24h, a week 168h)
+                      rule: >-
+                        self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
+                        duration('1s') && duration(self) <= duration('87600h')
                   unusedTTL:
                     description: |-
                       A queue is deleted with its messages when it has had no consumer and no declaration for this
@@ -299,11 +357,33 @@ spec:
                 required:
                 - name
                 type: object
+              defaultQueueType:
+                description: The type of a queue for RabbitMQ's clients.
+                enum:
+                - Classic
+                - Quorum
+                type: string
               defaults:
                 description: >-
                   Settings for what the client has not set. If both set a limit, the lower one
                   counts.
                 properties:
+                  alternateRef:
+                    description: "With `amqpTypes`, in `defaults`: the alternate of exchanges that name none."
+                    properties:
+                      name:
+                        description: |-
+                          Name of a topic in the same namespace: the `spec.name` of the Topic, or the name of the
+                          resource if it has none. 1 to 255 bytes.
+                        maxLength: 255
+                        minLength: 1
+                        type: string
+                        x-kubernetes-validations:
+                        - message: must have at most 255 bytes and no control characters
+                          rule: size(bytes(self)) <= 255 && !self.matches('\\p{Cc}')
+                    required:
+                    - name
+                    type: object
                   deadLetter:
                     description: |-
                       Where the dead letters of queues go that name no target. `{}` stands for each queue's own
@@ -408,6 +488,19 @@ spec:
                   delivery:
                     description: How often a message is delivered.
                     properties:
+                      consumerTimeout:
+                        description: |-
+                          Time in which a consumer of AMQP 0-9-1 has to settle each message, as a duration. 1ms to 10
+                          years.
+                        maxLength: 20
+                        type: string
+                        x-kubernetes-validations:
+                        - message: >-
+                            must be 1ms to 87600h, in hours, minutes and seconds like 36h, 1h30m or 500ms
+                            (a day is 24h, a week 168h)
+                          rule: >-
+                            self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
+                            duration('1ms') && duration(self) <= duration('87600h')
                       maxDeliveries:
                         description: |-
                           Number of failed deliveries after which a message becomes a dead letter. 1 to 1000; with 0,
@@ -459,8 +552,22 @@ spec:
                         - Reject
                         - DropOldest
                         - DeadLetter
+                        - DeadLetterNewest
                         type: string
                     type: object
+                  maxAge:
+                    description: |-
+                      With `amqpTypes`: how long a stream keeps messages, as a duration. 1s to 10 years. In
+                      `defaults`, this and `limits.maxBytes` replace the stream's own retention.
+                    maxLength: 20
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        must be 1s to 87600h, in hours, minutes and seconds like 36h, 1h30m or 500ms (a
+                        day is 24h, a week 168h)
+                      rule: >-
+                        self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
+                        duration('1s') && duration(self) <= duration('87600h')
                   unusedTTL:
                     description: |-
                       A queue is deleted with its messages when it has had no consumer and no declaration for this
@@ -478,7 +585,7 @@ spec:
               pattern:
                 description: |-
                   A regular expression that is searched for in each name, such as `^orders-`. At most 1024
-                  bytes. The queues of Queue resources never match.
+                  bytes. A Queue or Topic resource matches only with `takesPolicies`.
                 maxLength: 1024
                 type: string
                 x-kubernetes-validations:

@@ -122,6 +122,12 @@ spec:
                         self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
                         duration('1s') && duration(self) <= duration('87600h')
                 type: object
+              amqpType:
+                description: The type of a queue for RabbitMQ's clients.
+                enum:
+                - Classic
+                - Quorum
+                type: string
               bindings:
                 description: |-
                   Topics whose messages are copied into the queue. At most 32. A message that matches several
@@ -444,6 +450,26 @@ spec:
                     - fieldPath: .max
                       message: must not be below initial
                       rule: duration(self.initial) <= duration(self.max)
+                  consumerTimeout:
+                    description: |-
+                      Time in which a consumer of AMQP 0-9-1 has to settle each message, or its channel is closed.
+                      A duration, 1ms to 10 years. Default: 30m with `amqpType`, otherwise no limit.
+                    maxLength: 20
+                    type: string
+                    x-kubernetes-validations:
+                    - message: >-
+                        must be 1ms to 87600h, in hours, minutes and seconds like 36h, 1h30m or 500ms
+                        (a day is 24h, a week 168h)
+                      rule: >-
+                        self.matches('^([0-9]{1,9}([.][0-9]{1,3})?(ms|s|m|h))+$') && duration(self) >=
+                        duration('1ms') && duration(self) <= duration('87600h')
+                  defaultPriority:
+                    description: |-
+                      The priority of messages without one. JMS and AMQP 1.0 expect 4. A change holds for new
+                      messages. 0 to 31, default 0.
+                    maximum: 31.0
+                    minimum: 0.0
+                    type: integer
                   delay:
                     description: |-
                       How long each message waits before its first delivery, as a duration. 1ms to 10 years.
@@ -603,17 +629,15 @@ spec:
                     description: |-
                       What happens to a publish when `maxMessages` or `maxBytes` is reached. `Reject`: it is
                       refused. `DropOldest` and `DeadLetter`: it is accepted, and the oldest messages that no
-                      consumer holds are dropped or become dead letters. Default: Reject.
+                      consumer holds are dropped or become dead letters. `DeadLetterNewest`: it is accepted, and
+                      becomes a dead letter itself. Default: Reject.
                     enum:
                     - Reject
                     - DropOldest
                     - DeadLetter
+                    - DeadLetterNewest
                     type: string
                 type: object
-                x-kubernetes-validations:
-                - fieldPath: .overflow
-                  message: "needs a limit: maxMessages or maxBytes"
-                  rule: self.overflow == 'Reject' || has(self.maxMessages) || has(self.maxBytes)
               name:
                 description: |-
                   Name of the queue for clients, if it cannot be the name of the resource: 1 to 255
@@ -677,6 +701,9 @@ spec:
                 maximum: 5.0
                 minimum: 1.0
                 type: integer
+              takesPolicies:
+                description: "Whether policies govern the queue like one of a client. None deletes it. Default: false."
+                type: boolean
             type: object
             x-kubernetes-validations:
             - fieldPath: .name
@@ -701,6 +728,11 @@ spec:
             - fieldPath: .delivery.onFailure
               message: "Park needs ordering: Key, because a parked message holds back its key"
               rule: "!has(self.delivery) || !has(self.delivery.onFailure) || self.delivery.onFailure != 'Park' || (has(self.ordering) && self.ordering == 'Key')"
+            - fieldPath: .limits.overflow
+              message: "needs a limit: maxMessages or maxBytes"
+              rule: >-
+                self.limits.overflow == 'Reject' || has(self.limits.maxMessages) ||
+                has(self.limits.maxBytes) || (has(self.takesPolicies) && self.takesPolicies)
           status:
             default: {}
             description: The observed state of a Queue.

@@ -295,6 +295,11 @@ spec:
                   With `storage: None`: whether clients are refused, so that only other exchanges and dead
                   letters send messages here. Default: false.
                 type: boolean
+              jmsTopic:
+                description: |-
+                  Whether JMS clients reach this topic by its name. Otherwise that name is only a routing key
+                  of `amq.topic` to them. Default: true, but false for a topic from before feature level 6.
+                type: boolean
               limits:
                 default:
                   maxMessageBytes: 1Mi
@@ -476,6 +481,11 @@ spec:
                   type: string
                 maxItems: 256
                 type: array
+              takesPolicies:
+                description: |-
+                  Whether policies with `amqpTypes` govern this stream or exchange like one of a client. A
+                  stream then leaves its name to an exchange. Default: false.
+                type: boolean
               type:
                 description: How an exchange compares the subject of a binding with that of a message.
                 enum:
