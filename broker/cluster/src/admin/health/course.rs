@@ -90,7 +90,8 @@ impl Course {
         let (now, timing, counts) = (time.now, time.timing, &seen.counts);
         let flows = Flows::of(counts);
         let when = |has_happened: bool| has_happened.then_some(now);
-        let settled = flows.done + counts.sum(&[Counted::Retried, Counted::Rejected]);
+        let failed = counts.sum(&[Counted::Retried, Counted::Rejected]);
+        let settled = flows.done + failed + seen.first_commits;
         self.moved = when(flows != Flows::default()).or(self.moved);
         self.settled = when(settled > 0).or(self.settled);
         self.add_visit(seen, flows, time);

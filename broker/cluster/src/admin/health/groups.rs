@@ -147,7 +147,9 @@ impl FoundGroup {
                 let unread = self.count(&mut seen, partition, lag);
                 inflow.copied += lag.passed;
                 inflow.lag = (inflow.lag.filter(|_| unread == lag.lag)).map(|it| it + unread);
-                if partition.cursor.from != partition.cursor.to {
+                let is_first = partition.is_committed && self.before.excused.contains_key(&log);
+                seen.first_commits += u64::from(is_first);
+                if is_first || partition.cursor.from != partition.cursor.to {
                     continue;
                 }
                 let topic = &topic;

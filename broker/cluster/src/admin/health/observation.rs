@@ -112,6 +112,9 @@ pub(super) struct Observation {
     pub(super) uncommitted: u64,
     /// Messages there that are older than the members, which may have skipped them on purpose.
     pub(super) doubtful: u64,
+    /// Partitions in which it has made its first commit since the previous sample. That is
+    /// progress, though it is not known how many messages it has read.
+    pub(super) first_commits: u64,
     /// The partition of a member in which unread messages have waited longest for a commit.
     pub(super) still: Option<StillPartition>,
     /// Partitions in which an open transaction has held it up since the previous sample.

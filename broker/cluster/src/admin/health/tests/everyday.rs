@@ -9,7 +9,7 @@ use millrace_proto::v1::verdict::{Kind, Severity};
 use millrace_types::Address;
 
 use super::super::losses::LossLedger;
-use super::super::observation::Observation;
+use super::super::observation::{ObjectRole, Observation};
 use super::super::queues::Lifetime;
 use super::super::timing::Timing;
 use super::{STEP, Script, at, healthy, waiting};
@@ -77,6 +77,26 @@ fn a_new_queue_waits_75_seconds_for_its_first_poller() {
     assert_eq!(filling(60), []);
     let never = filling(u64::MAX);
     assert_eq!((never[0].0, never[0].1), (75, Kind::NobodyConsumes));
+}
+
+/// Kafka Connect commits once a minute.
+#[test]
+fn the_first_commit_of_a_group_is_progress() {
+    let committing = |first_commits: u64| {
+        findings(|second| {
+            let mut seen = Observation {
+                role: ObjectRole::Group,
+                consumers: 1,
+                partitions: u64::from(second >= 60),
+                first_commits: first_commits * u64::from(second == 60),
+                ..waiting(second % 60 + 1)
+            };
+            seen.counts[Counted::Read] = 60 * u64::from(second > 60 && second.is_multiple_of(60));
+            seen
+        })
+    };
+    assert_eq!(committing(1), []);
+    assert_eq!(committing(0)[0].1, Kind::ConsumersStuck);
 }
 
 #[test]
