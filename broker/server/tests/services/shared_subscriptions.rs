@@ -215,6 +215,27 @@ async fn a_declared_queue_keeps_what_a_member_leaves_and_buries_what_it_rejects(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_lost_member_does_not_fail_all_that_it_held_of_a_declared_queue() {
+    let strict = queue_with("a", |spec| spec.max_deliveries = 1);
+    let node = node(vec![exchange_with("x", |_| {}), strict]).await;
+    let client = Client(&node, Caller::anyone(), X);
+    node.publish(A, ["1", "2", "3"].map(message).into()).await;
+    let mut lost = client.join("$queue/a", 3).await.unwrap();
+    for _ in 0..3 {
+        take(&mut lost).await;
+    }
+
+    drop(lost);
+
+    let mut next = client.join("$queue/a", 3).await.unwrap();
+    for payload in ["1", "2", "3"] {
+        let again = take(&mut next).await;
+        assert_eq!(again.message.payload, payload);
+        assert!(again.is_repeat);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn last_values_are_read_within_the_rules_as_they_are_at_each_page() {
     let node = node(vec![guarded("d.{user}.#")]).await;
     using(&node, RIGHTS);

@@ -12,7 +12,7 @@ use millrace_engine::shared_subscription::{GROUP_QUEUE_PREFIX, GROUP_UNUSED_MS, 
 use millrace_node::{CatalogueView, ConsumerOptions, Credit, FailurePolicy, OpenConsumer, Wanted};
 use millrace_proto::v1::{self, queue_spec};
 use millrace_types::{
-    Address, ErrorCode, IN_FLIGHT_MAX, MESSAGE_BYTES_MAX, Refusal, SubjectFilter,
+    Address, ErrorCode, IN_FLIGHT_MAX, JMS_LEVEL, MESSAGE_BYTES_MAX, Refusal, SubjectFilter,
 };
 
 use crate::auth::authorize::subjects::SubjectRights;
@@ -120,6 +120,9 @@ impl Joining {
 
     /// Opens a session of the queue for a caller that may consume `object`.
     async fn consume(&self, object: &Address) -> Result<Consumer, Refusal> {
+        // A declared queue has a limit of deliveries, which one poison message must not use up for
+        // all that a client holds.
+        let prefetches = *object == self.queue && self.cluster.has_level(JMS_LEVEL).await;
         let open = OpenConsumer {
             address: self.queue.clone(),
             consumer: String::new(),
@@ -133,9 +136,13 @@ impl Joining {
                 bytes: 0,
             },
             lease: Some(Duration::MAX),
-            policy: FailurePolicy::Requeue,
+            policy: match prefetches {
+                true => FailurePolicy::Suspect,
+                false => FailurePolicy::Requeue,
+            },
             options: ConsumerOptions {
                 session_ttl: Some(SESSION_TTL),
+                prefetches,
                 ..ConsumerOptions::default()
             },
         };
