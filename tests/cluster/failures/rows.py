@@ -6,6 +6,7 @@ pause of over 10 s, and messages 2 to 5. `|` stands where another consumer goes 
 
 import time
 from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
@@ -173,11 +174,16 @@ def full(cell: Cell) -> str:
     if not cell.client.capacity:
         return NOT_APPLICABLE
     producer = cell.producer(is_small=True)
-    taken = []
+    refused, ending, sender = 0, "", ThreadPoolExecutor(1)
     for number in range(1, cell.client.capacity + 5):
-        taken.append(producer.send(number))
+        try:
+            refused += not sender.submit(producer.send, number).result(PAUSE_SECONDS)
+        except TimeoutError:
+            ending = ", blocked"
+            break
+        # Some brokers notice only a moment later that a queue is full.
         time.sleep(0.3 * (cell.client.capacity < 10))
-    return f"{taken.count(False)} refused | {shown(*drain(cell.consumer()))}"
+    return f"{refused} refused{ending} | {shown(*drain(cell.consumer()))}"
 
 
 def lost_broker(cell: Cell) -> str:

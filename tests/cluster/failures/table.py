@@ -103,6 +103,8 @@ def side_by_side(cells: dict[str, Callable[[], str]]) -> Table:
         except Exception as error:
             traceback.print_exc()
             table[name] = f"FAILED: {error!r}"
+        with Path("cells.log").open("a") as log:
+            print(time.strftime("%T"), name, table[name], file=log)
 
     threads = [threading.Thread(target=fill, args=[it], daemon=True) for it in cells]
     end = time.monotonic() + CELLS_SECONDS
