@@ -58,7 +58,10 @@ fn declare(world: &World, log: &str) -> Result<()> {
         "metadata": { "name": CLUSTER },
         "spec": {
             "replicas": 3, "auth": { "mode": "Open" }, "config": { "shards": 2, "log": log },
-            "listeners": { "amqp": {}, "kafka": {}, "mqtt": {}, "sqs": {}, "ui": {} },
+            "listeners": {
+                "amqp": { "port": 5672 }, "kafka": { "port": 9092 }, "mqtt": { "port": 1883 },
+                "sqs": { "port": 9324 }, "ui": { "port": 8080 },
+            },
             "pod": { "labels": { "team": "shop" } }, "shutdown": { "drainTimeout": "10s" },
         },
     });
