@@ -14,10 +14,11 @@ use millrace_types::{Address, LogId, Refusal, ShardId, Wall, mutant};
 use super::Mirrors;
 use super::wire::{FlushFor, FlushOrder, UnfinishedWork, WaitingCounts};
 
-const ARRIVE_WITHIN: Duration = Duration::from_secs(3);
+/// This and `FLUSH_WITHIN` end before a call between nodes does.
+const ARRIVE_WITHIN: Duration = Duration::from_secs(2);
 /// The same for a target that the receiver has left out. Every target gets at least this long.
 const ARRIVE_SOON: Duration = Duration::from_millis(200);
-const FLUSH_WITHIN: Duration = Duration::from_secs(4);
+const FLUSH_WITHIN: Duration = Duration::from_millis(2_800);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// Messages that have not reached their target.

@@ -17,7 +17,7 @@ use super::wire::{NAMES_MAX, ShardCall, SourceSurvey, unknown_call};
 use super::{LinkRight, LinkRights, Mirrors};
 
 /// A queue that is never done with its work for this long is in the way of a promotion.
-const FINISH_WITHIN: Duration = Duration::from_secs(3);
+const FINISH_WITHIN: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 impl Mirrors {
