@@ -1,6 +1,7 @@
 """Events in which the estate goes to a second region and back. Both are clusters of three that
 enforce permissions, and their links use TLS."""
 
+import socket
 import subprocess
 import threading
 import time
@@ -55,13 +56,39 @@ def promote(standby: Cluster, name: str) -> None:
     standby.first.run(f"link promote {name} --wait 170s")
 
 
+class Name:
+    """Stands for a DNS name: its port leads to the one in `target`."""
+
+    def __init__(self, target: int) -> None:
+        self.target, self.server = target, socket.create_server((HOST, 0))
+        self.address = f"{HOST}:{self.server.getsockname()[1]}"
+        threading.Thread(target=self.serve, daemon=True).start()
+
+    def serve(self) -> None:
+        while True:
+            near, _ = self.server.accept()
+            with suppress(OSError):
+                far = socket.create_connection((HOST, self.target))
+                for ends in [(near, far), (far, near)]:
+                    threading.Thread(target=relay, args=ends, daemon=True).start()
+
+
+def relay(source: socket.socket, sink: socket.socket) -> None:
+    with suppress(OSError):
+        while piece := source.recv(1 << 16):
+            sink.sendall(piece)
+    with suppress(OSError):
+        sink.shutdown(socket.SHUT_RDWR)
+
+
 class Travellers:
-    """Clients that have the addresses of both regions, and are never started again."""
+    """Clients that are never started again. Kafka's have a name, and the others both addresses."""
 
     def __init__(self, sides: list[Clients]) -> None:
         self.sides, self.stop = sides, threading.Event()
         self.confirmed: dict[str, list[str]] = {"amqp": [], "kafka": []}
         self.received: dict[str, list[str]] = {"amqp": [], "kafka": []}
+        self.bootstrap = Name(sides[0].node.port["kafka"])
         self.device_at: Clients | None = None
 
     @contextmanager
@@ -99,9 +126,8 @@ class Travellers:
                     it.sleep(0.5)
 
     def kafka(self, **more: str) -> dict[str, Any]:
-        both = ",".join(side.node.address("kafka") for side in self.sides)
         settings = {name.replace("_", "."): value for name, value in more.items()}
-        return self.sides[0].kafka(settings) | {"bootstrap.servers": both}
+        return self.sides[0].kafka(settings) | {"bootstrap.servers": self.bootstrap.address}
 
     def producer(self) -> None:
         def confirm(body: str, error: object, _: object) -> None:
@@ -135,7 +161,7 @@ class Travellers:
 
     def arrive(self, side: Clients) -> None:
         """Waits until all work at this side, and have every message that was confirmed."""
-        since = str(time.time_ns())
+        since, self.bootstrap.target = str(time.time_ns()), side.node.port["kafka"]
         for name, received in self.received.items():
             until(f"clients of {name} go on", partial(has_later, received, since))
             confirmed = set(self.confirmed[name])

@@ -77,8 +77,19 @@ pub(crate) async fn metadata(
     // Clients keep what they know if a response names no broker, and ask again.
     Ok(answered.unwrap_or_else(|refusal| {
         call.count(&refusal);
-        MetadataResponse::default()
+        let error = match is_taken_over(&refusal) && call.version >= 13 {
+            true => ResponseError::RebootstrapRequired.code(),
+            false => 0,
+        };
+        MetadataResponse::default().with_error_code(error)
     }))
+}
+
+/// True if another cluster has the topic now. A client finds that only by its bootstrap addresses,
+/// and would not try them again while a broker of this cluster answers.
+fn is_taken_over(refusal: &Refusal) -> bool {
+    let reason = refusal.metadata.get("reason");
+    refusal.code == ErrorCode::Draining && reason.is_some_and(|it| it == "demoted")
 }
 
 pub(crate) async fn describe_cluster(
@@ -121,6 +132,7 @@ async fn answer(call: &Call, query: MetadataQuery) -> Result<MetadataResponse, R
         topics.push(match wanted {
             WantedTopic::Name(name) => match by_name(call, &name, query.may_create).await {
                 Ok(layout) => found(&brokers, &in_sync, TopicName(name), &layout),
+                Err(refusal) if is_taken_over(&refusal) => return Err(refusal),
                 Err(refusal) => refused(call, TopicName(name), &refusal),
             },
             WantedTopic::Id(id) => by_id.get(&id).map_or_else(|| unknown_id(call, id), named),
