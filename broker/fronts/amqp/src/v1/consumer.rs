@@ -48,6 +48,8 @@ pub(super) struct LinkConsumer {
     surplus: Vec<Bytes>,
     gathered: Vec<Settlement>,
     last_sequence: u64,
+    /// The `last_sequence` at the latest tick, if outcomes waited for a drain then.
+    held_at_tick: Option<u64>,
     /// The commands without a result, each with the settlements that the client waits for.
     settling: BTreeMap<u64, Vec<Settlement>>,
     parting: Option<Parting>,
@@ -113,6 +115,7 @@ impl LinkConsumer {
             surplus: Vec::new(),
             gathered: Vec::new(),
             last_sequence: 0,
+            held_at_tick: None,
             settling: BTreeMap::new(),
             parting: None,
         }))
@@ -175,11 +178,7 @@ impl LinkConsumer {
             tokio::select! {
                 biased;
                 () = &mut stopping, if !is_stopping => is_stopping = true,
-                _ = ticks.tick() => {
-                    self.consumer.touch();
-                    // Results of settlements wait behind deliveries while the client does not read.
-                    self.send_gathered()?;
-                }
+                _ = ticks.tick() => self.tick()?,
                 items = link.inbox.recv_many(SETTLE_TAGS_MAX) => self.obey(link, items),
                 () = reached(drain_at) => self.begin_drain(DrainState::Running)?,
                 Ok(()) = self.callers.changed() => {
@@ -203,6 +202,18 @@ impl LinkConsumer {
             if (self.settling.len() < SETTLING_MAX && !self.is_closing()) || is_stopping {
                 self.send_gathered()?;
             }
+        }
+    }
+
+    /// Sends the outcomes that wait, because the results of settlements and the end of a drain wait
+    /// behind deliveries while the client does not read. A drain gets until the next tick.
+    fn tick(&mut self) -> Result<(), Fault> {
+        self.consumer.touch();
+        let is_held = self.is_closing() && !self.gathered.is_empty();
+        let held = is_held.then_some(self.last_sequence);
+        match std::mem::replace(&mut self.held_at_tick, held) {
+            before if is_held && before != held => Ok(()),
+            _ => self.send_gathered(),
         }
     }
 
