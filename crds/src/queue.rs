@@ -126,7 +126,7 @@ const START_MESSAGE: &str = "must be Earliest, Now, or a time like 2030-01-31T09
 )]
 #[x_kube(
     validation = Rule::new(
-        "self.limits.overflow == 'Reject' || has(self.limits.maxMessages) || \
+        "!has(self.limits) || self.limits.overflow == 'Reject' || has(self.limits.maxMessages) || \
          has(self.limits.maxBytes) || (has(self.takesPolicies) && self.takesPolicies)"
     )
     .message("needs a limit: maxMessages or maxBytes")

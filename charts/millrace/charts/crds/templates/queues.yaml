@@ -730,9 +730,7 @@ spec:
               rule: "!has(self.delivery) || !has(self.delivery.onFailure) || self.delivery.onFailure != 'Park' || (has(self.ordering) && self.ordering == 'Key')"
             - fieldPath: .limits.overflow
               message: "needs a limit: maxMessages or maxBytes"
-              rule: >-
-                self.limits.overflow == 'Reject' || has(self.limits.maxMessages) ||
-                has(self.limits.maxBytes) || (has(self.takesPolicies) && self.takesPolicies)
+              rule: "!has(self.limits) || self.limits.overflow == 'Reject' || has(self.limits.maxMessages) || has(self.limits.maxBytes) || (has(self.takesPolicies) && self.takesPolicies)"
           status:
             default: {}
             description: The observed state of a Queue.
