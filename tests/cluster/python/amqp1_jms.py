@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from amqp1_links import (
+    ACCEPTED,
     PORTS,
     SELECTOR,
     TRANSACTIONAL,
@@ -73,6 +74,20 @@ def a_rollback_waits_for_the_backoff(peer: Peer, _: str) -> None:
     link = consumer(peer, "patient")
     settle(take(peer, link, 1)[0][0], Delivery.MODIFIED, failed=True)
     same(drained(peer, link), [])
+
+
+@case
+def a_release_after_a_rollback_is_a_redelivery(peer: Peer, queue: str) -> None:
+    fill(peer, queue, texts("ab"))
+    link, (txn, commit) = consumer(peer, queue), declare(peer)
+    held = [delivery for delivery, _ in take(peer, link, 2)]
+    held[0].local.data = [txn, Described(ACCEPTED, [])]
+    held[0].update(TRANSACTIONAL)
+    send_in(peer, txn, Message("x", address="missing"))
+    same(commit(), "amqp:transaction:rollback")
+    for delivery in held:
+        settle(delivery, Delivery.RELEASED)
+    same(bodies(drained(peer, link)), "a!b")
 
 
 @case

@@ -311,8 +311,8 @@ impl Session {
         }
     }
 
-    /// A delivery that the client has not settled stays with it. Others get this outcome, or else
-    /// the default of their link.
+    /// A delivery that the client has not settled stays with it, and counts as seen. Others get
+    /// this outcome, or else the default of their link.
     pub(super) fn roll_back(&self, id: u32, outcome: Option<&Settle>) {
         let mut state = self.state.lock();
         let Some(one) = state.unsettled.get_mut(&id) else {
@@ -323,6 +323,9 @@ impl Session {
             let tag = one.tag(outcome.unwrap_or(&one.link.default_outcome));
             one.link.inbox.send(ToSender::Settle(tag, None));
             state.unsettled.remove(&id);
+        } else {
+            let tag = one.tag(&Settle::Extend);
+            one.link.inbox.send(ToSender::Settle(tag, None));
         }
     }
 
