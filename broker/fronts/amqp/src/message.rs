@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_cluster::{MessageEdit, ReplySubject, fitted_dedup_id};
 use millrace_proto::v1;
+use millrace_types::rabbitmq::EXCHANGE_SUFFIX;
 use millrace_types::{PROPERTY_BYTES_MAX, TEXT_BYTES_MAX};
 
 use crate::fault::Fault;
@@ -33,6 +34,8 @@ pub(crate) const TRACEPARENT: &str = "traceparent";
 #[derive(Debug)]
 pub(crate) struct Outbound {
     pub(crate) exchange: String,
+    /// Whether that exchange has its name from an earlier stream.
+    pub(crate) is_namesake: bool,
     routing_key: String,
     pub(crate) content: Content,
 }
@@ -170,6 +173,7 @@ impl Outbound {
         };
         Self {
             exchange: names::of_text(&message.published_to),
+            is_namesake: message.published_to.ends_with(EXCHANGE_SUFFIX),
             routing_key: message.subject,
             content: Content {
                 properties,

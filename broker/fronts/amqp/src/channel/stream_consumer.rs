@@ -207,7 +207,7 @@ impl StreamConsumer {
             }
             message.content.properties = properties.encode();
             // What was published to the topic itself has come through the default exchange.
-            if message.exchange == self.topic.name() {
+            if message.exchange == self.topic.name() && !message.is_namesake {
                 message.exchange.clear();
             }
             prefetch.unacked += 1;
