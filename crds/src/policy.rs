@@ -128,9 +128,9 @@ pub enum AmqpObjectType {
     Classic,
     /// A quorum queue.
     Quorum,
-    /// A stream.
+    /// A queue that is declared with the type `stream`.
     Stream,
-    /// An exchange.
+    /// A topic that only routes.
     Exchange,
 }
 

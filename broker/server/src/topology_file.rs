@@ -240,9 +240,7 @@ impl TopologyFile {
             None => broker.catalogue().borrow().clone(),
         };
         let applied = view.topology()?.files();
-        let skips = record
-            .as_ref()
-            .and_then(|it| it.skips(&self.digest, applied));
+        let skips = (record.as_ref()).and_then(|it| it.skips(&self.digest, applied));
         let may_remove = !self.objects.is_empty() || *empty == EmptyTopology::Apply;
         let addresses = self.objects.iter().filter_map(|it| it.address.parse().ok());
         let addresses: Vec<Address> = addresses.collect();

@@ -69,7 +69,7 @@ impl Queue {
             settle,
             lease_ms,
         } = settlement;
-        let lease = self.lease_of(held.offset);
+        let (offset, lease) = (held.offset, self.lease_of(held.offset));
         let lease = lease.filter(|(it, own)| it.acquired == held.acquired && own.owner == *owner);
         let is_late = lease.is_none() && self.is_late(*owner, *held);
         if lease.is_none() && !is_late {
@@ -83,7 +83,6 @@ impl Queue {
                 note.len()
             )));
         }
-        let offset = held.offset;
         let Some((exception, lease)) = lease else {
             return self.settle_late(settlement, stamp);
         };

@@ -138,7 +138,7 @@ impl Management {
         Ok(())
     }
 
-    /// Declares an exchange.
+    /// Creates an exchange, or compares the one that exists with `body`.
     pub async fn declare_exchange(&self, name: &str, body: &Json) -> Result<(), Refusal> {
         let declare = DeclareExchange {
             name: name.to_owned(),
