@@ -10,7 +10,7 @@ use millrace_proto::v1::linked_object::State;
 use super::driver::{LinkDriver, PAUSE};
 use super::status::objects;
 
-/// Those that the source has deleted are the first to be left off.
+/// Objects that the source has deleted are the first to be left off.
 const TROUBLES_MAX: usize = 256;
 const PROBLEM_CHARS_MAX: usize = 400;
 /// A change of the source's topology is stored at once.
