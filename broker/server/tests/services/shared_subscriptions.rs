@@ -216,7 +216,9 @@ async fn a_declared_queue_keeps_what_a_member_leaves_and_buries_what_it_rejects(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_member_does_not_fail_all_that_it_held_of_a_declared_queue() {
-    let strict = queue_with("a", |spec| spec.max_deliveries = 1);
+    let strict = queue_with("a", |spec| {
+        spec.delivery.as_mut().unwrap().max_deliveries = 1
+    });
     let node = node(vec![exchange_with("x", |_| {}), strict]).await;
     let client = Client(&node, Caller::anyone(), X);
     node.publish(A, ["1", "2", "3"].map(message).into()).await;
