@@ -22,6 +22,13 @@ def token(_config: str) -> tuple[str, float]:
     return Path(sys.argv[2]).read_text(), time.time() + 3600
 
 
+def remember(error: KafkaError) -> None:
+    print(error, file=sys.stderr)
+    # A broker that stops during a login has not refused it.
+    if "Broker transport failure" not in error.str():
+        errors.add(error.name())
+
+
 @cache
 def producer(queue: str) -> Producer:
     config: Json = {
@@ -30,7 +37,7 @@ def producer(queue: str) -> Producer:
         "enable.metrics.push": False,
         "log_level": 2,
         "security.protocol": "SASL_PLAINTEXT",
-        "error_cb": lambda error: errors.add(error.name()),
+        "error_cb": remember,
     }
     if len(sys.argv) > 2:
         config |= {"sasl.mechanism": "OAUTHBEARER", "oauth_cb": token}
