@@ -239,7 +239,8 @@ async fn copies_keep_the_bindings_and_settings_of_their_source() -> Result<()> {
     soon_says(&west, "link show east", "SourceReplaced").await?;
     refuses(&west, "link discard east --dry-run", "--only").await?;
 
-    says(&east, "publish queue/work kept").await?;
+    let published = run(&east, "publish queue/work --lines", "kept").await?;
+    ensure!(published.code == Some(0), "{published:?}");
     soon_says(&west, "peek queue/work", "kept").await?;
     says(&west, &format!("{keeping} --follow-deletions")).await?;
     says(&east, "delete queue/work --force").await?;
