@@ -136,6 +136,16 @@ def empty_outboxes(estate: Estate) -> None:
     estate.each(empty, [estate.row("outbox"), estate.row("deleted")])
 
 
+def read_promoted(estate: Estate, west: Cluster) -> None:
+    """The copy of the deleted queue is set aside, and holds its messages until a person acts."""
+    for copy in west.first.show("link show east").get("set_aside", []):
+        assert copy["address"].startswith("queue/default/deleted.deleted-"), copy
+        west.first.run(f"delete {copy['address']} --force")
+    estate.move_to(west)
+    estate.open_balance()
+    estate.read()
+
+
 @event
 def planned(estate: Estate) -> None:
     """A planned promotion. It cannot end while dead letters wait, and gives leases 30 seconds."""
@@ -147,9 +157,7 @@ def planned(estate: Estate) -> None:
     until("a dry run passes", lambda: not failure(west.first.run, "link promote east --dry-run"))
     west.first.run("link promote east")
     east.kill()
-    estate.move_to(west)
-    estate.open_balance()
-    estate.read()
+    read_promoted(estate, west)
 
 
 def force(estate: Estate, east: Cluster, west: Cluster) -> None:
@@ -169,9 +177,7 @@ def force(estate: Estate, east: Cluster, west: Cluster) -> None:
 def forced(estate: Estate) -> None:
     east, west = standby(estate, 45)
     force(estate, east, west)
-    estate.move_to(west)
-    estate.open_balance()
-    estate.read()
+    read_promoted(estate, west)
 
 
 @event
