@@ -92,7 +92,9 @@ async fn a_group_comes_in_one_call_and_an_old_handle_fails_only_while_its_messag
         send(&node, &url, body).await;
     }
     let first = visible(&node, &url).await;
-    done(&node, "ChangeMessageVisibility", hiding(&url, &first[0], 0)).await;
+    for held in &first {
+        done(&node, "ChangeMessageVisibility", hiding(&url, held, 0)).await;
+    }
     let second = visible(&node, &url).await;
     assert_eq!([&second[0]["Body"], &second[1]["Body"]], ["1", "2"]);
 
