@@ -317,7 +317,8 @@ class Transaction(Topic, name="transaction"):
             at.producer("long")
             return
         assert self.take(at) == ["first"], "a reader sees an open transaction"
-        self.producer.commit_transaction(at.patience)
+        # librdkafka leaves a frozen coordinator only after `socket.timeout.ms`, which is a minute.
+        self.producer.commit_transaction(2 * at.patience)
 
 
 class Exchange(Amqp, name="exchange"):
