@@ -160,6 +160,8 @@ class Clients:
         if not transactional_id:
             return Producer(self.kafka(settings | {"enable.idempotence": True}))
         settings |= {"transactional.id": transactional_id, "transaction.timeout.ms": 900_000}
+        # librdkafka waits this long at a frozen coordinator, and again to ask it for the next one.
+        settings["socket.timeout.ms"] = 10_000
         producer = Producer(self.kafka(settings))
         producer.init_transactions(self.patience)
         producer.begin_transaction()

@@ -317,8 +317,7 @@ class Transaction(Topic, name="transaction"):
             at.producer("long")
             return
         assert self.take(at) == ["first"], "a reader sees an open transaction"
-        # librdkafka leaves a frozen coordinator only after `socket.timeout.ms`, which is a minute.
-        self.producer.commit_transaction(2 * at.patience)
+        self.producer.commit_transaction(at.patience)
 
 
 class Exchange(Amqp, name="exchange"):
