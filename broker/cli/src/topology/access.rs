@@ -57,7 +57,7 @@ pub(super) fn check(text: &str, path: &Path) -> Report {
     report
 }
 
-/// Fields that give permissions to a user or group that nobody can be, each with its warning. Names
+/// Fields that give permissions to an undeclared user or group, each with its warning. Names
 /// with a colon may be those of ServiceAccounts, certificates or a provider.
 fn undeclared(file: &AccessFile) -> Vec<(String, String)> {
     let users: Vec<_> = file.users.iter().map(|it| &it.name).collect();

@@ -1,6 +1,6 @@
 //! Decides which messages without a route are lost, below the feature level of the balance. No
-//! policy for exchanges can be stored there, and many exchanges get subjects that nobody has asked
-//! for. So with patterns only a change is a sign of a fault. Pure.
+//! policy for exchanges can be stored there, and many exchanges get subjects that no binding is
+//! meant to match. So with patterns only a change is a sign of a fault. Pure.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
 //! A backup keeps the whole state of each shard and of the catalogue. This lists what a link does
-//! with each part of that state, so a new part fails here until somebody has decided.
+//! with each part of that state, so a new part fails here until it is listed.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;

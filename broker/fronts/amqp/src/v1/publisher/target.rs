@@ -94,7 +94,7 @@ impl LinkTarget {
             None if check_plain(&name, NodeKind::Topic).is_ok() => {
                 Node::JmsTopic(shared, name.clone())
             }
-            // Such a name is most likely a mistake, so the client learns if nobody has subscribed.
+            // Such a name is most likely a mistake, so a send without a subscriber is refused.
             None => Node::Exchange(shared, Some(name.clone())),
         };
         *self.last_topic.lock() = Some(Box::new(KnownTopic {
@@ -186,7 +186,7 @@ impl LinkTarget {
         let copy = marked_copy(&message);
         let mut first = self.send_part(topic, message, missing).await;
         match (&mut first).now_or_never() {
-            // Nobody gets a message that the topic refuses at once, as for a missing permission.
+            // If the topic refuses at once, as for a missing permission, no other copy is sent.
             Some(Err(short)) if short.taken == 0 && missing.is_empty() => {
                 return ready(Err(short.refusal.into())).boxed();
             }
