@@ -155,7 +155,8 @@ class Travellers:
             for side in self.sides:
                 with suppress(Exception), side.device() as device:
                     self.device_at = side
-                    while device.client.is_connected() and not self.stop.wait(0.2):
+                    # After a DISCONNECT of the broker, `is_connected` stays true.
+                    while device.codes.empty() and not self.stop.wait(0.2):
                         pass
                     break
 
