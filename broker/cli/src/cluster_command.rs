@@ -100,7 +100,7 @@ enum ClusterVerb {
     /// Create queues and topics, unless they exist
     #[command(after_help = EXIT_CODES)]
     Declare(declare::Args),
-    /// Delete queues and topics that were created with `declare`, or that a restore has left frozen
+    /// Delete queues and topics that were created with `declare`, or whose YAML is gone
     #[command(after_help = EXIT_CODES)]
     Delete(delete::Args),
     /// Change the settings of a topic that was created with `declare`

@@ -1,5 +1,5 @@
-//! `millrace delete`: deletes queues and topics that clients have declared, or that wait for their
-//! resources since a restore.
+//! `millrace delete`: deletes queues and topics that clients have declared, that wait for their
+//! resources since a restore, or that are orphans.
 
 use millrace_proto::v1::DeleteRequest;
 use serde_json::json;
@@ -25,6 +25,10 @@ pub(crate) struct Args {
     /// Delete messages, too; otherwise nothing is deleted if there are any
     #[arg(long)]
     force: bool,
+    /// Delete what is kept of queues and topics whose YAML was deleted, with all messages. Needs
+    /// the permission `manage`
+    #[arg(long)]
+    orphan: bool,
     #[command(flatten)]
     format: TableOrJson,
 }
@@ -42,6 +46,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let request = DeleteRequest {
         addresses: addresses.clone(),
         force: args.force,
+        orphans: args.orphan,
     };
     let deleted = client.admin().delete(request).await;
     let deleted = deleted.map_err(|error| match error.reason.as_str() {

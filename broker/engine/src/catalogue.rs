@@ -272,13 +272,7 @@ impl CatalogueCommand {
             field: "addresses by protocol and network",
         });
         let by_client = match self {
-            Self::Delete {
-                step: DeletionStep::RemoveSeen { .. },
-                ..
-            } => Some(Needs {
-                level: RULES_LEVEL,
-                field: "deleting unused queues",
-            }),
+            Self::Delete { step, .. } => step.needs().or(by_client),
             Self::Resume => Some(Needs {
                 level: BACKUP_LEVEL,
                 field: "resuming a restored cluster",

@@ -149,10 +149,10 @@ impl CatalogueLayer {
         Ok(())
     }
 
-    /// Deletes queues and topics that clients have declared, or that wait for their resources since
-    /// a restore: all of them, or none. Returns the addresses of those that existed. Continues even
-    /// if the caller gives up, because a queue would otherwise stay frozen: it is frozen while the
-    /// brokers check whether it is empty.
+    /// Deletes queues and topics that clients have declared, that wait for their resources since a
+    /// restore, or that are orphans: all of them, or none. Returns the addresses of those that
+    /// existed. Continues even if the caller gives up, because a queue would otherwise stay frozen:
+    /// it is frozen while the brokers check whether it is empty.
     ///
     /// # Errors
     /// `NOT_ALLOWED`, `NOT_EMPTY`, `INVALID_ARGUMENT`; a retryable refusal as for `declare`.
@@ -168,6 +168,11 @@ impl CatalogueLayer {
         let addresses = addresses.iter().map(|text| topology::declarable(text));
         let addresses: Vec<_> = addresses.collect::<Result<_, _>>()?;
         for address in &addresses {
+            if deletion == Deletion::Orphans {
+                // Like a purge, this removes messages of YAML, which `declare` does not allow.
+                self.admit(caller, Verb::Manage, address).await?;
+                continue;
+            }
             self.admit_owner(caller, address).await?;
             self.check_owner(caller, address)?;
             // Managers remove what a namespace has left behind, and what a restore has.
@@ -177,6 +182,7 @@ impl CatalogueLayer {
             }
         }
         if let [queue] = &addresses[..]
+            && deletion != Deletion::Orphans
             && self.delete_in_memory(caller, queue, deletion)?
         {
             return Ok(vec![queue.to_string()]);

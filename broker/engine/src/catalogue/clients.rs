@@ -3,7 +3,7 @@
 //! resource or file declares the address of such an object, it adopts the object with its messages.
 //!
 //! Clients never change the objects of resources and topology files, except that they can bind such
-//! a queue to further topics, and delete an object that waits for its resource since a restore.
+//! a queue to further topics, and delete an orphan or an object that waits for its resource.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -14,7 +14,8 @@ use core::slice;
 
 use bytes::Bytes;
 use millrace_types::{
-    Address, BINDINGS_MAX, BOUND_QUEUES_MAX, ErrorCode, Expression, LogId, Refusal, Wall,
+    Address, BINDINGS_MAX, BOUND_QUEUES_MAX, ErrorCode, Expression, LogId, RULES_LEVEL, Refusal,
+    Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +27,7 @@ use super::room::within;
 use super::{
     BindingStart, Catalogue, DELTA_BYTES_MAX, DELTA_OBJECTS_MAX, Declared, DeclaredBinding,
 };
-use crate::codec::fields::numbered;
+use crate::codec::fields::{Needs, numbered};
 use crate::refusal;
 use crate::routing::Matcher;
 use crate::semantics::Semantics;
@@ -94,6 +95,25 @@ pub enum DeletionStep {
         /// The highest log id of these queues. A queue that is declared later gets a higher one.
         last: LogId,
     },
+    /// Removes orphans with their messages, unless one of the objects is in use.
+    RemoveOrphans,
+}
+
+impl DeletionStep {
+    /// The feature level of a step that is newer than deletions by clients.
+    pub(super) const fn needs(self) -> Option<Needs> {
+        match self {
+            Self::Freeze | Self::Thaw | Self::RemoveFrozen { .. } | Self::Remove => None,
+            Self::RemoveSeen { .. } => Some(Needs {
+                level: RULES_LEVEL,
+                field: "deleting unused queues",
+            }),
+            Self::RemoveOrphans => Some(Needs {
+                level: 6,
+                field: "deleting orphans",
+            }),
+        }
+    }
 }
 
 /// Checks that changes of bindings are small enough for one command. Also called before the command
@@ -217,7 +237,11 @@ impl Catalogue {
                     continue;
                 }
             }
-            if old.follows_resource() {
+            if step == DeletionStep::RemoveOrphans {
+                if old.state == PlacedState::Active {
+                    return Err(no_orphan(address));
+                }
+            } else if old.follows_resource() {
                 return Err(of_resource(address));
             }
             let is_waiting = old.state == PlacedState::Waiting;
@@ -234,7 +258,9 @@ impl Catalogue {
                     changes.push((address, None));
                     continue;
                 }
-                DeletionStep::Remove | DeletionStep::RemoveSeen { .. } => {
+                DeletionStep::Remove
+                | DeletionStep::RemoveSeen { .. }
+                | DeletionStep::RemoveOrphans => {
                     changes.push((address, None));
                     continue;
                 }
@@ -247,11 +273,16 @@ impl Catalogue {
                 changes.push((address, Some(Arc::new(new))));
             }
         }
-        Ok(self.change_for_client(now, |change| {
+        let changed = self.change_for_client(now, |change| {
             for (address, placed) in changes {
                 change.put(address, placed);
             }
-        }))
+        });
+        if changed && step == DeletionStep::RemoveOrphans {
+            // The operator lists orphans, so it has to see a new revision.
+            self.topology.resources = None;
+        }
+        Ok(changed)
     }
 
     /// Makes and removes bindings for a client.
@@ -407,6 +438,11 @@ fn changed_meanwhile(address: &Address, how: &str) -> Refusal {
 pub fn of_resource(address: &Address) -> Refusal {
     let message =
         format!("{address} belongs to a Kubernetes resource or a topology file: change it there");
+    Refusal::new(ErrorCode::NotAllowed, message).with("address", address.to_string())
+}
+
+fn no_orphan(address: &Address) -> Refusal {
+    let message = format!("{address} is in use, and no orphan");
     Refusal::new(ErrorCode::NotAllowed, message).with("address", address.to_string())
 }
 

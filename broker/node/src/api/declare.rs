@@ -50,6 +50,9 @@ pub enum Deletion {
     IfEmpty,
     /// The messages are deleted, too.
     WithMessages,
+    /// Only orphans are deleted, with their messages. No other kind of deletion touches these,
+    /// because many programs delete their queues at each start.
+    Orphans,
 }
 
 impl Broker {
@@ -183,8 +186,8 @@ impl Broker {
         self.known_everywhere(revision, vec![address]).await
     }
 
-    /// Deletes queues and topics that clients have declared, or that wait for their resources since
-    /// a restore. Returns those that existed.
+    /// Deletes queues and topics that clients have declared, that wait for their resources since a
+    /// restore, or that are orphans. Returns those that existed.
     ///
     /// # Errors
     /// `NOT_ALLOWED` if one of them belongs to a resource, `NOT_EMPTY`; otherwise as `declare`.
@@ -198,9 +201,14 @@ impl Broker {
         let mut existing = Vec::new();
         for address in addresses {
             match view.lookup(address) {
-                Some(it) if *it.origin == Origin::Client || it.is_waiting => {
+                Some(it)
+                    if *it.origin == Origin::Client
+                        || it.is_waiting
+                        || deletion == Deletion::Orphans =>
+                {
                     existing.push(address.clone());
                 }
+                Some(it) if it.orphaned => return Err(kept_orphan(address)),
                 Some(_) => return Err(of_resource(address)),
                 None => {}
             }
@@ -217,6 +225,11 @@ impl Broker {
         let revision = loop {
             let remove = match deletion {
                 Deletion::WithMessages => DeletionStep::Remove,
+                Deletion::Orphans => {
+                    let needs = step(DeletionStep::RemoveOrphans).needs();
+                    self.core.await_level(needs).await?;
+                    DeletionStep::RemoveOrphans
+                }
                 Deletion::IfEmpty => {
                     // This first check avoids freezing queues that hold messages. Messages can
                     // still arrive after it, but not after the second check, because the queues are
@@ -357,6 +370,14 @@ impl Broker {
         let text = "the change is stored, but not all of its shards have applied it yet";
         applied.map(drop).ok_or_else(|| not_yet(text).unknown())
     }
+}
+
+fn kept_orphan(address: &Address) -> Refusal {
+    let text = format!(
+        "{address} is kept with its messages since its resource was removed: `millrace delete \
+         --orphan` deletes it"
+    );
+    Refusal::new(ErrorCode::NotAllowed, text).with("address", address.to_string())
 }
 
 /// The wanted objects that do not exist.

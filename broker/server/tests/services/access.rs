@@ -191,6 +191,7 @@ rights:
             v1::DeleteRequest {
                 addresses,
                 force: true,
+                ..Default::default()
             },
         )
     };

@@ -255,3 +255,56 @@ async fn only_its_creator_binds_a_queue_without_the_right_to_publish() {
     admin.bind(bind("of-eve", OWN)).await.unwrap();
     admin.bind(bind("of-sender", other)).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_manager_who_asks_for_it_deletes_an_orphan() {
+    let node = Node::declaring(vec![queue("orders"), queue("sink")]).await;
+    node.has_every_feature().await;
+    node.publish(YAML, vec![message("old")]).await;
+    let mut control = node.cluster().await;
+    let removal = v1::ApplyTopologyRequest {
+        base_revision: topology(&mut control).await.revision,
+        removals: vec![v1::Removal {
+            address: YAML.to_owned(),
+            uid: format!("uid-{YAML}"),
+        }],
+        ..Default::default()
+    };
+    control.apply_topology(removal).await.unwrap();
+    let before = topology(&mut control).await;
+
+    // Nothing goes if one of the queues is in use.
+    let mut admin = node.admin().await;
+    let orphans = |addresses: &[&str]| v1::DeleteRequest {
+        addresses: addresses.iter().map(|it| (*it).to_owned()).collect(),
+        orphans: true,
+        ..Default::default()
+    };
+    let refused = admin.delete(orphans(&[YAML, "queue/test/sink"])).await;
+    assert_refused(refused, Code::PermissionDenied, "NOT_ALLOWED");
+
+    // Programs delete their queues at each start, and may do so by force.
+    let cluster = node.running().cluster();
+    cluster.allow_clients(ClientQuotas::everywhere(10));
+    using(
+        &node,
+        &RIGHTS.replace("[publish], queues", "[manage], queues"),
+    );
+    let (maker, manager, addresses) = (user("maker"), user("sender"), [YAML.to_owned()]);
+    let forced = cluster.delete(&manager, &addresses, Deletion::WithMessages);
+    let text = forced.await.unwrap_err().message;
+    assert!(text.contains("`millrace delete --orphan`"), "{text}");
+    let refused = cluster.delete(&maker, &addresses, Deletion::Orphans).await;
+    assert_eq!(missing(refused), "manage");
+
+    cluster.allow_clients(ClientQuotas::everywhere(0));
+    let deleted = admin.delete(by("of-sender", orphans(&[YAML]))).await;
+    assert_eq!(deleted.unwrap().into_inner().deleted, [YAML]);
+    using(&node, "mode: Open");
+    let after = topology(&mut control).await;
+    assert!(after.revision > before.revision);
+    assert!(after.objects.iter().all(|it| it.address != YAML));
+    node.declare(vec![queue("orders")]).await;
+    node.publish(YAML, vec![message("new")]).await;
+    assert_eq!(payloads(&node.receive(YAML, 2).await), ["new"]);
+}

@@ -55,7 +55,12 @@ async fn delete(
     force: bool,
 ) -> Result<Vec<String>, Status> {
     let addresses = vec![address.to_owned()];
-    let deleted = admin.delete(v1::DeleteRequest { addresses, force }).await;
+    let request = v1::DeleteRequest {
+        addresses,
+        force,
+        ..Default::default()
+    };
+    let deleted = admin.delete(request).await;
     deleted.map(|deleted| deleted.into_inner().deleted)
 }
 

@@ -82,11 +82,13 @@ impl AdminService {
     ) -> Result<Response<v1::DeleteResponse>, Status> {
         self.0.admit()?;
         let caller = caller(&request);
-        let v1::DeleteRequest { addresses, force } = request.into_inner();
-        let deletion = match force {
-            true => Deletion::WithMessages,
-            false => Deletion::IfEmpty,
+        let request = request.into_inner();
+        let deletion = match (request.orphans, request.force) {
+            (true, _) => Deletion::Orphans,
+            (false, true) => Deletion::WithMessages,
+            (false, false) => Deletion::IfEmpty,
         };
+        let addresses = request.addresses;
         let deleted = self.0.cluster.delete(&caller, &addresses, deletion).await;
         let deleted = deleted.map_err(status)?;
         Ok(Response::new(v1::DeleteResponse { deleted }))

@@ -69,8 +69,8 @@ async fn page(visit: &Visit<'_>, object: &Declared, fault: Option<Fault>) -> Res
         ));
     }
     if object.summary.orphaned && object.owner().is_some() {
-        let text = "Its YAML is gone, and its messages are kept. To delete them, declare it again \
-                    with deletionPolicy: Delete, and then remove that YAML.";
+        let text = "Its YAML is gone, and its messages are kept. The command millrace delete \
+                    --orphan deletes them.";
         let content = html! { section.why.warn { p { (text) } } };
         return Ok(target.page(visit, title, fault.as_ref(), content));
     }

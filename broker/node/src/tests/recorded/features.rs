@@ -370,7 +370,7 @@ fn catalogue_command(kinds: &mut Kinds, command: &CatalogueCommand) {
         CatalogueCommand::Delete { step, .. } => variants!(kinds, step, 3: [
             DeletionStep::Freeze, DeletionStep::Thaw, DeletionStep::RemoveFrozen { .. },
             DeletionStep::Remove,
-        ], 4: [DeletionStep::RemoveSeen { .. }]),
+        ], 4: [DeletionStep::RemoveSeen { .. }], 6: [DeletionStep::RemoveOrphans]),
         CatalogueCommand::Roster(command) => variants!(kinds, **command,
             1: [
                 RosterCommand::Found(_), RosterCommand::RegisterNode(_),

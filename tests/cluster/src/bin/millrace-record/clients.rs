@@ -74,7 +74,12 @@ async fn declarations(story: &mut Story) -> Result<()> {
     story.queue("queue/adopted", |_| ()).await?;
     for (queue, force) in [("queue/empty", false), ("queue/forced", true)] {
         let addresses = vec![story.address(queue)];
-        admin.delete(DeleteRequest { addresses, force }).await?;
+        let request = DeleteRequest {
+            addresses,
+            force,
+            ..Default::default()
+        };
+        admin.delete(request).await?;
     }
     story.counts("queue/own", |it| it.ready == 2).await
 }
@@ -93,7 +98,7 @@ async fn interrupted_deletion(story: &mut Story) -> Result<()> {
         };
         let delete = DeleteRequest {
             addresses: vec![address.clone()],
-            force: false,
+            ..Default::default()
         };
         let before = catalogue_entries(story).await?;
         let late = async {
