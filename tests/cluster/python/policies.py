@@ -151,6 +151,21 @@ def no_declaration_takes_the_messages_of_a_stream() -> None:
 
 
 @case
+def a_default_value_that_a_client_has_named_is_its_own() -> None:
+    named = "--set limits.overflow=Reject --set delivery.maxDeliveries=20"
+    run(f"declare queue/named.own {named}")
+    run("declare queue/named.not")
+    run(f"declare queue/named.own queue/named.not {named}")
+    limits = "limits: {maxMessages: 1, overflow: DropOldest}"
+    apply("named", f"pattern: ^named, defaults: {{{limits}, delivery: {{maxDeliveries: 50}}}}")
+    assert setting("named.own", "limits.overflow") == ("Reject", "declaration", "")
+    assert setting("named.own", "delivery.maxDeliveries") == ("20", "declaration", "")
+    assert setting("named.not", "limits.overflow") == ("DropOldest", "policy", "named")
+    assert setting("named.not", "delivery.maxDeliveries") == ("50", "policy", "named")
+    run("policy delete named")
+
+
+@case
 def the_highest_defaults_and_all_ceilings_hold_and_describe_names_them() -> None:
     apply("low", "pattern: ^jobs, defaults: {limits: {maxBytes: 1Ki}}, alerts: {backlog: 9}")
     apply("high", "pattern: ^jobs, priority: 1, defaults: {delivery: {maxDeliveries: 50}}")

@@ -110,6 +110,9 @@ impl Compiler {
             }
         }
         self.add_targets(&mut object);
+        if let Some(Spec::Queue(queue)) = &mut object.spec {
+            queue.explicit_overflow = unsent.iter().any(|it| it.0 == "limits.overflow");
+        }
         Ok(Declaration { object, unsent })
     }
 

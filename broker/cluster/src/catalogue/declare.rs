@@ -72,7 +72,10 @@ impl CatalogueLayer {
     ) -> Result<Vec<Warning>, Refusal> {
         check_count("objects", objects.len())?;
         let objects = objects.into_iter().map(Layered::plain);
-        let objects = objects.collect::<Result<_, _>>()?;
+        let mut objects: Vec<Layered> = objects.collect::<Result<_, _>>()?;
+        for layered in &mut objects {
+            self.note_explicit(layered).await;
+        }
         self.declare_layered(caller, objects).await
     }
 

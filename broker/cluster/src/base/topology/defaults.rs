@@ -10,6 +10,9 @@ use prost::Message as _;
 use super::overlay::{Difference, overlay};
 use crate::base::argument::invalid;
 
+/// The delivery limit of a declaration that names none.
+pub(crate) const DELIVERIES: u32 = 20;
+
 /// The declaration with a default in each field that the client has not set.
 ///
 /// # Errors
@@ -126,7 +129,7 @@ fn queue() -> v1::QueueSpec {
         delivery: Some(queue_spec::Delivery {
             ack_deadline: seconds(30),
             max_in_flight: 1000,
-            max_deliveries: 20,
+            max_deliveries: DELIVERIES,
             backoff: Some(queue_spec::Backoff {
                 initial: seconds(1),
                 max: seconds(300),

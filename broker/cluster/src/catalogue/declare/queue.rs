@@ -16,6 +16,9 @@ use crate::catalogue::owner::in_use;
 /// How often a declaration is made if its predecessor of the same name is being deleted.
 const ATTEMPTS_MAX: usize = 3;
 
+/// Feature level from which a queue remembers that its client has named a default value.
+const EXPLICIT_LEVEL: u32 = 6;
+
 /// A queue as the client of a front declares it.
 #[derive(Clone, Debug)]
 pub struct DeclareQueue {
@@ -79,6 +82,22 @@ fn owner(object: &v1::TopologyObject) -> Option<v1::QueueOwner> {
 }
 
 impl CatalogueLayer {
+    /// Makes a new queue remember the default values that its client has named, so that policies
+    /// can tell them from unset ones. An existing queue is not compared in that.
+    pub(super) async fn note_explicit(&self, layered: &mut Layered) {
+        let (Some(Spec::Queue(asked)), Some(Spec::Queue(whole))) =
+            (&mut layered.asked.spec, &mut layered.whole.spec)
+        else {
+            return;
+        };
+        let overflow = std::mem::take(&mut asked.explicit_overflow);
+        asked.explicit_max_deliveries = false;
+        let deliveries = asked.delivery.unwrap_or_default().max_deliveries == defaults::DELIVERIES;
+        let is_stored = (overflow || deliveries) && self.has_level(EXPLICIT_LEVEL).await;
+        whole.explicit_overflow = overflow && is_stored;
+        whole.explicit_max_deliveries = deliveries && is_stored;
+    }
+
     /// Creates a queue, or compares the one that exists with what the client asks for. Returns the
     /// queue as it is declared afterwards.
     ///

@@ -9,8 +9,8 @@ use millrace_proto::v1::{AmqpType, DeletionPolicy, PolicySettings, QueueRules, Q
 use millrace_types::{Address, IN_FLIGHT_MAX};
 use prost_types::Duration;
 
-/// The delivery limit of a native declaration that names none.
-const DELIVERIES_DEFAULT: u32 = 20;
+use crate::base::topology::defaults;
+
 /// The delivery limit of a queue that a JMS client creates by using it.
 const JMS_DELIVERIES: u32 = 10;
 /// Their default priority, from feature level 6 on.
@@ -62,8 +62,8 @@ impl QueueFlavour {
     }
 }
 
-/// The values that the client has chosen. Unless the arguments were kept, one that equals the
-/// protocol's default counts as not chosen.
+/// The values that the client has chosen. One that equals the protocol's default counts only if the
+/// declaration tells that it was named.
 pub(super) fn chosen(spec: &QueueSpec, flavour: QueueFlavour) -> PolicySettings {
     let mut own = PolicySettings::of(spec);
     own.dead_letter.take_if(|it| {
@@ -74,9 +74,13 @@ pub(super) fn chosen(spec: &QueueSpec, flavour: QueueFlavour) -> PolicySettings 
     let (has_deliveries, has_overflow) = match flavour {
         QueueFlavour::Shared => return PolicySettings::default(),
         QueueFlavour::Jms => (own.dead_letter.is_some(), false),
+        // The API server fills in the defaults of YAML, so its author sees them as the queue's own.
+        QueueFlavour::Native if spec.takes_policies => (true, true),
         QueueFlavour::Native => (
-            own.max_deliveries != DELIVERIES_DEFAULT || own.dead_letter.is_some(),
-            own.overflow() != Overflow::Reject,
+            spec.explicit_max_deliveries
+                || own.max_deliveries != defaults::DELIVERIES
+                || own.dead_letter.is_some(),
+            spec.explicit_overflow || own.overflow() != Overflow::Reject,
         ),
         QueueFlavour::Classic | QueueFlavour::Quorum if spec.client_arguments.is_empty() => (
             flavour == QueueFlavour::Classic || own.max_deliveries != QUORUM_DELIVERIES,
