@@ -361,7 +361,11 @@ fn quotas(file: &Quotas) -> NamespaceQuotas {
         };
         (quota.name.clone(), limits)
     });
-    NamespaceQuotas::new(default, named)
+    let quotas = NamespaceQuotas::new(default, named);
+    match file.pause_bindings {
+        Some(true) => quotas.pausing_bindings(),
+        _ => quotas,
+    }
 }
 
 fn read(path: &Path, bytes_max: u64) -> Result<String, AccessFileError> {

@@ -38,6 +38,10 @@ pub struct Quotas {
         "x-kubernetes-list-map-keys" = ["name"]
     ))]
     pub namespaces: Vec<NamespaceQuota>,
+    /// Whether queues stop copying from topics of other namespaces while their own namespace is at
+    /// its limit of `bytes`. The messages wait in the topic, as for a full queue. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause_bindings: Option<bool>,
 }
 
 /// Upper bounds for what a namespace uses of a cluster. What is left out has no limit.

@@ -3247,6 +3247,15 @@ pub struct QueueSpec {
     /// Policies govern the queue although YAML declares it. None deletes it.
     #[prost(bool, tag = "852")]
     pub takes_policies: bool,
+    /// The client has chosen `rules.overflow`, also if that is `REJECT`, which Protobuf cannot tell
+    /// from no value. So no policy replaces it. This field and the next are never compared, and only
+    /// stored in queues that are created at feature level 6.
+    #[prost(bool, tag = "990")]
+    pub explicit_overflow: bool,
+    /// Set by the broker: the client has named the default of `delivery.max_deliveries`. So no policy
+    /// raises it.
+    #[prost(bool, tag = "991")]
+    pub explicit_max_deliveries: bool,
 }
 /// Nested message and enum types in `QueueSpec`.
 pub mod queue_spec {
@@ -4828,6 +4837,10 @@ pub struct DeleteRequest {
     /// Deletes messages, too. Otherwise the call is refused with NOT_EMPTY if there are any.
     #[prost(bool, tag = "2")]
     pub force: bool,
+    /// Deletes orphans with their messages: queues and topics whose resource is gone. The call is
+    /// refused with NOT_ALLOWED if one of them is in use. Needs the right `manage`, and feature level 6.
+    #[prost(bool, tag = "990")]
+    pub orphans: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteResponse {
@@ -5808,7 +5821,7 @@ pub mod admin_client {
             req.extensions_mut().insert(GrpcMethod::new("millrace.v1.Admin", "Declare"));
             self.inner.unary(req, path, codec).await
         }
-        /// Deletes queues and topics that clients have declared.
+        /// Deletes queues and topics that clients have declared, or orphans.
         pub async fn delete(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteRequest>,
@@ -6018,7 +6031,7 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::DeclareRequest>,
         ) -> std::result::Result<tonic::Response<super::DeclareResponse>, tonic::Status>;
-        /// Deletes queues and topics that clients have declared.
+        /// Deletes queues and topics that clients have declared, or orphans.
         async fn delete(
             &self,
             request: tonic::Request<super::DeleteRequest>,

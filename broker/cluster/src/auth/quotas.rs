@@ -7,6 +7,7 @@
 //! size of what they keep. A namespace that is near a limit is measured anew before it is refused
 //! anything. What the broker itself moves is never refused: dead letters, messages that are sent
 //! on, and copies for bound queues. Those copies count in advance, with the publish or the binding.
+//! Copies from other namespaces cannot, so an option makes them wait at the limit.
 //!
 //! Without quotas, all this costs one atomic read for each publish.
 

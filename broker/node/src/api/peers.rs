@@ -75,6 +75,14 @@ impl Broker {
         counter.get_or_init(|| Box::new(count));
     }
 
+    /// Sets the quota for copies from topics of other namespaces. `count` gets the namespace of a
+    /// queue and the bytes just copied, and returns how many may follow; `None` for no limit. Only
+    /// the first call has an effect.
+    pub fn limit_copies(&self, count: impl Fn(&str, u64) -> Option<u64> + Send + Sync + 'static) {
+        let quota = &self.services().pumps.copy_quota;
+        quota.get_or_init(|| Box::new(count));
+    }
+
     /// What namespaces use at this node.
     #[crate::boxed]
     pub async fn usage(&self) -> NodeUsage {

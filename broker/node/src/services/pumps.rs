@@ -14,7 +14,7 @@ mod transactions;
 pub(crate) mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use millrace_types::{LogId, Refusal, ShardId};
 use parking_lot::{Mutex, MutexGuard};
@@ -42,12 +42,18 @@ const ROOM_WAKES_MAX: usize = PUMPS.max;
 /// Reasons in the `Problem` of a blocked pump.
 const TARGET_FULL: &str = "TargetFull";
 const SHARD_AWAY: &str = "ShardAway";
+const QUOTA_FULL: &str = "QuotaFull";
+
+/// See `Broker::limit_copies`.
+type CopyQuota = dyn Fn(&str, u64) -> Option<u64> + Send + Sync;
 
 /// Why the bindings of a queue do not copy.
 #[derive(Clone, Debug)]
 pub enum BlockedBinding {
     /// The queue is full or paused.
     QueueFull,
+    /// The queue's namespace has used up its quota.
+    QuotaFull,
     /// Any other reason, with an explanation that may name a topic.
     Stalled(String),
 }
@@ -62,6 +68,8 @@ enum PumpEnd {
     Full(String),
     /// The target queue still has no room. It will report when there is some.
     StillFull,
+    /// The namespace of the target queue has used up its quota. The pump is tried again later.
+    QuotaFull,
     /// The pump needs a leader that is unknown or on another node, or that leader's answer was
     /// lost. The pump is tried again later. The text is for people.
     Away(String),
@@ -96,6 +104,7 @@ pub(crate) struct Pumps {
     full_at_start: transfer::FullAtStart,
     /// Notified after each step of an outbox's pump.
     outbox_moved: Notify,
+    pub(crate) copy_quota: OnceLock<Box<CopyQuota>>,
 }
 
 /// The pumps of some shards.
@@ -160,6 +169,7 @@ impl Pumps {
             scans: transfer::Scans::default(),
             full_at_start: transfer::FullAtStart::default(),
             outbox_moved: Notify::new(),
+            copy_quota: OnceLock::new(),
         }
     }
 
@@ -220,9 +230,10 @@ impl Pumps {
 
     /// The queues of a shard whose bindings cannot copy, with the reasons.
     pub(crate) fn blocked_bindings(&self, of: ShardId) -> BTreeMap<LogId, BlockedBinding> {
-        let typed = |why: &Problem| match why.reason == TARGET_FULL {
-            true => BlockedBinding::QueueFull,
-            false => BlockedBinding::Stalled(why.message.clone()),
+        let typed = |why: &Problem| match why.reason.as_str() {
+            TARGET_FULL => BlockedBinding::QueueFull,
+            QUOTA_FULL => BlockedBinding::QuotaFull,
+            _ => BlockedBinding::Stalled(why.message.clone()),
         };
         let state = self.lock(of);
         let bindings = state.blocked.iter().filter_map(|(job, why)| match *job {
@@ -306,6 +317,10 @@ impl Pumps {
             PumpEnd::StillFull => {
                 let still = || problem(TARGET_FULL, "the queue it goes to is full or paused");
                 state.blocked.entry(job).or_insert_with(still);
+            }
+            PumpEnd::QuotaFull => {
+                let text = "copies from other namespaces wait, because the quota is used up";
+                state.blocked.insert(job, problem(QUOTA_FULL, text));
             }
             PumpEnd::Away(message) => {
                 state.blocked.insert(job, problem(SHARD_AWAY, message));

@@ -22,6 +22,7 @@ use crate::exchanges::binding;
 use crate::overview::overview;
 use crate::sqs::{ORDERS, ask, json_head, listening};
 use crate::support::*;
+use crate::verdicts::{named, shown};
 
 const DEAD: &str = "queue/test/orders/dead";
 pub(crate) const NONE: QuotaLimits = QuotaLimits {
@@ -161,6 +162,59 @@ async fn a_full_quota_stops_no_worker_that_commits() {
     limit(&nodes, bytes(20_000)).await;
     assert_eq!(commit(&taken[1..2], 15_000).await, full);
     assert_eq!(commit(&taken[1..3], 15_000).await, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copies_from_another_namespace_wait_at_the_quota_if_its_owner_wants_that() {
+    const FOREIGN: &str = "topic/other/events";
+    let mut foreign = v1::TopologyObject {
+        address: FOREIGN.to_owned(),
+        ..topic("foreign", 1)
+    };
+    if let Some(v1::topology_object::Spec::Topic(spec)) = &mut foreign.spec {
+        spec.subscriber_namespaces = vec!["test".to_owned()];
+    }
+    let copies = queue_with("orders", |spec| spec.bindings.push(binding(FOREIGN, "#")));
+    let nodes = [Node::start().await];
+    let (node, orders) = (&nodes[0], "queue/test/orders");
+    node.has_every_feature().await;
+    node.declare(vec![foreign, copies]).await;
+    let bytes = Some(45_000);
+    let limits = QuotaLimits { bytes, ..NONE };
+    limit(&nodes, limits).await;
+    let letters = || vec![message(&"x".repeat(10_000)); 20];
+    let name = named(orders);
+    let drain = async |mut left: usize| {
+        while left > 0 {
+            let taken = node.receive(orders, 10).await;
+            if !taken.is_empty() {
+                settle(node, orders, Outcome::Accept, &taken).await;
+            }
+            left -= taken.len();
+        }
+    };
+
+    // Without the option, all is copied.
+    node.publish(FOREIGN, letters()).await;
+    let has_all = |it: &v1::Inflow| it.copied == 20 && it.lag == Some(0);
+    shown(node, &name, |it| it.inflows.iter().any(has_all)).await;
+    within(drain(20)).await;
+
+    let quotas = NamespaceQuotas::new(NONE, [("test".to_owned(), limits)]);
+    let cluster = node.running().cluster();
+    cluster.set_quotas(quotas.pausing_bindings());
+    node.publish(FOREIGN, letters()).await;
+    let waits = |it: &v1::Inflow| it.copied >= 25 && it.stalled.contains("quota");
+    let paused = shown(node, &name, |it| it.inflows.iter().any(waits)).await;
+    // Five fill the quota. A measurement can miss those that are on their way.
+    assert!(paused.inflows[0].copied <= 30, "{paused:?}");
+    let raised = QuotaLimits {
+        bytes: Some(1_000_000),
+        ..NONE
+    };
+    cluster
+        .set_quotas(NamespaceQuotas::new(NONE, [("test".to_owned(), raised)]).pausing_bindings());
+    within(drain(20)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -30,7 +30,7 @@ async fn declaring(objects: Vec<v1::TopologyObject>) -> Node {
     node
 }
 
-fn named(address: &str) -> WatchedName {
+pub(crate) fn named(address: &str) -> WatchedName {
     WatchedName::Address(address.parse().unwrap())
 }
 

@@ -121,6 +121,7 @@ spec:
   tenancy:
     allowedNamespaces: { from: All }
     quotas:
+      pauseBindings: true
       default: { bytes: 10Gi, messagesPerSecond: 5000, connections: 500 }
       namespaces:
         - { name: shop, bytes: 50Gi }

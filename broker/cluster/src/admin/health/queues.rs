@@ -281,13 +281,14 @@ impl FoundQueue {
         let lags = partitions().filter_map(|it| self.lags.get(it));
         inflow.lag = lags.map(|lag| lag.map(|it| it.lag)).sum();
         let problem = self.problem.as_ref().filter(|_| inflow.lag != Some(0))?;
-        let BlockedBinding::Stalled(why) = problem else {
-            "the queue is full or paused".clone_into(&mut inflow.stalled);
-            return Some(BindingBlockage::Waits);
-        };
-        inflow.stalled = match may_name_topics {
-            true => words::plain(why),
-            false => "a message cannot be read or copied".to_owned(),
+        inflow.stalled = match problem {
+            BlockedBinding::QueueFull => {
+                "the queue is full or paused".clone_into(&mut inflow.stalled);
+                return Some(BindingBlockage::Waits);
+            }
+            BlockedBinding::QuotaFull => "the namespace has used up its quota".to_owned(),
+            BlockedBinding::Stalled(why) if may_name_topics => words::plain(why),
+            BlockedBinding::Stalled(_) => "a message cannot be read or copied".to_owned(),
         };
         Some(BindingBlockage::Stalled(inflow.stalled.clone()))
     }

@@ -224,6 +224,14 @@ impl QuotaBook {
         self.keep_within(namespace, bytes, known, |limit| limit)
     }
 
+    /// Counts copies from other namespaces, and returns how many more bytes this node may copy.
+    pub(super) fn count_copies(&mut self, namespace: &str, bytes: u64) -> Option<u64> {
+        let (limit, nodes) = (self.quotas.for_copies(namespace)?, self.nodes);
+        let gauge = &mut self.account(namespace, Instant::now()).bytes;
+        gauge.add(bytes);
+        Some(gauge.share_left(limit, nodes))
+    }
+
     /// As `keep`, for the results of a worker. They may exceed the limit a little, so that a
     /// backlog with which publishers have filled the namespace can move on.
     pub(super) fn keep_results(

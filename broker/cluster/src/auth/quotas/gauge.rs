@@ -55,6 +55,12 @@ impl Gauge {
         }
     }
 
+    /// What is left of this node's share until the next measurement.
+    pub(super) fn share_left(&self, limit: u64, nodes: u64) -> u64 {
+        let share = limit.saturating_sub(self.measured).div_ceil(nodes.max(1));
+        share.saturating_sub(self.since)
+    }
+
     /// Adds an amount that has no limit.
     pub(super) const fn add(&mut self, amount: u64) {
         self.since = self.since.saturating_add(amount);

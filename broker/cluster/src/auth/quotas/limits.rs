@@ -34,6 +34,7 @@ impl QuotaLimits {
 pub struct NamespaceQuotas {
     default: QuotaLimits,
     by_name: BTreeMap<String, QuotaLimits>,
+    pauses_bindings: bool,
 }
 
 impl NamespaceQuotas {
@@ -49,7 +50,20 @@ impl NamespaceQuotas {
         Self {
             default,
             by_name: by_name.collect(),
+            pauses_bindings: false,
         }
+    }
+
+    /// Makes the limits of bytes also stop the copies from topics of other namespaces.
+    #[must_use]
+    pub const fn pausing_bindings(mut self) -> Self {
+        self.pauses_bindings = true;
+        self
+    }
+
+    /// The limit of bytes that stops copies from other namespaces.
+    pub(super) fn for_copies(&self, namespace: &str) -> Option<u64> {
+        self.of(namespace).bytes.filter(|_| self.pauses_bindings)
     }
 
     /// The limits of a namespace.

@@ -50,6 +50,13 @@ impl RoundTimes {
 pub(super) fn begin(cluster: &AuthLayer) {
     let quotas = cluster.quotas().clone();
     cluster.broker().count_clients(move || quotas.clients());
+    let quotas = cluster.quotas().clone();
+    cluster
+        .broker()
+        .limit_copies(move |namespace, bytes| match quotas.are_enforced() {
+            true => quotas.book().count_copies(namespace, bytes),
+            false => None,
+        });
     let stop = cluster.tasks().stop().clone();
     let measuring = run(cluster.clone(), stop);
     cluster.tasks().spawn(Kind::Vital, "quotas", measuring);

@@ -3,6 +3,7 @@
 
 mod finish;
 mod missed;
+mod quota;
 mod scans;
 mod seek;
 mod shared;
@@ -202,7 +203,7 @@ async fn run_revision(
     }
     let at_start = lanes.iter().filter_map(Lane::at_start).collect();
     let ended = run_lanes(lanes, room, stuck).await;
-    if let Some(PumpEnd::Full(_) | PumpEnd::StillFull) = ended {
+    if let Some(PumpEnd::Full(_) | PumpEnd::StillFull | PumpEnd::QuotaFull) = ended {
         pumps.full_at_start.add(at_start);
     }
     ended
@@ -223,7 +224,9 @@ async fn run_lanes(
                 Stepped::AtEnd => {
                     lanes.swap_remove(at);
                 }
-                Stepped::Ended(ended @ (PumpEnd::Stuck(_) | PumpEnd::Away(_))) => {
+                Stepped::Ended(
+                    ended @ (PumpEnd::Stuck(_) | PumpEnd::Away(_) | PumpEnd::QuotaFull),
+                ) => {
                     stuck = Some(ended);
                     lanes.swap_remove(at);
                 }
@@ -328,10 +331,8 @@ impl Lane<'_> {
             return self.finish().await;
         } else {
             let now = self.pumps.time_of_day().wall();
-            match self.select(&messages, room, now) {
-                Ok(step) if step.to == self.cursor => {
-                    return Stepped::Ended(PumpEnd::StillFull);
-                }
+            match self.select_within_quota(&messages, room, now) {
+                Ok(step) if step.to == self.cursor => return Stepped::Ended(self.why_full()),
                 Ok(step) => step,
                 Err(why) => return Stepped::Ended(PumpEnd::Stuck(why)),
             }

@@ -678,7 +678,10 @@ type DeleteRequest struct {
 	// 1..=1000.
 	Addresses []string `protobuf:"bytes,1,rep,name=addresses,proto3" json:"addresses,omitempty"`
 	// Deletes messages, too. Otherwise the call is refused with NOT_EMPTY if there are any.
-	Force         bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
+	Force bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
+	// Deletes orphans with their messages: queues and topics whose resource is gone. The call is
+	// refused with NOT_ALLOWED if one of them is in use. Needs the right `manage`, and feature level 6.
+	Orphans       bool `protobuf:"varint,990,opt,name=orphans,proto3" json:"orphans,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -723,6 +726,13 @@ func (x *DeleteRequest) GetAddresses() []string {
 func (x *DeleteRequest) GetForce() bool {
 	if x != nil {
 		return x.Force
+	}
+	return false
+}
+
+func (x *DeleteRequest) GetOrphans() bool {
+	if x != nil {
+		return x.Orphans
 	}
 	return false
 }
@@ -4322,10 +4332,11 @@ const file_millrace_go_client_v1_admin_proto_rawDesc = "" +
 	"\aWarning\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
-	"\amessage\x18\x03 \x01(\tR\amessage\"C\n" +
+	"\amessage\x18\x03 \x01(\tR\amessage\"^\n" +
 	"\rDeleteRequest\x12\x1c\n" +
 	"\taddresses\x18\x01 \x03(\tR\taddresses\x12\x14\n" +
-	"\x05force\x18\x02 \x01(\bR\x05force\"*\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\x12\x19\n" +
+	"\aorphans\x18\xde\a \x01(\bR\aorphans\"*\n" +
 	"\x0eDeleteResponse\x12\x18\n" +
 	"\adeleted\x18\x01 \x03(\tR\adeleted\"\x8d\x01\n" +
 	"\vBindRequest\x12?\n" +

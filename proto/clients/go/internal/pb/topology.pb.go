@@ -682,8 +682,15 @@ type QueueSpec struct {
 	ConsumerTimeout *durationpb.Duration `protobuf:"bytes,851,opt,name=consumer_timeout,json=consumerTimeout,proto3" json:"consumer_timeout,omitempty"`
 	// Policies govern the queue although YAML declares it. None deletes it.
 	TakesPolicies bool `protobuf:"varint,852,opt,name=takes_policies,json=takesPolicies,proto3" json:"takes_policies,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The client has chosen `rules.overflow`, also if that is `REJECT`, which Protobuf cannot tell
+	// from no value. So no policy replaces it. This field and the next are never compared, and only
+	// stored in queues that are created at feature level 6.
+	ExplicitOverflow bool `protobuf:"varint,990,opt,name=explicit_overflow,json=explicitOverflow,proto3" json:"explicit_overflow,omitempty"`
+	// Set by the broker: the client has named the default of `delivery.max_deliveries`. So no policy
+	// raises it.
+	ExplicitMaxDeliveries bool `protobuf:"varint,991,opt,name=explicit_max_deliveries,json=explicitMaxDeliveries,proto3" json:"explicit_max_deliveries,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *QueueSpec) Reset() {
@@ -873,6 +880,20 @@ func (x *QueueSpec) GetConsumerTimeout() *durationpb.Duration {
 func (x *QueueSpec) GetTakesPolicies() bool {
 	if x != nil {
 		return x.TakesPolicies
+	}
+	return false
+}
+
+func (x *QueueSpec) GetExplicitOverflow() bool {
+	if x != nil {
+		return x.ExplicitOverflow
+	}
+	return false
+}
+
+func (x *QueueSpec) GetExplicitMaxDeliveries() bool {
+	if x != nil {
+		return x.ExplicitMaxDeliveries
 	}
 	return false
 }
@@ -2284,7 +2305,7 @@ var File_millrace_go_client_v1_topology_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\n" +
-	"$millrace_go_client/v1/topology.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\"\xba\x0f\n" +
+	"$millrace_go_client/v1/topology.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/error.proto\x1a#millrace_go_client/v1/message.proto\"\xa1\x10\n" +
 	"\tQueueSpec\x12:\n" +
 	"\bbindings\x18\x01 \x03(\v2\x1e.millrace_go_client.v1.BindingR\bbindings\x12E\n" +
 	"\bdelivery\x18\x02 \x01(\v2).millrace_go_client.v1.QueueSpec.DeliveryR\bdelivery\x12:\n" +
@@ -2314,7 +2335,9 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"\x13dead_letter_streams\x18\x16 \x03(\tR\x11deadLetterStreams\x12=\n" +
 	"\tamqp_type\x18\xd2\x06 \x01(\x0e2\x1f.millrace_go_client.v1.AmqpTypeR\bamqpType\x12E\n" +
 	"\x10consumer_timeout\x18\xd3\x06 \x01(\v2\x19.google.protobuf.DurationR\x0fconsumerTimeout\x12&\n" +
-	"\x0etakes_policies\x18\xd4\x06 \x01(\bR\rtakesPolicies\x1a\xd7\x01\n" +
+	"\x0etakes_policies\x18\xd4\x06 \x01(\bR\rtakesPolicies\x12,\n" +
+	"\x11explicit_overflow\x18\xde\a \x01(\bR\x10explicitOverflow\x127\n" +
+	"\x17explicit_max_deliveries\x18\xdf\a \x01(\bR\x15explicitMaxDeliveries\x1a\xd7\x01\n" +
 	"\bDelivery\x12<\n" +
 	"\fack_deadline\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\vackDeadline\x12\"\n" +
 	"\rmax_in_flight\x18\x02 \x01(\rR\vmaxInFlight\x12%\n" +

@@ -285,7 +285,7 @@ impl<'a> SharedStep<'a> {
             start: None,
         };
         let now = self.pumps.time_of_day().wall();
-        let mut step = lane.select(&own, place.room, now).ok()?;
+        let mut step = lane.select_within_quota(&own, place.room, now).ok()?;
         if step.to == after {
             step.to = all.last()?.offset.plus(1);
         }
