@@ -9,6 +9,14 @@ pub const RABBITMQ_LEVEL: u32 = 6;
 /// The version that clients are told. They refuse one below 4, and expect further filters of AMQP
 /// 1.0 from 4.1 on.
 pub const VERSION: &str = "4.0.0";
+/// The exchanges that every namespace has without a declaration.
+pub const BUILT_IN: [&str; 5] = [
+    "amq.direct",
+    "amq.fanout",
+    "amq.headers",
+    "amq.match",
+    "amq.topic",
+];
 /// Name and value of the label that makes a stored topic a stream.
 pub const STREAM_LABEL: (&str, &str) = ("x-queue-type", "stream");
 /// Appended to the name of a stream, this names its topic if an exchange has the plain name.

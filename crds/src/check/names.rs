@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use millrace_types::rabbitmq::BUILT_IN;
 use millrace_types::rabbitmq::STREAM_SUFFIX;
 use serde_json::Value;
 
-use super::references::{BUILT_IN, name};
+use super::references::name;
 use super::report::Problem;
 use super::violation::Violation;
 use crate::documents::Document;

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use millrace_types::rabbitmq::BUILT_IN;
 use millrace_types::{Expression, never_matches};
 use serde_json::Value;
 
@@ -15,14 +16,6 @@ use crate::path::Path;
 const CIRCLE_MAX: usize = 32;
 /// Longest chain of dead-letter queues that brokers follow, including the implicit one at its end.
 const CHAIN_MAX: usize = 16;
-/// The exchanges that every namespace has without a resource.
-pub(super) const BUILT_IN: [&str; 5] = [
-    "amq.direct",
-    "amq.fanout",
-    "amq.topic",
-    "amq.headers",
-    "amq.match",
-];
 
 /// Kind and namespace of a resource, and the name by which clients and other resources refer to it.
 pub(super) type Name = (String, String, String);

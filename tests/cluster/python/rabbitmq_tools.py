@@ -97,6 +97,23 @@ def a_policy_sets_the_retention_of_streams_and_the_alternate_of_exchanges() -> N
 
 
 @case
+def a_policy_gives_built_in_exchanges_an_alternate() -> None:
+    channel = connect("builtin")
+    catching(channel, "rest")
+    channel.queue_declare("bound", durable=True)
+    channel.queue_bind("bound", "amq.direct", "known")
+    assert not policy("policies/builtin/p", ".*", {"alternate-exchange": "rest"}, "exchanges")
+    for kind in ["direct", "fanout", "headers", "match", "topic"]:
+        channel.basic_publish(f"amq.{kind}", "none", kind[0], mandatory=True)
+    channel.basic_publish("amq.direct", "known", "k")
+    assert (drain(channel, "rest"), drain(channel, "bound")) == ("dfhmt", "k")
+    assert api("GET exchanges/builtin/amq.direct")["policy"] == "p"
+    api("DELETE policies/builtin/p", 204)
+    channel.basic_publish("amq.direct", "none", "lost")
+    assert drain(channel, "rest") == ""
+
+
+@case
 def the_highest_operator_policy_holds_beside_a_policy_of_its_name() -> None:
     channel = connect("operator")
     channel.queue_declare("q", durable=True)

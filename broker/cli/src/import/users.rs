@@ -3,7 +3,7 @@
 
 use millrace_crds::GROUP;
 use millrace_crds::NamePattern;
-use millrace_types::rabbitmq::STREAM_SUFFIX;
+use millrace_types::rabbitmq::{BUILT_IN, STREAM_SUFFIX};
 use serde_json::{Value, json};
 
 use super::definitions::{Definitions, ExportedObject, Permission, host, is_set, named, text};
@@ -13,13 +13,6 @@ use super::names::{Namespaces, label};
 const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
 /// The usual patterns for all names.
 const EVERYTHING: [&str; 6] = [".*", "^.*", ".*$", "^.*$", ".+", "^.+$"];
-const BUILT_IN: [&str; 5] = [
-    "amq.direct",
-    "amq.fanout",
-    "amq.headers",
-    "amq.match",
-    "amq.topic",
-];
 /// RabbitMQ checks the right to write to this name for the default exchange.
 const DEFAULT_EXCHANGE: &str = "amq.default";
 

@@ -65,6 +65,9 @@ impl CatalogueLayer {
     pub fn topic_policy(&self, address: &Address) -> Option<v1::QueuePolicy> {
         let set = self.policies_of(address)?;
         let view = self.broker().catalogue().borrow().clone();
+        if view.topology().ok()?.is_builtin(address) {
+            return topics::builtin_policy(&set, address).cloned();
+        }
         let topic = AmqpTopic::decode(view.lookup(address)?.wire)?;
         let matching = topic.policies(&set, address);
         matching

@@ -55,7 +55,19 @@ impl Topology {
     /// The exchange with an address, which may be built in or an orphan.
     #[must_use]
     pub fn exchange(&self, address: &Address) -> Option<&DeclaredExchange> {
-        exchange_at(address, self.objects.get(address).map(|placed| &**placed))
+        self.exchange_of(address, self.objects.get(address).map(|placed| &**placed))
+    }
+
+    /// As `exchange_at`, with what policies give a built-in exchange.
+    fn exchange_of<'a>(
+        &'a self,
+        address: &Address,
+        placed: Option<&'a Placed>,
+    ) -> Option<&'a DeclaredExchange> {
+        match placed {
+            Some(_) => exchange_at(address, placed),
+            None => (self.builtins.get(address)).or_else(|| exchange_at(address, None)),
+        }
     }
 
     /// The revision that created the exchange with an address; 0 if it is built in.
@@ -106,7 +118,8 @@ impl Topology {
     }
 
     /// True for a built-in exchange that no declared object hides.
-    pub(super) fn is_builtin(&self, address: &Address) -> bool {
+    #[must_use]
+    pub fn is_builtin(&self, address: &Address) -> bool {
         self.objects.get(address).is_none() && DeclaredExchange::builtin(address).is_some()
     }
 

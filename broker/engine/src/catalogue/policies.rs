@@ -18,6 +18,7 @@ use super::placed::Placed;
 use super::room::within;
 use super::{Catalogue, Declared, DeclaredSpec, Origin, Topology, check};
 use crate::codec::fields::Needs;
+use crate::exchange::DeclaredExchange;
 
 /// The feature level that brings queue policies.
 pub const POLICIES_LEVEL: u32 = 5;
@@ -105,6 +106,21 @@ impl Topology {
         (is_open && !is_standby).then_some((&placed.wire, &placed.spec))
     }
 
+    /// The built-in exchange with the alternate of `one`, unless it has that already.
+    fn changed_builtin(&self, one: &Declared) -> Option<(Address, DeclaredExchange)> {
+        let (address, DeclaredSpec::Exchange(wanted)) = (&one.address, &one.spec) else {
+            return None;
+        };
+        let present = self
+            .exchange(address)
+            .filter(|_| self.is_builtin(address))?;
+        (present.alternate != wanted.alternate).then(|| {
+            let mut exchange = present.clone();
+            exchange.alternate.clone_from(&wanted.alternate);
+            (address.clone(), exchange)
+        })
+    }
+
     /// Leaves all policies to clients, so that they stay in force until their resources return.
     pub(super) fn release_policies(&mut self) {
         let all = Arc::make_mut(&mut self.policies).values_mut();
@@ -171,9 +187,11 @@ impl Catalogue {
         policies.revision = self.topology.revision;
         let (table, index) = (Arc::make_mut(&mut self.topology.policies), &self.index);
         let (objects, level) = (&self.topology.objects, self.roster.feature_level());
+        let builtins = &self.topology.builtins;
         table.retain(|at, it| {
             it.by_name.len() + index.by_clients(at) + index.groups(at) > 0
                 || (level >= RABBITMQ_LEVEL && has_objects(objects, at))
+                || builtins.keys().any(|it| it.namespace() == at)
         });
         table.insert(namespace.clone(), Arc::new(policies));
         Ok(true)
@@ -189,9 +207,14 @@ impl Catalogue {
     ) -> Result<bool, Refusal> {
         check::size(queues, &[])?;
         let topology = &self.topology;
-        let is_due = |one: &&Declared| {
+        let is_current = |one: &&Declared| {
             let policies = topology.policies.get(one.address.namespace());
             policies.is_some_and(|it| it.revision == revision)
+        };
+        let current = queues.iter().filter(is_current);
+        let builtins = Vec::from_iter(current.filter_map(|it| topology.changed_builtin(it)));
+        let is_due = |one: &&Declared| {
+            is_current(one)
                 && topology
                     .governable(&one.address)
                     .is_some_and(|(wire, spec)| {
@@ -211,7 +234,18 @@ impl Catalogue {
                 ..(**old).clone()
             }));
         }
+        let has_builtins = !builtins.is_empty();
+        for (address, exchange) in builtins {
+            let all = Arc::make_mut(&mut self.topology.builtins);
+            match exchange.alternate {
+                Some(_) => all.insert(address, exchange),
+                None => all.remove(&address),
+            };
+        }
         Ok(self.change_for_client(now, |change| {
+            if has_builtins {
+                change.rebound(core::iter::empty());
+            }
             for placed in changed {
                 change.put(&Arc::clone(&placed.address), Some(Arc::new(placed)));
             }

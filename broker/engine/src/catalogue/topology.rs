@@ -7,6 +7,7 @@ use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use millrace_types::rabbitmq::RABBITMQ_LEVEL;
 use millrace_types::{
     Address, BACKUP_LEVEL, CLIENT_OBJECTS_LEVEL, EXCHANGES_LEVEL, LIVE_LEVEL, LogId, RULES_LEVEL,
     ShardId, Wall,
@@ -25,7 +26,7 @@ use super::problem::{self, Problem};
 use super::references::Reference;
 use super::restored::WaitingBinding;
 use crate::codec::fields::numbered;
-use crate::exchange::{BindingIndex, ExchangeBinding, SharedSet};
+use crate::exchange::{BindingIndex, DeclaredExchange, ExchangeBinding, SharedSet};
 use crate::mirror::{COPIES_LEVEL, LINKS_LEVEL};
 use crate::restored::{RENUMBER_LEVEL, Restored};
 
@@ -80,6 +81,9 @@ pub struct Topology {
     pub(super) copies: Arc<CopyTable>,
     #[serde(skip)]
     pub(super) deletions: DeletionTable,
+    /// The built-in exchanges to which a policy gives an alternate.
+    #[serde(skip)]
+    pub(super) builtins: Arc<BTreeMap<Address, DeclaredExchange>>,
     /// Computed, not stored.
     #[serde(skip)]
     pub(super) waiting_bindings: SharedSet<WaitingBinding>,
@@ -100,6 +104,7 @@ numbered! { struct Topology {
     890: copies since COPIES_LEVEL,
     891: deletions since COPIES_LEVEL,
     920: handovers since HANDOVER_LEVEL,
+    940: builtins since RABBITMQ_LEVEL,
 } }
 
 impl Topology {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hyper::StatusCode;
 use millrace_amqp::Management;
 use millrace_proto::v1::DeclaredBy;
+use millrace_types::rabbitmq::BUILT_IN;
 use millrace_types::rabbitmq::VERSION;
 use millrace_types::{Address, ErrorCode};
 use serde_json::{Value, json};
@@ -43,7 +44,7 @@ pub(crate) async fn export(call: &Call<'_>, host: Option<&str>) -> Result<Value,
     let mut known = BTreeSet::from_iter(queues.iter().map(|it| named("queue", it, "name")));
     known.extend(exchanges.iter().map(|it| named("exchange", it, "name")));
     let has = |kind: &str, it: &Value, field: &str| {
-        let is_built_in = exchanges::BUILT_IN.iter().any(|name| it[field] == *name);
+        let is_built_in = BUILT_IN.iter().any(|name| it[field] == *name);
         is_built_in || known.contains(&named(kind, it, field))
     };
     let sources = exchanges::visible(call, host).await?;

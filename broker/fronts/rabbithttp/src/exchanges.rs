@@ -9,7 +9,7 @@ use millrace_proto::v1;
 use millrace_proto::v1::binding::Match;
 use millrace_proto::v1::exchange::Type;
 use millrace_proto::v1::header::Value as HeaderValue;
-use millrace_types::rabbitmq::{HOST_PREFIX, plain_name};
+use millrace_types::rabbitmq::{BUILT_IN, HOST_PREFIX, plain_name};
 use millrace_types::{Address, Refusal};
 use serde_json::{Map, Value, json};
 
@@ -18,14 +18,6 @@ use crate::fault::HttpFault;
 use crate::listing::{self, Selection};
 use crate::{queues, streams};
 
-/// The exchanges that every namespace has.
-pub(crate) const BUILT_IN: [&str; 5] = [
-    "amq.direct",
-    "amq.fanout",
-    "amq.headers",
-    "amq.match",
-    "amq.topic",
-];
 /// Upper bound for the bindings that one request collects.
 const BINDINGS_MAX: usize = 2 * listing::ITEMS_MAX;
 

@@ -127,6 +127,13 @@ impl CatalogueView {
             fields: &WithBody::new(message),
         };
         let topology = self.topology()?;
+        // Subscriptions of MQTT are no bindings, so the alternate would get all their traffic.
+        if topology.diverts_from_listeners(exchange, envelope)
+            && (message.origin.as_ref()).is_some_and(|it| it.protocol.starts_with("mqtt"))
+        {
+            let (targets, listened) = (Vec::new(), vec![exchange]);
+            return Ok(MessageRoutes { targets, listened });
+        }
         let (targets, passed) = topology.trace(exchange, envelope, passage);
         let mut listened = Vec::new();
         if topology.has_listeners() {

@@ -15,6 +15,7 @@ use millrace_types::{Address, Refusal, ShardId};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
+use super::topics::due_builtins;
 use crate::base::tasks::Kind;
 use crate::catalogue::CatalogueLayer;
 
@@ -100,6 +101,10 @@ impl CatalogueLayer {
         // Earlier brokers would not apply the change of a topic.
         let has_topics = self.broker().feature_level() >= RABBITMQ_LEVEL;
         objects.retain(|it| it.is_queue() || has_topics);
+        let builtins = due_builtins(&set, view.topology()?, namespace);
+        if has_topics && !builtins.is_empty() {
+            self.broker().govern(builtins, set.revision).await?;
+        }
         for batch in objects.chunks(BATCH_QUEUES) {
             // Another node may be doing the same work.
             let view = self.broker().catalogue().borrow().clone();

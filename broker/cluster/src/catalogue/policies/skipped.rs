@@ -13,13 +13,6 @@ use super::topics::AmqpTopic;
 
 /// Upper bound of the names in a sentence.
 const NAMES_MAX: usize = 10;
-const BUILT_IN: [&str; 5] = [
-    "amq.direct",
-    "amq.fanout",
-    "amq.headers",
-    "amq.match",
-    "amq.topic",
-];
 
 const CLOSED: &str = "does not govern what YAML declares without takesPolicies";
 const FOREIGN: &str = "does not govern what belongs to other protocols, or has subject rules";
@@ -44,14 +37,6 @@ impl CheckedPolicy {
                 });
             if let Some(why) = why {
                 found.entry(why).or_default().push(address.to_string());
-            }
-        }
-        for name in BUILT_IN {
-            if self.changes(AmqpType::Exchange) && self.pattern.matches(name) {
-                let names = found
-                    .entry("does not govern built-in exchanges")
-                    .or_default();
-                names.push(name.to_owned());
             }
         }
         let sentence = |(why, names): (&str, Vec<String>)| {

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_engine::catalogue::DeclaredSpec;
+use millrace_engine::catalogue::{Declared, DeclaredSpec, Topology};
 use millrace_node::is_stream;
 use millrace_proto::TRANSIENT_EXCHANGE;
 use millrace_proto::v1::{self, AmqpType, topology_object::Spec};
 use millrace_types::Address;
-use millrace_types::rabbitmq::plain_name;
+use millrace_types::rabbitmq::{BUILT_IN, plain_name};
 use prost::Message as _;
 
 use super::checked::Reach;
@@ -61,6 +61,40 @@ impl AmqpTopic {
         let amqp = (!self.is_closed && !self.is_foreign()).then_some(self.kind);
         set.matching(Reach { target: None, amqp }, self.name(address))
     }
+}
+
+/// The policy that gives a built-in exchange its defaults.
+pub(super) fn builtin_policy<'a>(
+    set: &'a PolicySet,
+    address: &Address,
+) -> Option<&'a v1::QueuePolicy> {
+    let (target, amqp) = (None, Some(AmqpType::Exchange));
+    let matching = set.matching(Reach { target, amqp }, address.name());
+    matching.into_iter().find(|it| it.defaults.is_some())
+}
+
+/// The built-in exchanges of a namespace that should have another alternate, with that one.
+pub(super) fn due_builtins(set: &PolicySet, topology: &Topology, namespace: &str) -> Vec<Declared> {
+    let due = |name: &str| {
+        let (namespace, name) = (namespace.to_owned(), name.to_owned());
+        let address = Address::Topic { namespace, name };
+        let mut exchange = topology.exchange(&address)?.clone();
+        let policy = builtin_policy(set.of(topology, &address), &address);
+        let offered = policy.and_then(|it| it.defaults.as_ref()?.alternate.parse::<Address>().ok());
+        let offered = offered.filter(|it| *it != address);
+        if !topology.is_builtin(&address) || exchange.alternate == offered {
+            return None;
+        }
+        exchange.alternate = offered;
+        Some(Declared {
+            address,
+            uid: String::new(),
+            generation: 1,
+            wire: Bytes::new(),
+            spec: DeclaredSpec::Exchange(exchange),
+        })
+    };
+    BUILT_IN.into_iter().filter_map(due).collect()
 }
 
 /// As `PolicySet::settings`.

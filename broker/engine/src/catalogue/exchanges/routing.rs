@@ -33,7 +33,7 @@ impl Topology {
         while let Some(address) = next.pop() {
             let placed = self.objects.get(address).map(|placed| &**placed);
             let has_waited_here = passage == Passage::Due && address == start;
-            match exchange_at(address, placed) {
+            match self.exchange_of(address, placed) {
                 _ if self.has_lost_resource(address) && !has_waited_here => {}
                 None => targets.extend(placed.map(|_| address)),
                 Some(it) if it.is_delayed && passage == Passage::Delayed => targets.push(address),
@@ -51,6 +51,15 @@ impl Topology {
         targets.sort_unstable();
         targets.dedup();
         (targets, passed)
+    }
+
+    /// True if a built-in exchange has listeners, and would pass the message to its alternate.
+    #[must_use]
+    pub fn diverts_from_listeners(&self, address: &Address, message: Envelope<'_>) -> bool {
+        self.builtins.get(address).is_some_and(|it| {
+            self.listeners(address).next().is_some()
+                && self.routes.matches(address, it.kind, message).is_empty()
+        })
     }
 
     /// All that an exchange can pass a message to, also through other exchanges.

@@ -35,7 +35,7 @@ const OF_THE_TOPOLOGY: [Treatment; 3] = [
         "copied, or counted as not copied",
         "objects client_routes policies listeners",
     ),
-    ("computed from these", "routes waiting_bindings"),
+    ("computed from these", "routes waiting_bindings builtins"),
     (
         "describes this cluster, and nothing of its clients",
         "revision data_shards configured resources files restored hold_revision renumbered_at \
