@@ -53,6 +53,7 @@ fn objects_keep_their_own_arguments_and_the_rest_is_listed() {
         ("orders.retry", "/expiry/after", json!("30s")),
         ("orders.retry", "/deadLetter/subject", json!("orders")),
         ("orders", "/delivery/maxDeliveries", json!(6)),
+        ("orders", "/delivery/defaultPriority", json!(4)),
         ("orders", "/expiry/after", Value::Null),
         ("invoices", "/delivery/maxDeliveries", json!(21)),
         ("Shop.Mail", "/delivery/maxDeliveries", json!(0)),

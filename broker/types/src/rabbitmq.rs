@@ -9,6 +9,8 @@ pub const RABBITMQ_LEVEL: u32 = 6;
 /// The version that clients are told. They refuse one below 4, and expect further filters of AMQP
 /// 1.0 from 4.1 on.
 pub const VERSION: &str = "4.0.0";
+/// The priority of a message that has none, in a quorum queue.
+pub const QUORUM_PRIORITY: u32 = 4;
 /// The exchanges that every namespace has without a declaration.
 pub const BUILT_IN: [&str; 5] = [
     "amq.direct",

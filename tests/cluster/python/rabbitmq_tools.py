@@ -189,6 +189,15 @@ def a_quorum_queue_without_a_limit_counts_and_requeues_to_the_back() -> None:
 
 
 @case
+def a_quorum_queue_ranks_a_message_without_a_priority_as_4() -> None:
+    channel = connect()
+    to = queue(channel, queue_type="quorum")
+    for priority in [0, 3, None, 4, None, 5]:
+        channel.basic_publish("", to, str(priority)[0], Properties(priority=priority))
+    assert drain(channel, to) == "5N4N30"
+
+
+@case
 def an_exchange_can_have_the_name_of_an_earlier_stream() -> None:
     channel = connect("names")
     for kind in ["direct", "topic"]:

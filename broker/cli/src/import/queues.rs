@@ -3,6 +3,7 @@
 
 use millrace_proto::v1::AmqpType;
 use millrace_types::IN_FLIGHT_MAX;
+use millrace_types::rabbitmq::QUORUM_PRIORITY;
 use serde_json::{Value, json};
 
 use super::definitions::{ExportedObject, named, text};
@@ -137,6 +138,9 @@ fn delivery(settings: &mut ObjectSettings<'_>, kind: AmqpType) -> Value {
         "backoff": {"initial": "0s", "max": "0s"},
         "priorities": priorities.min(PRIORITIES_MAX),
     });
+    if is_quorum {
+        delivery["defaultPriority"] = priorities.min(QUORUM_PRIORITY.into()).into();
+    }
     if let Some(millis) = settings.take("consumer-timeout", Value::as_u64) {
         delivery["consumerTimeout"] = duration(millis).into();
     }

@@ -8,6 +8,7 @@ use millrace_cluster::QueueDeclaration;
 use millrace_proto::DELIVERIES_UNLIMITED;
 use millrace_proto::v1::queue_rules::Overflow;
 use millrace_proto::v1::{self, AmqpType, queue_spec};
+use millrace_types::rabbitmq::QUORUM_PRIORITY;
 use millrace_types::{IN_FLIGHT_MAX, MESSAGE_BYTES_MAX};
 
 use super::{ACK_TIMEOUT, Arguments, inequivalent, not_served, quoted};
@@ -112,6 +113,10 @@ impl QueueSettings {
     pub(crate) fn add_habits(&mut self, arguments: &Table) {
         let kind = self.whole.rabbitmq_type().unwrap_or_default();
         self.whole.set_amqp_type(kind);
+        if kind == AmqpType::Quorum {
+            let rules = self.whole.rules.get_or_insert_default();
+            rules.default_priority = QUORUM_PRIORITY.min(rules.priorities.unwrap_or_default());
+        }
         let mut all = self.kept.clone();
         for (name, value) in &arguments.0 {
             let is_plain = value.integer().is_some() || value.text().is_some();
