@@ -66,8 +66,8 @@ pub use millrace_types::{GROWTH_LEVEL, SHARDS_DEFAULT, SHARDS_MAX};
 pub use name_pattern::NamePattern;
 pub use policy::compile::compiled_policies;
 pub use policy::{
-    AmqpObjectType, PolicyDelivery, PolicyExpiry, PolicyLimits, PolicySettings, PolicyTarget,
-    QueuePolicy, QueuePolicySpec, QueuePolicyStatus,
+    AmqpObjectType, DefaultQueueType, PolicyDelivery, PolicyExpiry, PolicyLimits, PolicySettings,
+    PolicyTarget, QueuePolicy, QueuePolicySpec, QueuePolicyStatus,
 };
 pub use quantity::Quantity;
 pub use queue::{

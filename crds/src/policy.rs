@@ -18,10 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::rules::{between, bytes_from};
 use crate::status::{conditions, not_reconciled, unknown};
-use crate::{
-    AmqpQueueType, ClusterRef, DeadLetter, ExpiryAction, Overflow, QueueAlerts, Size, Span,
-    TopicRef,
-};
+use crate::{ClusterRef, DeadLetter, ExpiryAction, Overflow, QueueAlerts, Size, Span, TopicRef};
 
 /// The desired state of a QueuePolicy.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -118,7 +115,18 @@ pub struct QueuePolicySpec {
     /// The type of new durable queues that RabbitMQ's clients declare without one.
     /// Default: Classic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub default_queue_type: Option<AmqpQueueType>,
+    pub default_queue_type: Option<DefaultQueueType>,
+}
+
+/// The type of a queue or stream for RabbitMQ's clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum DefaultQueueType {
+    /// A classic queue.
+    Classic,
+    /// A quorum queue.
+    Quorum,
+    /// A stream.
+    Stream,
 }
 
 /// The type of an object for RabbitMQ's clients.

@@ -116,9 +116,10 @@ fn topology(
         };
         match default_queue_type(host) {
             None => {}
-            Some("quorum") => {
+            Some(kind @ ("quorum" | "stream")) => {
+                let kind = if kind == "quorum" { "Quorum" } else { "Stream" };
                 let key = ResourceKey::new(name, "policy", "default-queue-type");
-                let spec = json!({"pattern": "", "defaultQueueType": "Quorum"});
+                let spec = json!({"pattern": "", "defaultQueueType": kind});
                 resources.add(key, spec, findings);
             }
             Some(other) => {

@@ -4,9 +4,9 @@ use millrace_proto::v1::queue_policy::Target;
 use millrace_proto::{DELIVERIES_UNLIMITED, v1};
 use serde::Deserialize as _;
 
-use super::{AmqpObjectType, PolicySettings, PolicyTarget, QueuePolicy};
+use super::{AmqpObjectType, DefaultQueueType, PolicySettings, PolicyTarget, QueuePolicy};
 use crate::topology::{CompileError, Identity, bytes, count, dead_letter, duration};
-use crate::{AmqpQueueType, ExpiryAction, Report};
+use crate::{ExpiryAction, Report};
 
 impl QueuePolicy {
     /// The policy in the protocol. Its pattern is not checked.
@@ -40,7 +40,12 @@ impl QueuePolicy {
                     AmqpObjectType::Exchange => v1::AmqpType::Exchange,
                 })
             })),
-            default_queue_type: AmqpQueueType::wire(spec.default_queue_type),
+            default_queue_type: i32::from(match spec.default_queue_type {
+                None => v1::AmqpType::Unspecified,
+                Some(DefaultQueueType::Classic) => v1::AmqpType::Classic,
+                Some(DefaultQueueType::Quorum) => v1::AmqpType::Quorum,
+                Some(DefaultQueueType::Stream) => v1::AmqpType::Stream,
+            }),
             ..v1::QueuePolicy::default()
         })
     }

@@ -169,6 +169,20 @@ def a_host_has_a_default_type_for_new_lasting_queues() -> None:
 
 
 @case
+def the_default_type_of_a_host_can_be_stream() -> None:
+    channel = connect("logs")
+    channel.queue_declare("before", durable=True)
+    api("PUT vhosts/logs", 204, {"default_queue_type": "stream"})
+    for name in ["before", "after", "after"]:
+        channel.queue_declare(name, durable=True)
+    channel.queue_declare("after", durable=True, arguments=STREAM)
+    channel.queue_declare("brief", durable=True, auto_delete=True)
+    types = {it["name"]: it["type"] for it in api("GET queues/logs")}
+    assert types == {"before": "classic", "after": "stream", "brief": "classic"}
+    assert api("GET vhosts/logs")["default_queue_type"] == "stream"
+
+
+@case
 def a_limit_of_bytes_counts_only_bodies() -> None:
     channel = connect()
     to = queue(channel, max_length_bytes=3)

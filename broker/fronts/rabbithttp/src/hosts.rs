@@ -69,10 +69,10 @@ pub(crate) async fn put(call: &Call<'_>, host: &str, body: &Value) -> Result<(),
     }
     match given("default_queue_type").and_then(Value::as_str) {
         None | Some("" | "undefined") => {}
-        Some(kind @ ("classic" | "quorum")) => after["default_queue_type"] = kind.into(),
+        Some(kind @ ("classic" | "quorum" | "stream")) => after["default_queue_type"] = kind.into(),
         Some(_) => {
             return Err(HttpFault::bad(
-                "default_queue_type must be classic or quorum",
+                "default_queue_type must be classic, quorum or stream",
             ));
         }
     }
@@ -87,6 +87,7 @@ pub(crate) async fn put(call: &Call<'_>, host: &str, body: &Value) -> Result<(),
         priority: 1,
         default_queue_type: i32::from(match after["default_queue_type"].as_str() {
             Some("quorum") => AmqpType::Quorum,
+            Some("stream") => AmqpType::Stream,
             Some(_) => AmqpType::Classic,
             None => AmqpType::Unspecified,
         }),

@@ -176,11 +176,8 @@ fn check_for_rabbitmq(given: &v1::QueuePolicy) -> Result<(), Refusal> {
     if given.amqp_types.len() > 4 || !given.amqp_types.iter().all(|it| types.contains(it)) {
         return Err(invalid("amqp_types", "are not known"));
     }
-    if !(0..=AmqpType::Quorum as i32).contains(&given.default_queue_type) {
-        return Err(invalid(
-            "default_queue_type",
-            "is neither CLASSIC nor QUORUM",
-        ));
+    if !(0..=AmqpType::Stream as i32).contains(&given.default_queue_type) {
+        return Err(invalid("default_queue_type", "is no type of a queue"));
     }
     let is_typed = !given.amqp_types.is_empty() || given.default_queue_type != 0;
     if is_typed && given.apply_to() != Target::Queues {

@@ -8,7 +8,7 @@ use millrace_types::{Address, ErrorCode, Refusal};
 use prost::Message as _;
 
 use super::queues::{not_removed, reserved};
-use crate::arguments::{kept_arguments, stream};
+use crate::arguments::{QUEUE_TYPE, kept_arguments, stream};
 use crate::client::{Client, general_fault};
 use crate::fault::{Code, Fault};
 use crate::names::{self, RESERVED_PREFIX};
@@ -57,6 +57,7 @@ impl Client {
         let topic = match stream::queue_type(&declare.arguments) {
             _ if declare.passive => self.find_stream(&declare.name).await?,
             "stream" => Some(self.create_stream(declare).await?),
+            _ if self.is_stream_by_default(declare) => Some(self.create_stream(declare).await?),
             other => {
                 // A queue would hide the stream.
                 if let Some(topic) = self.find_stream(&declare.name).await? {
@@ -74,6 +75,18 @@ impl Client {
         };
         let (ready, consumers) = (self.stream_length(&topic).await?, 0);
         Ok(Some(QueueCounts { ready, consumers }))
+    }
+
+    /// True if a declaration names no type, and its virtual host makes such queues streams.
+    fn is_stream_by_default(&self, declare: &DeclareQueue) -> bool {
+        let is_lasting = declare.durable && !declare.exclusive && !declare.auto_delete;
+        is_lasting
+            && !declare.name.is_empty()
+            && declare.arguments.get(QUEUE_TYPE).is_none()
+            && names::queue(&self.terms.namespace, &declare.name).is_some_and(|it| {
+                self.cluster.default_queue_type(&it) == Some(v1::AmqpType::Stream)
+                    && !self.cluster.knows_queue(&it)
+            })
     }
 
     /// Returns the number of messages that the stream had.
