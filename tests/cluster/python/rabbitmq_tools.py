@@ -12,6 +12,7 @@ import pika
 from amqp_cases import Channel, case, consume, drain, main, publish, queue, ready, refused, until
 from amqp_streams import STREAM, read, text
 from pika import BasicProperties as Properties
+from pika.exceptions import NackError
 
 AMQP, HTTP = map(int, sys.argv[1].split(","))
 QUORUM = {"x-queue-type": "quorum"}
@@ -136,7 +137,15 @@ def a_policy_gives_a_key_alone_an_overflow_and_a_consumer_timeout() -> None:
     channel.queue_declare("q", durable=True, arguments={"x-dead-letter-exchange": "amq.direct"})
     full: dict[str, object] = {"max-length": 2, "overflow": "reject-publish-dlx"}
     policy("policies/keys/p", "^q$", full | {"dead-letter-routing-key": "failed"})
-    publish(channel, "q", "abcd")
+    channel.queue_bind("q", "amq.fanout")
+    publish(channel, "q", "ab")
+    nacked = ""
+    for through, body in [("", "c"), ("amq.fanout", "d")]:
+        try:
+            channel.basic_publish(through, "q", body)
+        except NackError:
+            nacked += body
+    assert nacked == "cd"
     until(lambda: ready(channel, "failed") == 2, channel)
     assert (drain(channel, "q"), drain(channel, "failed")) == ("ab", "cd")
     publish(channel, "q", "e")

@@ -43,6 +43,7 @@ pub(crate) fn published(result: v1::PublishResult) -> Result<Acknowledged, Refus
         partition: acknowledged.partition,
         taken,
         replicas: acknowledged.replicas,
+        overflowed: Vec::new(),
     })
 }
 

@@ -46,6 +46,7 @@ const RECEIVED: Acknowledged = Acknowledged {
     partition: 0,
     taken: Taken::Received,
     replicas: 1,
+    overflowed: Vec::new(),
 };
 
 /// The answers for one client.

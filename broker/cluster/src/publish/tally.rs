@@ -82,6 +82,7 @@ impl Tally {
                 partition: 0,
                 taken: Taken::Routed(tally.routed),
                 replicas: tally.replicas.unwrap_or(0),
+                overflowed: Vec::new(),
             }),
         };
         self.0.into_iter().map(result).collect()

@@ -4,14 +4,15 @@
 
 use alloc::format;
 use alloc::vec::Vec;
+use core::ops::Range;
 
-use millrace_types::{LogId, Offset, Refusal, Stamp, Wall};
+use millrace_types::{Count, LogId, Offset, Refusal, Stamp, Wall};
 
 use super::Queue;
 use crate::command::{BatchHeader, dead_letter_lane, is_outbox_source, queue_of_source};
 use crate::limits::{LEAVING_BYTES_MAX, LEAVING_MAX};
 use crate::log::check_batch;
-use crate::outcome::{DeathCause, Room};
+use crate::outcome::{DeathCause, MessageState, Room};
 use crate::refusal::{self, Full};
 use crate::rules::{Ordering, Overflow};
 use crate::semantics::Semantics;
@@ -357,6 +358,20 @@ impl Queue {
                 self.end_unheld(offset, DeathCause::Displaced, stamp);
             }
         }
+    }
+
+    /// The positions of the messages that have not fitted, in a batch that has just entered.
+    #[must_use]
+    pub fn overflowed(&self, batch: &Range<Offset>) -> Vec<Count> {
+        if !self.spec.rules.displaces_newest {
+            return Vec::new();
+        }
+        let is_dead = |offset: u64| {
+            let view = self.ledger.view(Offset::new(offset));
+            view.is_none_or(|it| it.state == MessageState::Dying)
+        };
+        let all = (batch.start.get()..batch.end.get()).zip(0..);
+        all.filter(|it| is_dead(it.0)).map(|it| it.1).collect()
     }
 
     /// The size of a batch without the copies whose time ran out in their topic. These end as soon

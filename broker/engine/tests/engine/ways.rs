@@ -251,6 +251,8 @@ fn a_queue_can_displace_the_messages_that_arrive() {
     });
     bench.publish(2);
     bench.publish(3);
+    let second = millrace_types::Offset::new(2)..millrace_types::Offset::new(5);
+    assert_eq!(bench.queue().overflowed(&second), [1, 2]);
     assert_eq!(bench.queue().stats().dying, 2);
     assert_eq!(drain(&mut bench), [0, 1, 2]);
 }

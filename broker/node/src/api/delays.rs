@@ -73,6 +73,7 @@ impl Broker {
                     partition: 0,
                     taken,
                     replicas,
+                    overflowed: Vec::new(),
                 })
             }
         });

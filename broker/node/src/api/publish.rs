@@ -246,6 +246,7 @@ impl Broker {
                 reply,
                 acknowledge,
                 pipeline,
+                overflowed: Vec::new(),
                 _permit: permit,
             }),
         });
@@ -298,10 +299,15 @@ impl Broker {
         answer: Result<Published, Refusal>,
     ) -> Result<Acknowledged, Refusal> {
         match answer {
-            Ok(Published { taken, replicas }) => Ok(Acknowledged {
+            Ok(Published {
+                taken,
+                replicas,
+                overflowed,
+            }) => Ok(Acknowledged {
                 partition,
                 taken,
                 replicas,
+                overflowed,
             }),
             Err(refusal) => Err(self.unconfigured(address, refusal)),
         }

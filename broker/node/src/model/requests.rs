@@ -67,6 +67,9 @@ pub struct Acknowledged {
     pub taken: Taken,
     /// Number of voting replicas of the shard.
     pub replicas: u32,
+    /// Positions of the messages that a full queue has turned into dead letters at once. Only the
+    /// queue's leader knows them.
+    pub overflowed: Vec<Count>,
 }
 
 /// The guarantee that an acknowledged batch has.

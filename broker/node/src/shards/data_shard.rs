@@ -261,10 +261,11 @@ impl DataShard {
         if let Command::Remove { .. } = entry.command {
             self.count_removal(&entry.command);
         }
-        let caller = caller.unwrap_or_else(|| Caller::Reply(Reply::none()));
+        let mut caller = caller.unwrap_or_else(|| Caller::Reply(Reply::none()));
         self.count_work(&entry.command, body.len());
         let (mut outcome, effects) = self.state.apply(index, &entry, body);
         self.note(&entry.command, &outcome);
+        self.note_overflow(&entry.command, &outcome, &mut caller);
         if let Command::Transaction { .. } = entry.command {
             self.note_finished(&effects);
         }

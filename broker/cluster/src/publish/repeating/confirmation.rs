@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 
 use futures::FutureExt as _;
 use millrace_node::LiveConfirm;
-use millrace_types::Refusal;
+use millrace_types::{Applied, ErrorCode, Refusal};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
@@ -22,6 +22,7 @@ pub(super) type StoredSender = oneshot::Sender<CopyCount>;
 pub struct Confirmation {
     stored: Option<oneshot::Receiver<CopyCount>>,
     subscribers: Option<LiveConfirm>,
+    reports_overflow: bool,
 }
 
 impl Confirmation {
@@ -38,6 +39,14 @@ impl Confirmation {
 
     pub(super) fn with_subscribers(mut self, taken: LiveConfirm) -> Self {
         self.subscribers = Some(taken);
+        self
+    }
+
+    /// Makes it a refusal, `QUEUE_FULL`, if a full queue has turned the message into a dead letter.
+    /// The message must then not be sent again.
+    #[must_use]
+    pub fn reporting_overflow(mut self) -> Self {
+        self.reports_overflow = true;
         self
     }
 
@@ -71,6 +80,10 @@ impl Confirmation {
             }
             None => Ok(0),
         };
+        let stored = match stored {
+            Err(it) if !self.reports_overflow && is_overflow(&it.refusal) => Ok(it.taken),
+            stored => stored,
+        };
         let taken = taken.map(u32::from).map_err(|it| match self.stored {
             // Subscribers are no target that a repetition could name.
             Some(_) => it.unknown().into(),
@@ -88,6 +101,18 @@ impl Future for Confirmation {
     }
 }
 
+fn is_overflow(refusal: &Refusal) -> bool {
+    refusal.code == ErrorCode::QueueFull && refusal.applied == Applied::Yes
+}
+
+#[cold]
+fn overflow() -> Refusal {
+    let text = "a queue is full, and has made the message a dead letter";
+    let mut refusal = Refusal::new(ErrorCode::QueueFull, text);
+    refusal.applied = Applied::Yes;
+    refusal
+}
+
 /// Collects the results of a message's copies, each of which holds a reference to it. Dropping the
 /// last one resolves the confirmation, and then frees the message's memory.
 #[derive(Debug)]
@@ -101,6 +126,7 @@ pub(super) struct Receipt {
 struct CopyTally {
     undecided: usize,
     result: CopyCount,
+    has_overflowed: bool,
 }
 
 impl Receipt {
@@ -115,10 +141,16 @@ impl Receipt {
             tally: Mutex::new(CopyTally {
                 undecided: copies,
                 result: refusal.map_or(Ok(0), Err),
+                has_overflowed: false,
             }),
             sender: Some(sender),
             _memory: memory.into(),
         })
+    }
+
+    /// Records that a full queue has stored its copy as a dead letter.
+    pub(super) fn note_overflow(&self) {
+        self.tally.lock().has_overflowed = true;
     }
 
     /// Records the result of one copy: how many targets have stored it, which is 0 or 1.
@@ -133,10 +165,13 @@ impl Receipt {
 impl Drop for Receipt {
     fn drop(&mut self) {
         let tally = self.tally.get_mut();
-        let result = match tally.undecided {
+        let mut result = match tally.undecided {
             0 => std::mem::replace(&mut tally.result, Ok(0)),
             _ => Err(unanswered().into()),
         };
+        if tally.has_overflowed && result.is_ok() {
+            result = Shortfall::sum(result, Err(overflow().into()));
+        }
         if let Some(sender) = self.sender.take() {
             // The client may not want a confirmation.
             sender.send(result).ok();

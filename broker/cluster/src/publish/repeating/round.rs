@@ -95,6 +95,9 @@ pub(super) struct RoundResult {
     /// Unset if the batch is stored.
     #[prost(message, optional, tag = "1")]
     pub(super) error: Option<v1::Error>,
+    /// Positions of the messages that a full queue has turned into dead letters at once.
+    #[prost(uint32, repeated, tag = "940")]
+    pub(super) overflowed: Vec<u32>,
 }
 
 impl Operation for PublishRound {
@@ -127,8 +130,13 @@ impl Operation for PublishRound {
                 Ok(published) => published.await,
                 Err(refusal) => vec![Err(refusal); count],
             };
-            let errors = published.into_iter().map(|it| it.err().map(failed::error));
-            results.extend(errors.map(|error| RoundResult { error }));
+            results.extend(published.into_iter().map(|it| {
+                let (error, overflowed) = match it {
+                    Ok(stored) => (None, stored.overflowed),
+                    Err(refusal) => (Some(failed::error(refusal)), Vec::new()),
+                };
+                RoundResult { error, overflowed }
+            }));
         }
         Ok(RoundResults { results })
     }

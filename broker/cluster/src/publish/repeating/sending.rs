@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::lane::{Gathered, ShardLane, TargetLog, WaitingCopy};
 use super::random_id;
-use super::round::{PublishRound, Round, RoundBatch};
+use super::round::{PublishRound, Round, RoundBatch, RoundResult};
 use crate::base::caller::Caller;
 use crate::base::failed;
 use crate::base::retry::{RetryPolicy, after_unknown, is_missing};
@@ -37,6 +37,9 @@ pub(super) struct NodeLanes {
     /// A shard has a lane, and a task that empties it, while it has undecided messages.
     lanes: Mutex<BTreeMap<ShardId, ShardLane>>,
 }
+
+/// For a batch that is stored, the positions of the messages that have overflowed.
+type BatchResult = Result<Vec<u32>, Refusal>;
 
 /// A batch with its number, which stays the same in all attempts.
 struct Numbered {
@@ -115,7 +118,7 @@ impl PublishLayer {
     }
 
     /// Sends a round once, and returns a result for each batch.
-    async fn send_round(&self, shard: ShardId, round: &[Numbered]) -> Vec<Result<(), Refusal>> {
+    async fn send_round(&self, shard: ShardId, round: &[Numbered]) -> Vec<BatchResult> {
         let batches = round.iter().map(Numbered::encode).collect();
         let new_id = || Bytes::copy_from_slice(&random_id());
         let producer = self.node_lanes().producer.get_or_init(new_id);
@@ -125,16 +128,18 @@ impl PublishLayer {
         let sent = operate::<PublishRound>(self, &caller, place, request);
         match sent.await {
             Ok(reply) if reply.results.len() == round.len() => {
-                let errors = reply.results.into_iter().map(|result| result.error);
-                let result = |error: Option<_>| error.map(failed::refusal).map_or(Ok(()), Err);
-                errors.map(result).collect()
+                let result = |it: RoundResult| match it.error {
+                    Some(error) => Err(failed::refusal(error)),
+                    None => Ok(it.overflowed),
+                };
+                reply.results.into_iter().map(result).collect()
             }
             Ok(_) => vec![Err(unanswered()); round.len()],
             Err(refusal) => vec![Err(refusal); round.len()],
         }
     }
 
-    fn decide_batch(&self, shard: ShardId, numbered: Numbered, result: Result<(), Refusal>) {
+    fn decide_batch(&self, shard: ShardId, numbered: Numbered, result: BatchResult) {
         let (batch, is_doubtful) = (numbered.batch, numbered.doubtful_since.is_some());
         let result = match result {
             // A batch is only cut anew if no earlier attempt can still arrive.
@@ -148,8 +153,13 @@ impl PublishLayer {
             let routed = batch.messages.iter().filter(|it| it.is_routed);
             self.count_deleted(&batch.log.address, routed.count());
         }
+        for at in result.iter().flatten() {
+            if let Some(message) = batch.messages.get(*at as usize) {
+                message.receipt.note_overflow();
+            }
+        }
         for message in batch.messages {
-            message.decide(&batch.log.address, result.as_ref().copied());
+            message.decide(&batch.log.address, result.as_ref().map(|_| ()));
         }
     }
 

@@ -120,12 +120,12 @@ impl Outgoing {
                 let routed = client
                     .publisher
                     .send_rest(exchange, message, keys, &self.missing);
-                routed.await.by_target().boxed()
+                routed.await.reporting_overflow().by_target().boxed()
             }
             Target::Exchange(exchange, more_keys) => {
                 let (publisher, unroutable) = (&client.publisher, self.if_unroutable());
                 let routed = publisher.send_routed_or(exchange, message, more_keys, unroutable);
-                routed.await.by_target().boxed()
+                routed.await.reporting_overflow().by_target().boxed()
             }
             Target::Queues(_) if !self.missing.is_empty() => {
                 Box::pin(to_queues(&client, &self.missing, message)).await
@@ -255,7 +255,7 @@ fn meant_by(client: &Client, queue: &Address) -> Option<Address> {
 
 async fn to_queue(client: &Client, queue: &Address, message: v1::Message) -> Copies {
     let copies = client.publisher.send(queue, message).await;
-    copies.map(unless_missing).boxed()
+    copies.reporting_overflow().map(unless_missing).boxed()
 }
 
 async fn to_queues(client: &Client, queues: &[Address], message: v1::Message) -> Copies {

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use millrace_engine::command::{Command, PublishPart};
 use millrace_engine::outcome::Outcome;
-use millrace_types::{Refusal, Stamp};
+use millrace_types::{LogId, Refusal, Stamp};
 
 use super::DataShard;
 use crate::base::pipeline::Pipeline;
@@ -55,6 +55,24 @@ impl DataShard {
             for (part, outcome) in parts.iter().zip(outcomes) {
                 self.note(&single(part.clone()), outcome);
             }
+        }
+    }
+
+    /// Notes for each publisher which of its messages a full queue has turned into dead letters.
+    pub(super) fn note_overflow(&self, command: &Command, outcome: &Outcome, caller: &mut Caller) {
+        let note = |log: LogId, outcome: &Outcome, publishing: &mut Publishing| {
+            if let (Outcome::Appended(offsets), Some(queue)) = (outcome, self.shard().queue(log)) {
+                publishing.overflowed = queue.overflowed(offsets);
+            }
+        };
+        match (caller, command, outcome) {
+            (Caller::Publisher(one), Command::Publish { log, .. }, _) => note(*log, outcome, one),
+            (Caller::Publishers(all), Command::PublishMany { parts }, Outcome::Several(each)) => {
+                for ((one, part), outcome) in all.iter_mut().zip(parts.iter()).zip(each) {
+                    note(part.log, outcome, one);
+                }
+            }
+            _ => {}
         }
     }
 

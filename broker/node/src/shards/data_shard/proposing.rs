@@ -91,6 +91,7 @@ impl DataShard {
             receipt.answer(answer.map(|()| Published {
                 taken: Taken::Received,
                 replicas: self.log.voters(),
+                overflowed: Vec::new(),
             }));
         }
     }
@@ -167,7 +168,11 @@ impl DataShard {
         self.log.for_received(&mut self.proposed, |(_, caller)| {
             if let Some(reply) = caller.take_reply(Acknowledge::Replicated) {
                 let taken = Taken::Replicated;
-                reply.answer(Ok(Published { taken, replicas }));
+                reply.answer(Ok(Published {
+                    taken,
+                    replicas,
+                    overflowed: Vec::new(),
+                }));
             }
         });
     }

@@ -11,7 +11,9 @@ use millrace_engine::group::GroupName;
 use millrace_engine::outcome::Outcome;
 use millrace_replica::{Entry, Lane};
 use millrace_storage::CheckpointError;
-use millrace_types::{ErrorCode, LogIndex, NodeId, Refusal, ReplicaId, SessionId, ShardId, Term};
+use millrace_types::{
+    Count, ErrorCode, LogIndex, NodeId, Refusal, ReplicaId, SessionId, ShardId, Term,
+};
 use tokio::sync::oneshot;
 
 use super::Facts;
@@ -182,6 +184,8 @@ pub(crate) struct Publishing {
     pub(crate) acknowledge: Acknowledge,
     /// The stream of batches in which this one must keep its place.
     pub(crate) pipeline: Option<Pipeline>,
+    /// As in `Published`; known when the batch is applied.
+    pub(crate) overflowed: Vec<Count>,
     /// Makes room for other publishes when this is dropped.
     pub(crate) _permit: Permit,
 }
@@ -193,6 +197,8 @@ pub(crate) struct Published {
     pub(crate) taken: Taken,
     /// Number of voting replicas of the shard.
     pub(crate) replicas: u32,
+    /// Positions of the messages that a full queue has turned into dead letters at once.
+    pub(crate) overflowed: Vec<Count>,
 }
 
 impl Publishing {
@@ -207,7 +213,11 @@ impl Publishing {
                     return Err(Refusal::new(ErrorCode::Internal, text).unknown());
                 }
             };
-            Ok(Published { taken, replicas })
+            Ok(Published {
+                taken,
+                replicas,
+                overflowed: self.overflowed,
+            })
         }));
     }
 }
