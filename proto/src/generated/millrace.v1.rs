@@ -4070,7 +4070,7 @@ pub struct QueuePolicy {
     /// with `ceilings`, only the highest counts. This field and the next need feature level 6.
     #[prost(enumeration = "AmqpType", repeated, tag = "850")]
     pub amqp_types: ::prost::alloc::vec::Vec<i32>,
-    /// `CLASSIC` or `QUORUM`, for new durable queues that a client of RabbitMQ declares without a type.
+    /// The type of new durable queues that a client of RabbitMQ declares without one. Not `EXCHANGE`.
     #[prost(enumeration = "AmqpType", tag = "851")]
     pub default_queue_type: i32,
 }

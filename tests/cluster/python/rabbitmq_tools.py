@@ -221,6 +221,19 @@ def a_quorum_queue_ranks_a_message_without_a_priority_as_4() -> None:
 
 
 @case
+def direct_replies_wait_for_a_requester_that_does_not_read() -> None:
+    requester, worker = connect(), connect()
+    got = consume(requester, "amq.rabbitmq.reply-to", auto_ack=True)
+    to = queue(worker)
+    requester.basic_publish("", to, "?", Properties(reply_to="amq.rabbitmq.reply-to"))
+    address = worker.basic_get(to, auto_ack=True)[1].reply_to
+    # More than the reply inbox and the buffers of the sockets hold.
+    for _ in range(160):
+        worker.basic_publish("", address, bytes(100_000))
+    until(lambda: len(got) == 160, requester)
+
+
+@case
 def an_exchange_can_have_the_name_of_an_earlier_stream() -> None:
     channel = connect("names")
     for kind in ["direct", "topic"]:

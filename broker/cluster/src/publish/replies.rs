@@ -237,6 +237,13 @@ impl AnswerStream {
         self.session_ttl
     }
 
+    /// True if workers have given up replies because the client did not read, and it has got all
+    /// others. Only the node of the address knows that.
+    #[must_use]
+    pub fn has_lost_replies(&self) -> bool {
+        matches!(&self.source, AnswerSource::Here(it) if it.cluster.mailboxes().has_lost(&it.key))
+    }
+
     /// Waits for the next event. Nothing follows after `Ended`. Cancel-safe.
     #[crate::boxed]
     pub async fn next(&mut self) -> AnswerEvent {

@@ -136,6 +136,14 @@ impl Outbox {
 
     /// Resolves when there is room for more traffic of a kind. Cancel-safe.
     pub(crate) async fn roomy(&self, traffic: Traffic) {
+        self.short(traffic).await;
+        if let (Traffic::Deliveries, Some(unread)) = (traffic, &self.unread) {
+            unread.roomy().await;
+        }
+    }
+
+    /// As `roomy`, for deliveries that have their memory already.
+    pub(crate) async fn short(&self, traffic: Traffic) {
         while !self.has_room(traffic) {
             let mut emptied = pin!(self.emptied.notified());
             emptied.as_mut().enable();
@@ -143,9 +151,19 @@ impl Outbox {
                 emptied.await;
             }
         }
-        if let (Traffic::Deliveries, Some(unread)) = (traffic, &self.unread) {
-            unread.roomy().await;
+    }
+
+    /// Resolves when the connection may keep another message in memory. Cancel-safe.
+    pub(crate) async fn affordable(&self) {
+        match &self.unread {
+            Some(unread) => unread.roomy().await,
+            None => self.short(Traffic::Deliveries).await,
         }
+    }
+
+    /// Charges the connection for a message that waits outside the outbox.
+    pub(crate) fn charge(&self, bytes: usize) -> Option<Portion> {
+        self.unread.as_ref().map(|it| it.enter(bytes as u64))
     }
 
     fn has_room(&self, traffic: Traffic) -> bool {

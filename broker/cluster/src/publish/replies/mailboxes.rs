@@ -13,7 +13,7 @@ use millrace_types::{ErrorCode, Refusal};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::patience::Patience;
+use super::patience::{Patience, is_requester_behind};
 use crate::base::memory::Tenant;
 
 /// Upper bound for the addresses of a node. A client needs only one for all its requests.
@@ -53,6 +53,8 @@ struct Mailbox {
     secret: u128,
     waiting: VecDeque<Bytes>,
     patience: Patience,
+    /// True once a worker has been told not to wait for room any more.
+    has_lost: bool,
     bytes: usize,
     /// Number of the stream that gets the answers. Each stream has a higher one than those before.
     reader: u64,
@@ -116,6 +118,7 @@ impl Mailboxes {
             secret,
             waiting: VecDeque::new(),
             patience: Patience::default(),
+            has_lost: false,
             bytes: 0,
             reader: 1,
             changed: Arc::default(),
@@ -142,9 +145,18 @@ impl Mailboxes {
     pub(super) fn put(&self, token: u128, answers: Vec<Bytes>) -> Result<(), Option<Refusal>> {
         self.add(token, answers).map_err(|refusal| {
             let mut shelf = self.0.lock();
-            let patience = &mut shelf.mailboxes.get_mut(&token)?.patience;
-            Some(patience.refuse(refusal?, Instant::now()))
+            let mailbox = shelf.mailboxes.get_mut(&token)?;
+            let refusal = mailbox.patience.refuse(refusal?, Instant::now());
+            mailbox.has_lost |= !is_requester_behind(&refusal);
+            Some(refusal)
         })
+    }
+
+    /// True if answers were given up, and all others have been taken.
+    pub(super) fn has_lost(&self, key: &MailboxKey) -> bool {
+        let shelf = self.0.lock();
+        let mailbox = shelf.mailboxes.get(&key.token);
+        mailbox.is_some_and(|it| it.has_lost && it.waiting.is_empty())
     }
 
     fn add(&self, token: u128, answers: Vec<Bytes>) -> Result<(), Option<Refusal>> {

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use millrace_types::Refusal;
 
-/// Time in which a requester has to read `PROGRESS_BYTES`, or all its replies.
-const PATIENCE: Duration = Duration::from_secs(15);
+/// Time in which a requester has to read `PROGRESS_BYTES`, or all its replies. RabbitMQ closes the
+/// connection of a client that reads nothing for this long.
+const PATIENCE: Duration = Duration::from_secs(30);
 const PROGRESS_BYTES: usize = 1 << 20;
 /// A reply counts as at least this size.
 const REPLY_BYTES_MIN: usize = 512;

@@ -157,7 +157,7 @@ type QueuePolicy struct {
 	// that RabbitMQ's clients have declared, and those of YAML with `takes_policies`. Of such policies
 	// with `ceilings`, only the highest counts. This field and the next need feature level 6.
 	AmqpTypes []AmqpType `protobuf:"varint,850,rep,packed,name=amqp_types,json=amqpTypes,proto3,enum=millrace_go_client.v1.AmqpType" json:"amqp_types,omitempty"`
-	// `CLASSIC` or `QUORUM`, for new durable queues that a client of RabbitMQ declares without a type.
+	// The type of new durable queues that a client of RabbitMQ declares without one. Not `EXCHANGE`.
 	DefaultQueueType AmqpType `protobuf:"varint,851,opt,name=default_queue_type,json=defaultQueueType,proto3,enum=millrace_go_client.v1.AmqpType" json:"default_queue_type,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
