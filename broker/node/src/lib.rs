@@ -5,7 +5,7 @@
 //! of a shard are applied in the order of their indexes. Every wait has an end or a limit. This
 //! crate speaks no protocol: that is the job of `cluster` and the fronts.
 //!
-//! Each folder uses only those below it in this list. `docs/ARCHITECTURE.md` has the details.
+//! Each folder uses only those below it in this list. `docs/internals/layers.md` has details.
 //!
 //! - `api`: [`Broker`], the start of a node, and the table of the calls of other nodes
 //! - `services`: pumps, live messages, client sessions, commits, backups, links and more
