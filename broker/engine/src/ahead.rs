@@ -89,6 +89,7 @@ impl Ahead {
             | Command::NoteUse { .. }
             | Command::CloseSession { .. }
             | Command::Pick { .. }
+            | Command::Widen { .. }
             | Command::Acquire { .. }
             | Command::Settle { .. }
             | Command::Trim { .. }

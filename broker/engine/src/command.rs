@@ -501,6 +501,13 @@ pub enum Command {
         #[serde(skip)]
         balance: Option<Box<BalanceChange>>,
     },
+    /// Notes that the client of a session settles nothing before it has more messages.
+    Widen {
+        /// From now on it takes suspects like any message.
+        session: SessionId,
+        /// Until it settles one, it may hold this many, whatever the queue's limit in flight is.
+        messages: Count,
+    },
 }
 
 numbered! { enum Command {
@@ -571,6 +578,7 @@ impl Command {
                 field: "a selector above 4096 bytes",
             }),
             Self::Pick { .. } => Some(Needs::SELECTOR),
+            Self::Widen { .. } => Some(consumers::WIDEN_NEEDS),
             Self::Mirror { mirror: Some(it) } if matches!(**it, MirrorChange::Copy(_)) => {
                 Some(crate::mirror::COPIES_NEEDS)
             }

@@ -11,6 +11,7 @@ mod append;
 mod arrivals;
 mod aside;
 mod backoff;
+mod batches;
 mod bindings;
 mod browsing;
 mod calendar;
@@ -77,6 +78,7 @@ use refused::RefusedKeys;
 pub use admission::Way;
 pub(crate) use append::Move;
 pub(crate) use arrivals::{ArrivalRefusal, Arrivals};
+pub use batches::Withheld;
 pub(crate) use calls::AcquireLimits;
 pub(crate) use consume::SessionOwner;
 pub use deleted::{DeletedQueue, OutboxTarget};
@@ -425,9 +427,12 @@ impl Queue {
         }
     }
 
-    /// True if a `Receive` call with some failure policy would find a message.
+    /// True if a `Receive` call with some failure policy would find a message, or a session with a
+    /// selector may find one beyond the limit in flight.
     fn has_available(&self) -> bool {
-        self.available() > 0 || self.suspects_available() > 0
+        self.available() > 0
+            || self.suspects_available() > 0
+            || (self.may_exceed() && self.ledger.ready() > 0)
     }
 
     /// Whether messages that are not suspects may be delivered.
@@ -442,9 +447,9 @@ impl Queue {
         match (self.spec.in_flight_max, self.semantics) {
             (1, Semantics::Current) => {
                 // Overdue messages wait like those in backoff, but do not keep the place.
-                self.ledger.leased() == 0 && self.ledger.in_backoff() <= self.ledger.overdue()
+                self.counted() == 0 && self.ledger.in_backoff() <= self.ledger.overdue()
             }
-            (max, _) => self.ledger.leased() < u64::from(max),
+            (max, _) => self.counted() < u64::from(max),
         }
     }
 

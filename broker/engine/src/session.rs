@@ -55,7 +55,16 @@ pub(crate) struct Session {
     pub(crate) is_cancelled: bool,
     /// The session holds a suspect, and gets nothing more. Computed, not stored.
     #[serde(skip)]
-    has_suspect: bool,
+    pub(crate) has_suspect: bool,
+    /// The client has waited for more messages before it settled any.
+    #[serde(skip)]
+    pub(crate) collects: bool,
+    /// Number of further messages that the session gets beyond its window and the queue's limit.
+    #[serde(skip)]
+    pub(crate) allowance: Count,
+    /// Number of its leases that it has got in this way.
+    #[serde(skip)]
+    uncounted: Count,
 }
 
 numbered! { struct Session {
@@ -67,6 +76,9 @@ numbered! { struct Session {
     101: is_cancelled since RULES_LEVEL,
     400: selector since SELECTORS_LEVEL,
     830: prefetches since JMS_LEVEL,
+    930: collects since JMS_LEVEL,
+    931: allowance since JMS_LEVEL,
+    932: uncounted since JMS_LEVEL,
 } }
 
 /// Whether a client is connected to the session.
@@ -104,12 +116,15 @@ impl Session {
             prefetches: false,
             is_cancelled: false,
             has_suspect: false,
+            collects: false,
+            allowance: 0,
+            uncounted: 0,
         }
     }
 
     /// True if the session gets a suspect only alone. Others take it like any message.
     pub(crate) fn isolates(&self) -> bool {
-        self.policy == FailurePolicy::Suspect
+        self.policy == FailurePolicy::Suspect && !self.collects
     }
 
     fn held(&self) -> u64 {
@@ -123,14 +138,20 @@ impl Session {
 
     /// False if the session has to leave the queue's `free` places in flight to others.
     pub(crate) fn is_within_share(&self, free: u64) -> bool {
-        !self.prefetches || self.held() < free * u64::from(IN_FLIGHT_SHARES - 1)
+        let counted = || self.held().minus(self.uncounted.into());
+        self.allowance > 0
+            || match self.prefetches {
+                true => counted() < free * u64::from(IN_FLIGHT_SHARES - 1),
+                false => free > 0,
+            }
     }
 
     pub(crate) fn has_room(&self, weight: u64) -> bool {
-        self.held() < u64::from(self.window.messages)
+        let fits = self.held() < u64::from(self.window.messages)
+            && (self.leases.is_empty() || self.bytes.saturating_add(weight) <= self.window.bytes);
+        (fits || (self.allowance > 0 && self.window.messages > 0))
             && !self.has_suspect
             && self.connection == Connection::Attached
-            && (self.leases.is_empty() || self.bytes.saturating_add(weight) <= self.window.bytes)
     }
 }
 
@@ -174,6 +195,9 @@ struct SpecialCounts {
     /// Exclusive sessions that are not cancelled.
     exclusive: Count,
     with_priority: Count,
+    with_allowance: Count,
+    /// The sum of `Session::uncounted`.
+    uncounted: Count,
 }
 
 impl SpecialCounts {
@@ -189,9 +213,11 @@ impl SpecialCounts {
             ),
             (&mut self.exclusive, sharing.is_exclusive && !is_cancelled),
             (&mut self.with_priority, sharing.priority != 0),
+            (&mut self.with_allowance, session.allowance > 0),
         ] {
             *count = change(*count, counts.into());
         }
+        self.uncounted = change(self.uncounted, session.uncounted);
     }
 }
 
@@ -214,6 +240,19 @@ impl Sessions {
 
     pub(crate) const fn has_exclusive(&self) -> bool {
         self.special.exclusive > 0
+    }
+
+    pub(crate) const fn has_allowance(&self) -> bool {
+        self.special.with_allowance > 0
+    }
+
+    /// Number of leases that do not count towards the queue's limit.
+    pub(crate) const fn uncounted(&self) -> Count {
+        self.special.uncounted
+    }
+
+    pub(crate) fn is_reserved(&self, id: SessionId) -> bool {
+        self.reserved == Some(id)
     }
 
     /// Number of sessions whose client is connected, without those that are cancelled.
@@ -297,8 +336,8 @@ impl Sessions {
     }
 
     /// Like `pick`, among the sessions that take a suspect like any message.
-    pub(crate) fn pick_tolerant(&self, weight: u64) -> Option<(SessionId, &Session)> {
-        self.first_in_turn(|_, session| !session.isolates() && session.takes(weight))
+    pub(crate) fn pick_tolerant(&self, weight: u64, free: u64) -> Option<(SessionId, &Session)> {
+        self.first_in_turn(|_, it| !it.isolates() && it.takes(weight) && it.is_within_share(free))
     }
 
     /// True if some session takes suspects like any message.
@@ -385,9 +424,9 @@ impl Sessions {
         self.charge(id, offset, weight);
     }
 
-    /// Stops deliveries to a session until it holds no messages.
+    /// Stops deliveries to a session until it holds no messages, unless it collects batches.
     pub(crate) fn guard(&mut self, id: SessionId) {
-        if let Some(session) = self.all.get_mut(&id) {
+        if let Some(session) = self.all.get_mut(&id).filter(|it| !it.collects) {
             session.has_suspect = true;
             self.open.remove(&id);
         }
@@ -403,7 +442,12 @@ impl Sessions {
         if session.selector.is_none() {
             self.turn = Some(id);
         }
-        if !session.takes(0) {
+        if session.allowance > 0 {
+            self.change(id, |session| {
+                session.allowance -= 1;
+                session.uncounted += 1;
+            });
+        } else if !session.takes(0) {
             self.open.remove(&id);
         }
     }
@@ -417,7 +461,12 @@ impl Sessions {
             session.bytes = session.bytes.saturating_sub(weight);
         }
         session.has_suspect &= !session.leases.is_empty();
-        if session.takes(0) {
+        if session.allowance > 0 || session.uncounted > 0 {
+            self.change(id, |session| {
+                session.allowance = 0;
+                session.uncounted = session.uncounted.saturating_sub(1);
+            });
+        } else if session.takes(0) {
             self.open.add(id);
         }
     }
@@ -461,6 +510,9 @@ impl Sessions {
             }
             if bytes != session.bytes {
                 return Err(DecodeError::Inconsistent("a session's bytes do not add up"));
+            }
+            if u64::from(session.uncounted) > session.held() {
+                return Err(DecodeError::Inconsistent("a session holds too few leases"));
             }
         }
         let ids: Vec<SessionId> = self.ids().collect();

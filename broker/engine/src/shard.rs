@@ -266,6 +266,7 @@ impl Shard {
             | Command::AttachSession { session, .. }
             | Command::DetachSession { session, .. }
             | Command::Pick { session, .. }
+            | Command::Widen { session, .. }
             | Command::SetWindow { session, .. }
             | Command::CloseSession { session } => self.on_session(*session, command, changes),
             Command::Acquire { .. } => self.acquire(command, changes),
@@ -469,6 +470,7 @@ impl Shard {
                 q.detach_session(id, *epoch, *gone, stamp)
             }
             Command::Pick { offsets, .. } => q.pick(id, offsets, stamp),
+            Command::Widen { messages, .. } => q.widen(id, *messages),
             Command::SetWindow { window, .. } => q.set_window(id, *window),
             _ => {
                 q.close_session(id, now);

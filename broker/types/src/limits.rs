@@ -150,6 +150,8 @@ pub const LEASE_MS_MIN: u64 = 1_000;
 /// Messages of one queue that are in flight to all its consumers together. Each takes memory on
 /// every replica.
 pub const IN_FLIGHT_MAX: u32 = 100_000;
+/// Messages in flight of a queue whose declaration names no number.
+pub const IN_FLIGHT_DEFAULT: u32 = 1_000;
 /// Bindings in the declaration of one queue. Clients can add as many of their own.
 pub const BINDINGS_MAX: usize = 32;
 /// Partitions of one topic.

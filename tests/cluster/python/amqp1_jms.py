@@ -120,10 +120,47 @@ def two_full_buffers_leave_places_for_a_third_consumer(peer: Peer, _: str) -> No
 
 
 @case
-def a_message_that_expires_in_the_buffer_is_no_dead_letter(peer: Peer, queue: str) -> None:
+def a_transaction_gets_more_than_the_limit_in_flight(peer: Peer, _: str) -> None:
+    fill(peer, "narrow", [Message(it) for it in range(60)])
+    for start, port in zip((0, 20, 40), (PORTS * 3)[:3], strict=True):
+        worker = Peer(port)
+        link, (txn, commit) = consumer(worker, "narrow"), declare(worker)
+        link.flow(20)
+        for number in range(start, start + 20):
+            delivery, message = worker.receive(link)
+            same(message.body, number)
+            settle(delivery, TRANSACTIONAL, data=[txn, Described(ACCEPTED, [])])
+        same(commit(), "")
+        worker.close(link)
+    same(browsed(peer, "narrow"), "")
+
+
+@case
+def a_batch_gets_more_than_the_default_limit_in_flight(peer: Peer, _: str) -> None:
+    fill(peer, "plain", texts("m" * 1200))
+    same(len(take(peer, consumer(peer, "plain"), 1200)), 1200)
+
+
+@case
+def a_batch_is_filled_after_two_crashes(peer: Peer, queue: str) -> None:
+    fill(peer, queue, texts("abcde"))
+    for _ in range(3):
+        worker = Peer(PORTS[1])
+        same(bodies(take(worker, consumer(worker, queue), 5)).replace("!", ""), "abcde")
+        worker.socket.close()
+
+
+@case
+def a_message_that_expires_in_the_buffer_is_no_dead_letter(
+    peer: Peer, queue: str
+) -> None:
     # The sender's clock is behind, so the first has expired only for the client.
     ends = {"a": time.time(), "b": time.time() + 3600}
-    fill(peer, queue, [Message(it, ttl=3600, expiry_time=end) for it, end in ends.items()])
+    fill(
+        peer,
+        queue,
+        [Message(it, ttl=3600, expiry_time=end) for it, end in ends.items()],
+    )
     link = consumer(peer, queue)
     for delivery, _ in take(peer, link, 2):
         settle(delivery, Delivery.MODIFIED, failed=True, undeliverable=True)
@@ -183,7 +220,11 @@ def a_commit_counts_messages_and_not_their_copies(peer: Peer, topic: str) -> Non
 @case
 def a_selector_can_name_a_thousand_requests(peer: Peer, queue: str) -> None:
     ids = [f"Camel-0123456789ABCDE-{it:016X}" for it in range(1001)]
-    fill(peer, queue, [Message("a", correlation_id=ids[0]), Message("b", correlation_id=ids[-1])])
+    fill(
+        peer,
+        queue,
+        [Message("a", correlation_id=ids[0]), Message("b", correlation_id=ids[-1])],
+    )
     selector = " OR ".join(f"JMSCorrelationID='{it}'" for it in ids[1:])
     for port in PORTS:
         waiting = Peer(port)
@@ -208,7 +249,11 @@ def a_topic_is_the_resource_of_its_name(peer: Peer, _: str) -> None:
         )
         fill(peer, named, texts("a"), "topic")
         txn, commit = declare(peer)
-        send_in(peer, txn, Message("b", address=named, annotations={symbol("x-opt-jms-dest"): 1}))
+        send_in(
+            peer,
+            txn,
+            Message("b", address=named, annotations={symbol("x-opt-jms-dest"): 1}),
+        )
         same(commit(), "")
         fill(peer, f"/exchanges/{topic}/eu", texts("c"))
         fill(peer, keyed, texts("d"))

@@ -37,3 +37,12 @@ apiVersion: millrace.dev/v1alpha1
 kind: Topic
 metadata: {name: private}
 spec: {storage: None, jmsTopic: false}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: narrow}
+spec: {delivery: {maxInFlight: 3}}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: plain}

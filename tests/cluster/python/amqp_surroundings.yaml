@@ -12,3 +12,7 @@ apiVersion: millrace.dev/v1alpha1
 kind: Topic
 metadata: {name: log}
 spec: {amqpStream: true, retention: {age: 168h}}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: batches}

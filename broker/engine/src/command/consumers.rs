@@ -2,11 +2,17 @@
 
 use alloc::string::String;
 
-use millrace_types::{Elapsed, SESSION_LEASE_LEVEL, SessionId};
+use millrace_types::{Elapsed, JMS_LEVEL, SESSION_LEASE_LEVEL, SessionId};
 use serde::{Deserialize, Serialize};
 
 use super::LeaseId;
-use crate::codec::fields::numbered;
+use crate::codec::fields::{Needs, numbered};
+
+/// What `Command::Widen` needs.
+pub(super) const WIDEN_NEEDS: Needs = Needs {
+    level: JMS_LEVEL,
+    field: "messages",
+};
 
 /// How a session shares its queue with other sessions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

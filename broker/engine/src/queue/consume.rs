@@ -110,7 +110,7 @@ impl Queue {
     /// Whether messages that must wait for others with their key stand before messages that could
     /// be delivered.
     fn is_behind(&self) -> bool {
-        self.ledger.is_behind() && self.may_deliver_together()
+        self.ledger.is_behind() && self.may_deliver_to_sessions()
     }
 
     /// Sets up to about `budget` messages aside that cannot be delivered, because an earlier
@@ -118,7 +118,7 @@ impl Queue {
     /// message may be delivered.
     pub(super) fn bring_forward(&mut self, stamp: Stamp, budget: &mut u32) -> bool {
         let is_simple = self.ledger.is_simple() && self.purging.is_none();
-        if is_simple || !self.may_deliver_together() {
+        if is_simple || !self.may_deliver_to_sessions() {
             return true;
         }
         self.ledger.pass(budget);
@@ -180,7 +180,7 @@ impl Queue {
 
     /// The next message that a session gets together with others, and that session.
     pub(super) fn next_taker(&self) -> Option<Taker> {
-        if !self.sessions.has_open() || !self.may_deliver_together() {
+        if !self.sessions.has_open() || !self.may_deliver_to_sessions() {
             return None;
         }
         if self.sessions.has_tolerant()
@@ -462,7 +462,7 @@ impl Queue {
         if self.sessions.get(id).is_none() {
             return Outcome::Refused(refusal::session_expired(id));
         }
-        self.sessions.change(id, |session| session.window = window);
+        self.sessions.change(id, |it| (it.window, it.allowance) = (window, 0));
         Outcome::Done
     }
 

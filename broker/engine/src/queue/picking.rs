@@ -87,8 +87,10 @@ impl Queue {
     /// Number of messages for which the window of a session with a selector has room.
     pub(super) fn room_for_picks(&self, session: &Session) -> usize {
         let has_room = session.has_room(0) && session.is_within_share(self.free_places());
-        match session.selector.is_some() && has_room && self.may_deliver_together() {
-            true => session.window.messages as usize - session.leases.len(),
+        match session.selector.is_some() && has_room && self.may_deliver_to_sessions() {
+            true => (session.window.messages as usize)
+                .saturating_sub(session.leases.len())
+                .max(session.allowance as usize),
             false => 0,
         }
     }

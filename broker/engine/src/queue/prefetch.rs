@@ -16,7 +16,10 @@ use crate::session::Connection;
 impl Queue {
     /// Number of further messages that the queue may have in flight.
     pub(super) fn free_places(&self) -> u64 {
-        u64::from(self.spec.in_flight_max).saturating_sub(self.ledger.leased())
+        match self.has_free_place() {
+            true => u64::from(self.spec.in_flight_max).saturating_sub(self.counted()),
+            false => 0,
+        }
     }
 
     /// Notes that the owner of a lease may have handled its message.

@@ -3,7 +3,8 @@
 //! A suspect goes to a consumer that has nothing else and gets nothing more before it is settled;
 //! if that consumer vanishes too, the suspect has failed. At most a quarter of the consumers (at
 //! least one) work on suspects, and the others go on. Consumers with another policy than
-//! `FailurePolicy::Suspect` take a suspect like any message.
+//! `FailurePolicy::Suspect` take a suspect like any message. So do sessions that collect batches;
+//! if one of them vanishes, only the first of its suspects has failed.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -23,6 +24,8 @@ const CONSUMERS_PARTS: u64 = 4;
 impl Queue {
     /// Records what the end of some leases means; they belong to a session or a `Receive` call.
     pub(crate) fn judge(&mut self, sent: &SentLeases) {
+        let collects = self.sessions.get(sent.session).is_some_and(|it| it.collects);
+        let mut blames_suspect = true;
         for held in &sent.held {
             let exception = self.ledger.exception(held.offset).copied();
             let Some(exception) = exception.filter(|e| e.acquired == held.acquired) else {
@@ -35,8 +38,12 @@ impl Queue {
                 continue;
             }
             let blame = match sent.blame {
-                // A suspect is delivered alone, so no other message can be the cause.
-                Blame::Suspected if exception.is_suspect => Blame::Failed,
+                // A suspect that was delivered alone is the cause. Of several, the client has at
+                // least begun the first.
+                Blame::Suspected if exception.is_suspect && blames_suspect => {
+                    blames_suspect = !collects;
+                    Blame::Failed
+                }
                 blame => blame,
             };
             self.mark(held.offset, exception, lease, Sent::Yes, blame);
@@ -109,10 +116,15 @@ impl Queue {
     /// The next message if it is a suspect, and a session that takes it like any message.
     pub(super) fn tolerant_taker(&self) -> Option<Taker> {
         self.ledger.front_suspect()?;
-        let offset = self.choose_of_all()?;
-        let weight = self.ledger.spans().weight(offset);
-        let is_suspect = self.ledger.is_suspect(offset);
-        let picked = is_suspect.then(|| self.sessions.pick_tolerant(weight))??;
+        let offset = self.choose_of_all().filter(|it| self.ledger.is_suspect(*it))?;
+        let (weight, free) = (self.ledger.spans().weight(offset), self.free_places());
+        let picked = match self.heeds_groups().then(|| self.ledger.claim_on(offset)) {
+            None | Some(GroupClaim::Free | GroupClaim::BehindSuspect) => self.sessions.pick_tolerant(weight, free),
+            Some(GroupClaim::Held(owner)) => {
+                let holder = self.sessions.pick_only(owner, free);
+                holder.filter(|(_, session)| !session.isolates())
+            }
+        }?;
         Some(Taker::of_session(offset, weight, picked))
     }
 

@@ -420,3 +420,37 @@ fn a_session_has_leases_of_its_own_length() {
     bench.pass(1);
     assert_eq!(bench.queue().stats().in_flight, 0);
 }
+
+#[test]
+fn the_fields_for_jms_stay_what_they_are() {
+    let mut prefetching = open(None);
+    if let Command::OpenSession { prefetches, .. } = &mut prefetching {
+        *prefetches = true;
+    }
+    check("session_prefetches", 6, &prefetching);
+    let grouped = BatchHeader {
+        groups: [(1, OrderKey::of(b"a"))].into_iter().collect(),
+        ..batch(2)
+    };
+    let (log, batch, dedup) = (QUEUE, grouped, None);
+    check("message_groups", 6, &Command::Publish { log, batch, dedup });
+    let mut spec = queue_spec();
+    spec.rules.default_priority = 4;
+    let configured = configure(QUEUE, "queue/test/jobs", 2, spec);
+    check("default_priority", 6, &configured);
+
+    // The state has a message that may be seen, one beyond the window, and room for two more.
+    let (mut bench, session) = (Bench::new(queue_spec()), SessionId::new(11));
+    bench.apply(prefetching);
+    bench.publish(7);
+    let settlements = vec![Settlement {
+        owner: session,
+        held: held(0, 1),
+        settle: Settle::Extend,
+        lease_ms: None,
+    }];
+    let (queue, messages) = (QUEUE, 9);
+    bench.apply(Command::Settle { queue, settlements });
+    let widen = Command::Widen { session, messages };
+    check_after(bench, "widen_messages", 6, &widen);
+}

@@ -169,6 +169,11 @@ impl Consumer {
         let tags = tags.iter().filter_map(|tag| Tag::decode(tag));
         let own = tags.filter(|tag| tag.owner == session);
         self.connection.begin(own.map(|tag| tag.held));
+        if self.connection.has_begun_batch()
+            && let Ok(slot) = self.core.slots.serving(self.connection.shard)
+        {
+            slot.inbox.send(Input::Widen(Arc::clone(&self.connection)));
+        }
     }
 
     /// Settles leases of the session's queue, for which alone the client's right is known. Returns

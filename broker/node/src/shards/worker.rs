@@ -359,6 +359,7 @@ impl Worker {
             }
             Input::Doubt(shard, call) => self.doubt(shard, call),
             Input::Resume(connection) => self.resume(&connection, now),
+            Input::Widen(connection) => self.widen(&connection, now),
             Input::Configured(shard, round, result) => {
                 if let Some(metadata) = self.shards.metadata_mut() {
                     metadata.configured(shard, (round, result), now);
@@ -396,6 +397,12 @@ impl Worker {
     fn resume(&mut self, connection: &Arc<Connection>, now: Instant) {
         if let Some(shard) = self.shards.data_mut(connection.shard) {
             shard.resume(connection, now);
+        }
+    }
+
+    fn widen(&mut self, connection: &Connection, now: Instant) {
+        if let Some(shard) = self.shards.data_mut(connection.shard) {
+            shard.widen(connection, now);
         }
     }
 

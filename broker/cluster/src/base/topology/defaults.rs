@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use millrace_proto::v1::topology_object::Spec;
 use millrace_proto::v1::{self, queue_spec};
-use millrace_types::{Address, DEDUP_MS_DEFAULT, ErrorCode, MESSAGE_BYTES_DEFAULT, Refusal};
+use millrace_types::{Address, DEDUP_MS_DEFAULT, ErrorCode, IN_FLIGHT_DEFAULT, MESSAGE_BYTES_DEFAULT, Refusal};
 use prost::Message as _;
 
 use super::overlay::{Difference, overlay};
@@ -128,7 +128,7 @@ fn queue() -> v1::QueueSpec {
     v1::QueueSpec {
         delivery: Some(queue_spec::Delivery {
             ack_deadline: seconds(30),
-            max_in_flight: 1000,
+            max_in_flight: IN_FLIGHT_DEFAULT,
             max_deliveries: DELIVERIES,
             backoff: Some(queue_spec::Backoff {
                 initial: seconds(1),

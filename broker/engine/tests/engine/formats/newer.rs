@@ -73,5 +73,9 @@ pub(super) fn commands() -> Vec<Command> {
         },
         Command::Mirror { mirror: None },
         Command::Balance { balance: None },
+        Command::Widen {
+            session: Default::default(),
+            messages: 0,
+        },
     ]
 }

@@ -1,11 +1,11 @@
 //! Sessions of clients that prefetch, and message groups.
 
 use millrace_engine::FailurePolicy::Suspect;
-use millrace_engine::command::{BatchHeader, Blame, Change, Command, Settle, Sharing};
+use millrace_engine::command::{BatchHeader, Blame, Change, Command, LEASE_UNTIMED, Settle, Sharing};
 use millrace_engine::marks::OrderKey;
 use millrace_engine::outcome::{Applied, Effect, MessageState, Outcome};
 use millrace_engine::spec::QueueSpec;
-use millrace_engine::{Gone, ScanStep, SelectorScan};
+use millrace_engine::{Gone, ScanStep, SelectorScan, Withheld};
 use millrace_types::{Expression, SessionId};
 
 use super::{Story, TTL_MS};
@@ -20,7 +20,7 @@ fn opening(session: u64, messages: u32, is_exclusive: bool, selector: &str) -> C
         consumer: String::new(),
         window: window(messages),
         ttl_ms: TTL_MS,
-        lease_ms: None,
+        lease_ms: Some(LEASE_UNTIMED),
         policy: Suspect,
         user: None,
         sharing: Sharing {
@@ -55,6 +55,29 @@ impl Story {
         };
         let (log, dedup) = (QUEUE, None);
         self.apply(Command::Publish { log, batch, dedup });
+    }
+
+    fn widen(&mut self, session: u64, messages: u32) {
+        let session = SessionId::new(session);
+        self.apply(Command::Widen { session, messages });
+    }
+
+    fn withheld(&self, session: u64) -> Option<Withheld> {
+        self.0.queue().withheld(SessionId::new(session))
+    }
+
+    /// Lets two sessions in a row lose the first `count` messages.
+    fn make_suspects(&mut self, count: u32) {
+        for session in [1, 2] {
+            self.prefetch(session, count);
+            self.crash(session);
+        }
+    }
+
+    fn crash(&mut self, session: u64) {
+        let held = self.holds(session);
+        self.judge(session, &held, Blame::Suspected);
+        self.detach(session, Gone::Client);
     }
 
     fn holds(&self, session: u64) -> Vec<u64> {
@@ -157,11 +180,7 @@ fn a_selector_takes_no_message_of_a_group_that_it_has_passed() {
 fn the_suspects_of_a_group_come_before_its_later_messages() {
     let mut story = Story::new(queue_spec());
     story.publish_groups("aaa");
-    for session in [1, 2] {
-        story.prefetch(session, 2);
-        story.judge(session, &[0, 1], Blame::Suspected);
-        story.detach(session, Gone::Client);
-    }
+    story.make_suspects(2);
     story.prefetch(3, 9);
     story.prefetch(4, 9);
     for offset in 0..2 {
@@ -198,4 +217,93 @@ fn only_a_long_selector_is_named_as_the_reason_for_its_level() {
         [50, 2_000].map(field),
         ["prefetches", "a selector above 4096 bytes"]
     );
+}
+
+#[test]
+fn a_widened_session_exceeds_the_limit_until_it_settles_and_takes_no_place_of_others() {
+    let mut story = Story::new(QueueSpec {
+        in_flight_max: 16,
+        ..queue_spec()
+    });
+    story.0.publish(60);
+    story.prefetch(1, 14);
+    assert_eq!(story.withheld(1), Some(Withheld::ByLimit));
+    for _repetition in 0..2 {
+        story.widen(1, 30);
+        assert_eq!(story.holds(1), Vec::from_iter(0..30));
+    }
+    story.prefetch(2, 14);
+    assert_eq!(story.holds(2), [30, 31]);
+    story.widen(2, 5);
+    assert_eq!([1, 2].map(|it| story.holds(it).len()), [30, 5]);
+
+    story.0.close(2);
+    assert!(story.settle(1, &Vec::from_iter(0..30), &Settle::Accept));
+    assert_eq!(story.holds(1).len(), 14);
+}
+
+#[test]
+fn where_one_message_may_be_in_flight_only_its_holder_gets_more() {
+    let mut story = Story::new(QueueSpec {
+        in_flight_max: 1,
+        ..queue_spec()
+    });
+    story.0.publish(2);
+    story.prefetch(1, 1);
+    story.prefetch(2, 1);
+    story.widen(1, 9);
+    story.widen(2, 9);
+    story.0.publish(1);
+    assert_eq!([1, 2].map(|it| story.holds(it)), [vec![0, 1, 2], vec![]]);
+
+    assert!(story.settle(1, &[0], &Settle::Accept));
+    story.0.publish(1);
+    assert_eq!([1, 2].map(|it| story.holds(it)), [vec![1, 2], vec![]]);
+}
+
+#[test]
+fn a_widened_session_picks_beyond_its_window() {
+    let mut story = Story::new(queue_spec());
+    story.0.publish(4);
+    story.apply(opening(1, 1, false, "wanted"));
+    let (session, offsets) = (SessionId::new(1), (0..4).map(at).collect());
+    let pick = Command::Pick { session, offsets };
+    story.apply(pick.clone());
+    story.widen(1, 3);
+    story.apply(pick);
+    assert_eq!(story.holds(1), [0, 1, 2]);
+}
+
+#[test]
+fn a_widened_session_gets_suspects_together_and_its_crash_fails_only_the_first() {
+    let mut story = Story::new(queue_spec());
+    story.publish_groups("aa-b-");
+    story.make_suspects(4);
+    story.prefetch(3, 9);
+    assert_eq!(story.holds(3), [0]);
+    assert_eq!(story.withheld(3), Some(Withheld::BySuspect));
+    story.widen(3, 0);
+    assert_eq!(story.holds(3), [0, 1, 2, 3, 4]);
+
+    assert!(story.settle(3, &[0], &Settle::Accept));
+    story.crash(3);
+    let failures: Vec<u32> = story.states().iter().map(|it| it.1).collect();
+    assert_eq!(failures, [1, 0, 0, 0]);
+}
+
+#[test]
+fn a_session_with_half_a_batch_is_not_kept_free_for_a_suspect() {
+    let mut story = Story::new(queue_spec());
+    story.0.publish(2);
+    story.prefetch(1, 2);
+    story.crash(1);
+    story.prefetch(2, 2);
+    story.prefetch(3, 9);
+    story.0.publish(1);
+    story.crash(2);
+    assert_eq!(story.holds(3), [2]);
+    assert_eq!(story.withheld(3), Some(Withheld::BySuspect));
+
+    story.widen(3, 0);
+    assert_eq!(story.holds(3), [0, 1, 2]);
 }

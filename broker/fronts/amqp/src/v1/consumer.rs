@@ -235,7 +235,7 @@ impl LinkConsumer {
     }
 
     fn obey(&mut self, link: &mut SendingEnd, items: Vec<ToSender>) {
-        let mut committed = Vec::new();
+        let (mut begun, mut committed) = (Vec::new(), Vec::new());
         for item in items {
             match item {
                 ToSender::Flow(flow) => {
@@ -255,6 +255,7 @@ impl LinkConsumer {
                     }
                     self.gathered.push((tag, id));
                 }
+                ToSender::Enlisted(lease) => begun.push(lease),
                 ToSender::Committed(lease) => committed.push(lease),
                 ToSender::Part(parting) => {
                     if parting == Parting::ConnectionFailed {
@@ -271,6 +272,8 @@ impl LinkConsumer {
                 ToSender::Reply(..) => {}
             }
         }
+        // A queue gives more than its limit in flight to a client that has begun all that it has.
+        self.consumer.begin(&begun);
         if !committed.is_empty() {
             self.consumer.forget(&committed);
         }

@@ -64,7 +64,7 @@ pub(super) async fn reply(link: &mut SendingEnd) -> Result<Parting, Fault> {
                 ToSender::Flow(flow) => link.hear(&flow),
                 ToSender::Reply(reply, memory) => waiting.push_back((reply, memory)),
                 ToSender::Part(parting) => return Ok(parting),
-                ToSender::Settle(..) | ToSender::Committed(_) => {}
+                ToSender::Settle(..) | ToSender::Enlisted(_) | ToSender::Committed(_) => {}
             },
             () = link.end.session.window_open(), if needs_window => {}
         }

@@ -83,6 +83,8 @@ pub(super) enum ToSender {
     Flow(LinkFlow),
     /// Has the delivery id if the client waits for the broker to settle first.
     Settle(SettleTag, Option<u32>),
+    /// The outcome of this lease waits in a transaction.
+    Enlisted(Bytes),
     /// A commit has ended this lease.
     Committed(Bytes),
     /// The reply to a request for `/management`.
@@ -292,6 +294,7 @@ impl Session {
             known += 1;
             if !std::mem::replace(&mut one.is_enlisted, true) {
                 enlisted.push((id, one.tag(outcome)));
+                one.link.inbox.send(ToSender::Enlisted(one.lease.clone()));
             }
             true
         });

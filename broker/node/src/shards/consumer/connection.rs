@@ -8,6 +8,7 @@
 //! for messages that it left waiting. So no message waits here for long that another consumer could
 //! handle, and the next message is here when there is credit for it.
 
+mod batches;
 mod drain;
 mod leases;
 mod returning;
@@ -93,6 +94,7 @@ struct ConnectionState {
     open: Count,
     drain: Option<DrainStage>,
     returning: Option<returning::Returning>,
+    standstill: batches::Standstill,
     closed: bool,
     /// Whether the node is stopping. No deliveries are sent then, so that the client can finish.
     draining: bool,
@@ -193,6 +195,7 @@ impl Connection {
                 open: wanted.min(window.messages),
                 drain: None,
                 returning: None,
+                standstill: batches::Standstill::None,
                 closed: false,
                 draining: false,
                 is_relayed: false,

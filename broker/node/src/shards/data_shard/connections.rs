@@ -8,7 +8,7 @@ use std::time::Instant;
 use millrace_engine::command::{Blame, Command, LeaseId, SentLeases, Settle, Settlement, Window};
 use millrace_engine::outcome::DueLease;
 use millrace_engine::{Gone, Semantics};
-use millrace_types::{ErrorCode, LogId, RULES_LEVEL, Refusal, SUSPECTS_LEVEL, SessionId};
+use millrace_types::{ErrorCode, JMS_LEVEL, LogId, RULES_LEVEL, Refusal, SUSPECTS_LEVEL, SessionId};
 
 use super::DataShard;
 use crate::shards::consumer::connection::{Connection, Health, Notice};
@@ -299,6 +299,20 @@ impl DataShard {
         self.set_window(connection.session, connection.room(), now);
     }
 
+    /// Lets a client have the messages that its queue withholds, if it waits for them.
+    pub(crate) fn widen(&mut self, connection: &Connection, now: Instant) {
+        if let Some(command) = self.widening(connection, now) {
+            self.propose(Proposal::silent(self.id, command), now);
+        }
+    }
+
+    fn widening(&self, connection: &Connection, now: Instant) -> Option<Command> {
+        let session = connection.session;
+        let withheld = self.shard().queue(connection.queue)?.withheld(session)?;
+        let messages = connection.awaited(withheld, now)?;
+        (self.core.has_level(JMS_LEVEL)).then_some(Command::Widen { session, messages })
+    }
+
     fn set_window(&mut self, session: SessionId, window: Window, now: Instant) {
         let command = Command::SetWindow { session, window };
         self.propose(Proposal::silent(self.id, command), now);
@@ -334,6 +348,11 @@ impl DataShard {
     /// all sessions to the queue's current limit.
     pub(super) fn check_connections(&mut self, now: Instant) {
         self.fit_windows(now);
+        let all = self.work.connections.values();
+        let widenings: Vec<Command> = all.filter_map(|it| self.widening(it, now)).collect();
+        for command in widenings {
+            self.propose(Proposal::silent(self.id, command), now);
+        }
         let connections = &self.work.connections;
         (self.work.selecting).retain(|(_, session)| connections.contains_key(session));
         let (ttl, stall) = (

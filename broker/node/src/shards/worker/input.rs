@@ -67,6 +67,8 @@ pub(crate) enum Input {
     Doubt(ShardId, SessionId),
     /// A paused connection accepts messages again.
     Resume(Arc<Connection>),
+    /// The client of a connection may wait for messages that its queue withholds.
+    Widen(Arc<Connection>),
     /// The journal has room again.
     Room,
     /// The journal has synced these writes and all earlier ones.

@@ -204,7 +204,7 @@ fn data_command(kinds: &mut Kinds, command: &Command) {
             Command::Pick { .. }, Command::Mirror { .. },
         ],
         6: [Command::Remove { outbox: Some(_), .. }, Command::Balance { .. },
-            Command::Acquire { call: Some(_), .. }],
+            Command::Acquire { call: Some(_), .. }, Command::Widen { .. }],
         3: [
             Command::OpenSession { lease_ms: Some(LEASE_UNTIMED), .. },
             Command::OpenSession { lease_ms: Some(_), .. },

@@ -65,6 +65,11 @@ impl Leases {
         self.sent
     }
 
+    /// A value that changes with each lease that is added or ends.
+    pub(super) fn changes(&self) -> (u64, usize) {
+        (self.next, self.all.len())
+    }
+
     /// Number of messages that the client says it has begun to handle, and has not settled.
     pub(super) const fn begun_len(&self) -> usize {
         self.begun

@@ -480,3 +480,65 @@ fn a_client_that_lets_a_lease_end_gets_nothing_until_it_gives_a_sign_of_life() {
     assert!(matches!(connection.next(), Next::Resume));
     assert!(connection.room().messages > 1);
 }
+
+/// A connection whose client has `held` messages, credit for 3000 more, and no timed leases.
+fn holding(held: u64, asked: Count, queue_max: Count, now: Instant) -> Connection {
+    let window = Window {
+        messages: asked,
+        bytes: crate::base::options::CONSUMER_BYTES_MAX,
+    };
+    let credit = Credit {
+        messages: 3_000,
+        bytes: 0,
+    };
+    let (session, place) = (SessionId::new(3), (ShardId::new(1), LogId::new(2)));
+    let connection = Connection::new(session, place, (window, queue_max), 0, credit, now);
+    connection.attached(1, &first_leases(held));
+    connection.untimed()
+}
+
+fn first_leases(count: u64) -> Vec<LeaseId> {
+    let lease = |offset| LeaseId {
+        offset: Offset::new(offset),
+        acquired: 1,
+    };
+    (0..count).map(lease).collect()
+}
+
+#[test]
+fn a_client_that_stands_still_gets_more_unless_a_limit_was_chosen() {
+    use millrace_engine::FailurePolicy::{Requeue, Suspect};
+    use millrace_engine::Withheld::{ByLimit, BySuspect};
+    let start = Instant::now();
+    for (policy, held, asked, queue_max, withheld, expected) in [
+        (Suspect, 875, 100_000, 1_000, ByLimit, Some(1_875)),
+        (Suspect, 60, 100_000, 100_000, ByLimit, Some(3_060)),
+        (Suspect, 875, 100_000, 1_001, ByLimit, None),
+        (Requeue, 875, 900, 1_000, ByLimit, Some(900)),
+        (Requeue, 900, 900, 1_000, ByLimit, None),
+        (Requeue, 1_875, 100_000, 1_000, ByLimit, Some(2_000)),
+        (Suspect, 1, 0, 10, BySuspect, Some(0)),
+        (Suspect, 1, 1, 10, BySuspect, None),
+    ] {
+        let connection = holding(held, asked, queue_max, start).with_policy(policy);
+        let after = |seconds| connection.awaited(withheld, start + Duration::from_secs(seconds));
+        let expected = [None, None, expected];
+        assert_eq!([0, 4, 5].map(after), expected, "{asked}, {queue_max}");
+    }
+}
+
+#[test]
+fn a_client_that_settles_does_not_wait_and_one_that_has_begun_everything_does() {
+    let (start, withheld) = (Instant::now(), millrace_engine::Withheld::ByLimit);
+    let working = holding(9, 0, 1_000, start);
+    assert_eq!(working.awaited(withheld, start), None);
+    working.settled(first_leases(1));
+    let later = start + Duration::from_secs(5);
+    assert_eq!(working.awaited(withheld, later), None);
+
+    let transacted = holding(9, 0, 10, start);
+    transacted.begin(first_leases(8));
+    assert_eq!(transacted.awaited(withheld, start), None);
+    transacted.begin(first_leases(9));
+    assert_eq!(transacted.awaited(withheld, start), Some(19));
+}

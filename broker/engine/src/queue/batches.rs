@@ -1,0 +1,80 @@
+//! Consumers that settle nothing before they have a batch. The queue would wait for them, and they
+//! for the queue, if it held back messages because of a suspect or its limit in flight. The leader
+//! decides that a client is of this kind, and proposes `Command::Widen`.
+//!
+//! The messages that a session gets beyond the limit do not count towards it, so other consumers
+//! keep their places.
+
+use millrace_types::{Count, IN_FLIGHT_MAX, SessionId};
+
+use super::Queue;
+use crate::command::LEASE_UNTIMED;
+use crate::counter::Counter as _;
+use crate::outcome::Outcome;
+use crate::policy::FailurePolicy;
+use crate::session::{Connection, Session};
+
+/// The reason for which a session gets no ready message before it settles one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Withheld {
+    /// It has a suspect, or has to hold nothing for the next one.
+    BySuspect,
+    /// It has its share of the limit in flight, and its protocol cannot tell the client so.
+    ByLimit,
+}
+
+impl Queue {
+    /// `None` unless `Command::Widen` may let the session get further messages.
+    #[must_use]
+    pub fn withheld(&self, id: SessionId) -> Option<Withheld> {
+        let is_busy = |it: &&Session| {
+            it.connection == Connection::Attached && it.window.messages > 0 && !it.leases.is_empty()
+        };
+        let session = self.sessions.get(id).filter(is_busy)?;
+        if session.allowance > 0 || !self.hands_out() || self.ledger.ready() == 0 {
+            return None;
+        }
+        let is_chosen =
+            self.sessions.is_reserved(id) || session.selector.is_some() || self.heeds_groups();
+        let awaits_suspect = is_chosen && self.ledger.front_suspect().is_some();
+        if session.isolates() && (session.has_suspect || awaits_suspect) {
+            return Some(Withheld::BySuspect);
+        }
+        let is_untold = session.lease_ms == Some(LEASE_UNTIMED)
+            && (session.prefetches || session.policy == FailurePolicy::Requeue);
+        let next = self.choose_of_all();
+        let weight = next.map_or(0, |offset| self.ledger.spans().weight(offset));
+        let fits = session.has_room(weight) && session.is_within_share(self.free_places());
+        (is_untold && !fits).then_some(Withheld::ByLimit)
+    }
+
+    /// Applies `Command::Widen`. Does nothing if the session has settled all its messages since.
+    pub(crate) fn widen(&mut self, id: SessionId, messages: Count) -> Outcome {
+        self.sessions.change(id, |session| {
+            if !session.leases.is_empty() {
+                (session.collects, session.has_suspect) = (true, false);
+                let held = Count::try_from(session.leases.len()).unwrap_or(Count::MAX);
+                session.allowance = messages.saturating_sub(held);
+            }
+        });
+        self.notes().woken = true;
+        Outcome::Done
+    }
+
+    /// Number of messages in flight that count towards the limit.
+    pub(super) fn counted(&self) -> u64 {
+        self.ledger.leased().minus(self.sessions.uncounted().into())
+    }
+
+    /// True if some session may get messages beyond the limit in flight.
+    pub(super) fn may_exceed(&self) -> bool {
+        self.sessions.has_allowance()
+            && self.hands_out()
+            && self.ledger.leased() < u64::from(IN_FLIGHT_MAX)
+    }
+
+    /// True if some session may get messages that are not suspects.
+    pub(super) fn may_deliver_to_sessions(&self) -> bool {
+        self.may_deliver_together() || self.may_exceed()
+    }
+}
