@@ -132,8 +132,8 @@ impl ConsumeLayer {
             call: Some(call),
             group: WireName::of(group),
         };
-        self.at_coordinator::<CallCoordinator>(caller, group, request)
-            .await
+        let reply = self.at_coordinator::<CallCoordinator>(caller, group, request);
+        reply.await.map_err(|it| self.send_away(caller, it))
     }
 
     /// Deletes a group with its cursors.

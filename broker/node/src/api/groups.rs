@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use millrace_engine::catalogue::{Handover, HandoverStage, Topology};
 use millrace_engine::command::Command;
 use millrace_engine::group::{
     CURSOR_TEXT_BYTES_MAX, Committer, CursorKey, Group, GroupChange, GroupCursor, GroupCursors,
@@ -20,7 +21,7 @@ use crate::base::refusals::draining;
 use crate::base::reply::Reply;
 use crate::model::facts::PartitionFacts;
 use crate::model::groups::calls::{MemberCall, MemberReply};
-use crate::model::groups::subscription::subscribed;
+use crate::model::groups::subscription::{asked_for, read_by, subscribed};
 use crate::shards::calls::log_facts::LOGS_SLICE;
 use crate::shards::worker::input::{GroupInput, Input};
 
@@ -120,13 +121,56 @@ impl Broker {
     ///
     /// # Errors
     /// A refusal with a [`GroupFault`]; `NOT_LEADER`, also when this node loses the lead during the
-    /// wait; `DRAINING`; `OVERLOADED`.
+    /// wait; `DRAINING`; `OVERLOADED`; that of a handover for a topic that has stopped here.
     pub async fn member_call(
         &self,
         name: &GroupName,
         call: MemberCall,
     ) -> Result<MemberReply, Refusal> {
         let shard = self.group_shard(name).await?;
+        let has_sealed = |it: &Topology| it.handovers().any(takes_no_commits);
+        if self.core.view().topology().is_ok_and(has_sealed) {
+            Box::pin(self.dismiss_for_handover(shard, name, &call)).await?;
+        }
+        self.call_coordinator(shard, name, call).await
+    }
+
+    /// Removes and refuses a member whose topic takes no more commits here. If it kept its
+    /// partitions, it would read on at the other cluster, which knows no such member: its commit
+    /// would fail there, and the group would get these records again.
+    async fn dismiss_for_handover(
+        &self,
+        shard: ShardId,
+        name: &GroupName,
+        call: &MemberCall,
+    ) -> Result<(), Refusal> {
+        let Some(claim) = call.staying() else {
+            return Ok(());
+        };
+        let (group, id) = (name.clone(), claim.member.clone());
+        let find = move |it: &Shard| it.groups().get(&group).map(|it| read_by(&group, it, &id));
+        let read = self.core.ask(shard, find).await?.unwrap_or_default();
+        let view = self.core.view();
+        let topology = view.topology()?;
+        let refusal = |topic: &Address| {
+            let handover = topology.handover(topic).filter(|it| takes_no_commits(it));
+            handover.map(|it| it.refusal(topic))
+        };
+        if read.iter().find_map(refusal).is_some() {
+            self.call_coordinator(shard, name, MemberCall::Leave(claim.clone()))
+                .await?;
+            return Err(GroupFault::UnknownMember.refusal(name));
+        }
+        let refused = asked_for(name, call).iter().find_map(refusal);
+        refused.map_or(Ok(()), Err)
+    }
+
+    async fn call_coordinator(
+        &self,
+        shard: ShardId,
+        name: &GroupName,
+        call: MemberCall,
+    ) -> Result<MemberReply, Refusal> {
         if matches!(call, MemberCall::Beat(_)) {
             // A deposed leader must not confirm partitions that its successor has given away.
             self.core.ask_current(shard, |_| ()).await?;
@@ -374,4 +418,8 @@ impl Broker {
         inbox.send(Input::Group(shard, Box::new(input)));
         Ok(())
     }
+}
+
+fn takes_no_commits(handover: &Handover) -> bool {
+    (HandoverStage::Sealed..HandoverStage::Ended).contains(&handover.stage)
 }

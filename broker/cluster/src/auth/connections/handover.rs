@@ -132,6 +132,17 @@ impl AuthLayer {
         Err(refusal)
     }
 
+    /// Closes the caller's connection if a refusal is about an object that has been taken over.
+    pub(crate) fn send_away(&self, caller: &Caller, refusal: Refusal) -> Refusal {
+        let named = refusal.metadata.get("address");
+        let Some(address) = named.and_then(|it| it.parse::<Address>().ok()) else {
+            return refusal;
+        };
+        let view = self.present_view();
+        let checked = self.check_handover(&view, caller, &address, HandoverStage::Promoted);
+        checked.err().unwrap_or(refusal)
+    }
+
     /// As `check_taken_over` for an open stream, whose connection is closed in every protocol.
     pub(crate) fn check_stream<O: Protected>(
         &self,

@@ -6,7 +6,7 @@ use millrace_engine::group::{GroupFault, GroupName};
 use millrace_types::Refusal;
 use prost::{Message, Oneof};
 
-use super::beats::{BeatReply, MemberBeat};
+use super::beats::{BeatReply, MemberBeat, Presence};
 
 /// Shortest session of a member, as in Kafka. A shorter one could end during an election.
 const MEMBER_SESSION_MS_MIN: u32 = 6_000;
@@ -153,6 +153,19 @@ pub struct JoinedMember {
     /// The member's subscription for the group's protocol.
     #[prost(bytes = "bytes", tag = "3")]
     pub subscription: Bytes,
+}
+
+impl MemberCall {
+    /// The claim of a client that joins, or wants to stay; `None` if it leaves.
+    pub(crate) fn staying(&self) -> Option<&MemberClaim> {
+        match self {
+            Self::Join(JoinGroup { claim, .. })
+            | Self::Sync(SyncGroup { claim, .. })
+            | Self::Heartbeat(claim) => Some(claim),
+            Self::Beat(beat) => (beat.presence() == Presence::Stays).then_some(&beat.claim),
+            Self::Leave(_) => None,
+        }
+    }
 }
 
 pub(super) fn check_session(name: &GroupName, session_ms: u32) -> Result<(), Refusal> {

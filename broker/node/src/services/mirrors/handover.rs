@@ -1,7 +1,7 @@
 //! The source's side of a planned promotion: its steps, what would keep it from ending, and the
 //! order that takes it back.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -15,6 +15,7 @@ use millrace_types::{Address, ErrorCode, Refusal, ShardId};
 use super::serving::{check_count, check_manages};
 use super::wire::{NAMES_MAX, ShardCall, SourceSurvey, unknown_call};
 use super::{LinkRight, LinkRights, Mirrors};
+use crate::model::groups::subscription::read_by;
 
 /// A queue that is never done with its work for this long is in the way of a promotion.
 const FINISH_WITHIN: Duration = Duration::from_secs(2);
@@ -108,9 +109,18 @@ impl Mirrors {
                     shown.unfinished.insert(queue);
                 }
             }
-            for group in found.running {
-                if rights.has(LinkRight::BrowseGroup(group.clone())).await? {
-                    shown.running.insert(group);
+            for (group, topics) in found.running {
+                if !rights.has(LinkRight::BrowseGroup(group.clone())).await? {
+                    continue;
+                }
+                for topic in topics {
+                    if rights.has(LinkRight::Browse(topic.clone())).await? {
+                        shown
+                            .running
+                            .entry(group.clone())
+                            .or_default()
+                            .insert(topic);
+                    }
                 }
             }
         }
@@ -126,17 +136,23 @@ impl Mirrors {
         let look = move |shard: &Shard| {
             let queues = shard.queues().filter(|it| it.is_finishing());
             let queues = queues.filter(|it| link_matches(&patterns, it.address()));
-            let running = shard.groups().after(None, None).filter(|(_, group)| {
-                let mut topics = group.cursors().keys();
-                group.member_count() > 0 && topics.any(|it| link_matches(&patterns, it))
-            });
+            let running = shard
+                .groups()
+                .after(None, None)
+                .filter_map(|(name, group)| {
+                    let ids = group.generation().members.keys();
+                    let ids = ids.chain(group.assignment().members.keys());
+                    let read = ids.flat_map(|id| read_by(name, group, id));
+                    let topics = BTreeSet::from_iter(read.filter(|it| link_matches(&patterns, it)));
+                    (!topics.is_empty()).then(|| (name.clone(), topics))
+                });
             (
                 Vec::from_iter(
                     queues
                         .take(NAMES_MAX)
                         .map(|it| (it.log(), it.address().clone())),
                 ),
-                BTreeSet::from_iter(running.take(NAMES_MAX).map(|it| it.0.clone())),
+                BTreeMap::from_iter(running.take(NAMES_MAX)),
             )
         };
         let (mut queues, running) = self.ask_current(shard, look).await?;

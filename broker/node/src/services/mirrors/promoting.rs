@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::atomic::AtomicUsize;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::{join, try_join3};
 use millrace_engine::catalogue::{
@@ -26,6 +26,9 @@ use crate::base::refusals::not_yet;
 
 /// How long workers may take for the messages that they hold, and then groups for their commits.
 const FINISH_WITHIN: Duration = Duration::from_secs(30);
+/// How long members may take for their first commit in a partition, and to hear that they are
+/// dismissed. Kafka's clients commit every 5 s, and send a heartbeat every 3 s. Some never commit.
+const REACT_WITHIN: Duration = Duration::from_secs(7);
 /// How long the source may be stopped for an attempt, and how long the copying of the backlog may
 /// stand still before that.
 const DEADLINE: Duration = Duration::from_secs(90);
@@ -328,10 +331,10 @@ impl LinkDriver {
         // The workers may have left work that cannot end, and publishers are still served.
         source.check_work().await?;
         let is_closed = source.stop(attempt, HandoverStage::Closed, &[]).await?;
-        let until = self.mirrors.host.now() + FINISH_WITHIN;
+        let closed = self.mirrors.host.now();
         while is_closed
-            && let Some(group) = self.uncommitted_group().await?
-            && self.mirrors.host.now() < until
+            && let Some(group) = self.uncommitted_group(closed).await?
+            && self.mirrors.host.now() < closed + FINISH_WITHIN
         {
             self.wait(format!(
                 "{group} has not committed the last records at the source"
@@ -339,7 +342,15 @@ impl LinkDriver {
             .await;
         }
         source.stop(attempt, HandoverStage::Sealed, all).await?;
+        let until = self.mirrors.host.now() + REACT_WITHIN;
         source.flush().await?;
+        while is_closed
+            && let Some((group, _)) = source.survey().await?.running.pop_first()
+            && self.mirrors.host.now() < until
+        {
+            self.wait(format!("{group} still has members at the source"))
+                .await;
+        }
         let is_busy = |it: &MirrorFacts| it.role.has_reached(Demotion::Sealed) && !it.is_drained;
         while let Some(busy) = self.find(is_busy).await? {
             let what = "dead letters, commits, transactions or removed bindings";
@@ -353,24 +364,32 @@ impl LinkDriver {
     }
 
     /// A group with members that is behind in a partition in which it can still commit.
-    async fn uncommitted_group(&self) -> Result<Option<GroupName>, Refusal> {
+    async fn uncommitted_group(&self, closed: Instant) -> Result<Option<GroupName>, Refusal> {
         let running = self.source.survey().await?.running;
         if running.is_empty() {
             return Ok(None);
         }
         let groups = self.source.group_pages(&AtomicUsize::new(0)).await?.groups;
-        let pairs = self.book.borrow().pairs();
+        let (groups, pairs) = (BTreeMap::from_iter(groups), self.book.borrow().pairs());
         let mut facts = self.measure(&pairs).await?;
         facts.retain(|_, it| !it.role.has_reached(Demotion::Sealed) && it.messages > 0);
-        let behind = groups.into_iter().find(|(name, topics)| {
-            let mut cursors = topics.values().flat_map(BTreeMap::values);
-            running.contains(name)
-                && cursors.any(|it| {
-                    facts
-                        .get(&it.log)
-                        .is_some_and(|log| it.offset < log.stable_end)
-                })
-        });
+        let mut ends = BTreeMap::<&Address, Vec<(u32, Offset)>>::new();
+        for pair in &pairs {
+            let end = facts
+                .get(&pair.there.1)
+                .map(|it| (pair.index, it.stable_end));
+            ends.entry(&*pair.address).or_default().extend(end);
+        }
+        let awaits_first = self.mirrors.host.now() < closed + REACT_WITHIN;
+        let is_behind = |group: &GroupName, topic: &Address| {
+            let cursors = groups.get(group).and_then(|it| it.get(topic));
+            ends.get(topic).into_iter().flatten().any(|(index, end)| {
+                let cursor = cursors.and_then(|it| it.get(index));
+                cursor.map_or(awaits_first, |it| it.offset < *end)
+            })
+        };
+        let mut running = running.into_iter();
+        let behind = running.find(|(group, topics)| topics.iter().any(|it| is_behind(group, it)));
         Ok(behind.map(|it| it.0))
     }
 

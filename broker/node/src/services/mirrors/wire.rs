@@ -118,8 +118,8 @@ pub(super) type WaitingCounts = BTreeMap<Address, u64>;
 pub(super) struct SourceSurvey {
     /// The queues that have been `Queue::is_finishing` for some seconds.
     pub(super) unfinished: BTreeSet<Address>,
-    /// The groups with members, and with cursors in linked topics.
-    pub(super) running: BTreeSet<GroupName>,
+    /// The groups whose members read linked topics, with these topics.
+    pub(super) running: BTreeMap<GroupName, BTreeSet<Address>>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 mod calls;
 mod deleted;
 mod exchanges;
+mod members;
 mod promotions;
 mod replication;
 mod state;

@@ -1,0 +1,129 @@
+//! What a planned promotion does with the members of groups.
+
+use millrace_engine::group::{Committer, GroupFault};
+
+use super::*;
+use crate::model::groups::beats::{FoundTopic, FoundTopics, MemberBeat, TopicNames};
+use crate::model::groups::calls::{JoinGroup, MemberCall, MemberClaim, MemberReply, NamedBytes};
+
+fn readers() -> GroupName {
+    GroupName::new("shop", "readers").unwrap()
+}
+
+/// The first call of a Kafka consumer that subscribes to one topic.
+fn joining(topic: &str) -> MemberCall {
+    let head = [0, 0, 0, 0, 0, 1, 0, u8::try_from(topic.len()).unwrap()];
+    MemberCall::Join(JoinGroup {
+        session_ms: 600_000,
+        rebalance_ms: 600_000,
+        protocol_type: "consumer".into(),
+        protocols: vec![NamedBytes {
+            name: "range".into(),
+            bytes: [&head[..], topic.as_bytes()].concat().into(),
+        }],
+        ..JoinGroup::default()
+    })
+}
+
+impl Site {
+    async fn coordinator(&self) -> Broker {
+        let leader = self.0.leader(readers().shard(SHARDS), &[0, 1, 2]).await;
+        self.0.broker(leader)
+    }
+
+    async fn call_as_member(&self, call: MemberCall) -> Result<MemberReply, Refusal> {
+        self.coordinator().await.member_call(&readers(), call).await
+    }
+
+    /// The first call of a member whose partitions the broker assigns.
+    fn first_beat(&self) -> MemberBeat {
+        let view = self.broker().catalogue().borrow().clone();
+        let topic = FoundTopic {
+            address: TOPIC.into(),
+            log: view.require_partition(&address(TOPIC), 0).unwrap().1.get(),
+            partitions: 1,
+        };
+        MemberBeat {
+            session_ms: 600_000,
+            rebalance_ms: 600_000,
+            names: Some(TopicNames {
+                addresses: vec![TOPIC.into()],
+            }),
+            found: Some(FoundTopics {
+                revision: view.revision(),
+                topics: vec![topic],
+            }),
+            ..MemberBeat::default()
+        }
+    }
+}
+
+#[test]
+fn a_promotion_waits_for_the_first_commit_of_a_member_and_dismisses_it() {
+    sites(60, |east, west| async move {
+        west.follows().await;
+        let first = MemberCall::Beat(Box::new(east.first_beat()));
+        let joined = east.call_as_member(first.clone()).await.unwrap();
+        let joined = joined.beat.unwrap();
+        west.promote(Mode::Planned).await.unwrap();
+
+        west.shows(|it| it.problem.contains("not committed")).await;
+        let by = Committer {
+            member: joined.member.clone(),
+            instance: None,
+            generation: joined.epoch,
+        };
+        let cursors = vec![NewCursor {
+            topic: address(TOPIC),
+            partition: 0,
+            offset: Some(Offset::new(2)),
+            text: String::new(),
+        }];
+        let (broker, group) = (east.broker(), readers());
+        let committed = broker.commit_cursors(&group, Some(by), cursors).await;
+        assert_eq!(committed, Ok(vec![Ok(())]));
+        west.shows(|it| it.problem.contains("still has members"))
+            .await;
+        let next = MemberBeat {
+            claim: MemberClaim {
+                member: joined.member,
+                instance: None,
+                generation: joined.epoch,
+            },
+            ..MemberBeat::default()
+        };
+        let dismissed = east.call_as_member(MemberCall::Beat(Box::new(next))).await;
+        let fault = GroupFault::of(&dismissed.unwrap_err());
+        assert_eq!(fault, Some(GroupFault::UnknownMember));
+        let refused = east.call_as_member(first).await.unwrap_err();
+        assert!(refused.message.contains("handed over"), "{refused}");
+
+        west.shows(|it| it.stage() == Stage::Promoted).await;
+        let copy = west.coordinator().await.group(&group).await.unwrap().group;
+        assert_eq!(copy.cursors()[&address(TOPIC)][&0].offset, Offset::new(2));
+        // No former member is in the way back.
+        east.follows().await;
+        east.takes_over().await;
+    });
+}
+
+#[test]
+fn a_silent_member_holds_up_no_promotion_and_only_other_topics_can_be_joined() {
+    sites(61, |east, west| async move {
+        west.follows().await;
+        let joined = east.call_as_member(joining("orders")).await.unwrap();
+
+        west.takes_over().await;
+
+        let late = MemberCall::Heartbeat(MemberClaim {
+            member: joined.member,
+            instance: None,
+            generation: joined.generation,
+        });
+        let fault = GroupFault::of(&east.call_as_member(late).await.unwrap_err());
+        assert_eq!(fault, Some(GroupFault::UnknownMember));
+        let refused = east.call_as_member(joining("orders")).await.unwrap_err();
+        assert!(refused.message.contains("handed over"), "{refused}");
+        east.call_as_member(joining("own/events")).await.unwrap();
+    });
+}
