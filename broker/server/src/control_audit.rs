@@ -33,7 +33,7 @@ const CHANGES: [&str; 16] = [
 ];
 
 /// The calls of other services that act, and their names in the log.
-const NAMED_CHANGES: [(&str, &str); 11] = [
+const NAMED_CHANGES: [(&str, &str); 12] = [
     ("/millrace.v1.Policies/Put", "PutPolicy"),
     ("/millrace.v1.Policies/Delete", "DeletePolicy"),
     ("/millrace.v1.Backups/Start", "StartBackup"),
@@ -45,6 +45,7 @@ const NAMED_CHANGES: [(&str, &str); 11] = [
     ("/millrace.v1.Links/Promote", "PromoteLink"),
     ("/millrace.v1.Links/Discard", "DiscardLink"),
     ("/millrace.v1.Links/Reclaim", "ReclaimLink"),
+    ("/millrace.v1.Links/Restore", "RestoreCopy"),
 ];
 
 /// What the layer needs.

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use axum::extract::{Request as HttpRequest, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
+use millrace_access::Principal;
+use millrace_cluster::headers;
 use millrace_front::Recognition;
 use millrace_grpc::{
     ClientPort, Front, GRPC_MESSAGE_BYTES_MAX, Ports, client_routes, common, server, status,
@@ -21,7 +23,7 @@ use millrace_types::{ErrorCode, Refusal};
 use tonic::Request;
 use tonic::service::interceptor::InterceptedService;
 use tonic::service::{Interceptor, Routes};
-use tonic::transport::server::Router;
+use tonic::transport::server::{Router, TcpConnectInfo};
 use tonic_health::pb::health_server::{Health, HealthServer};
 use tower::ServiceExt as _;
 use tower::util::MapRequestLayer;
@@ -184,7 +186,8 @@ const LISTS: [&str; 4] = [
     "/millrace.v1.Monitor/Brokers",
 ];
 
-/// Paths of the calls by which `link discard` saves messages. They check rights as for a client.
+/// Paths of the calls by which `link discard` saves messages. Their caller may do everything, also
+/// if the port needs no token.
 const READS: [&str; 2] = [
     "/millrace.v1.Consumer/Peek",
     "/millrace.v1.StreamReader/Read",
@@ -199,12 +202,20 @@ struct Lists {
 
 /// Serves a list to the operator, which trusts the certificate of this port. All others
 /// are told the right port.
-async fn list(State(lists): State<Lists>, request: HttpRequest, next: Next) -> Response {
+async fn list(State(lists): State<Lists>, mut request: HttpRequest, next: Next) -> Response {
     let authorization = request.headers().get("authorization");
     let authorization = authorization.map(|value| value.as_bytes());
     let path = request.uri().path();
-    let is_served = READS.contains(&path) || (LISTS.contains(&path) && lists.guard.has_token());
+    let is_read = READS.contains(&path);
+    let is_served = is_read || (LISTS.contains(&path) && lists.guard.has_token());
     if is_served && lists.guard.check(authorization).is_ok() {
+        if is_read {
+            let connection = request.extensions().get::<TcpConnectInfo>();
+            let caller = headers::of_client(request.headers())
+                .at(connection.and_then(TcpConnectInfo::remote_addr))
+                .proven(Arc::new(Principal::control()));
+            request.extensions_mut().insert(caller);
+        }
         let Ok(response) = lists.services.oneshot(request).await;
         return response;
     }
