@@ -15,8 +15,8 @@ use alloc::format;
 use core::ops::Range;
 
 use millrace_types::{
-    Address, COMPACTION_LEVEL, LIVE_LEVEL, LogId, Offset, RESTORE_LEVEL, Refusal, Stamp,
-    TRANSACTIONS_LEVEL, Wall,
+    Address, COMPACTION_LEVEL, JOINED_SPANS_LEVEL, LIVE_LEVEL, LogId, Offset, RESTORE_LEVEL,
+    Refusal, Stamp, TRANSACTIONS_LEVEL, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -51,6 +51,8 @@ const SPAN_AGE_MS_MAX: u64 = 600_000;
 const SPAN_AGE_MS_MIN: u64 = 1_000;
 /// A span covers at most the declared retention age divided by this number.
 const SPAN_AGE_PARTS: u64 = 64;
+/// A partition with fewer spans does not join its old ones.
+const JOIN_SPANS_MIN: usize = 512;
 
 /// The state of a partition.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -82,6 +84,9 @@ pub struct Partition {
     /// `None` unless a link has given it a role.
     #[serde(skip)]
     pub(crate) link: Option<Box<LogLink>>,
+    /// The number of spans at which old ones are joined again; 0 before the first time.
+    #[serde(skip)]
+    join_at: usize,
 }
 
 numbered! { struct Partition {
@@ -92,7 +97,8 @@ numbered! { struct Partition {
     240: arrivals since LIVE_LEVEL,
     341: kept_since since RENUMBER_LEVEL,
     500: undecided since TRANSACTIONS_LEVEL,
-        600: link since LINKS_LEVEL,
+    600: link since LINKS_LEVEL,
+    970: join_at since JOINED_SPANS_LEVEL,
 } }
 
 /// The declared state of a partition, as in `Command::ConfigurePartition`.
@@ -122,6 +128,7 @@ impl Partition {
             kept_since: None,
             undecided: Chunks::new(),
             link: None,
+            join_at: 0,
         }
     }
 
@@ -189,6 +196,7 @@ impl Partition {
         let held = cfg!(debug_assertions).then(|| self.messages());
         let copied_at = self.link.as_ref().map_or(stamp.wall, |it| it.stored_at);
         let first = self.push(batch, stamp.wall.max(copied_at));
+        self.bound_spans(changes);
         changes.enter(self.topic.namespace(), intake, batch.count.into());
         if let Some(held) = held {
             changes.explain(held, self.messages());
@@ -216,6 +224,27 @@ impl Partition {
         self.spans.append(first, batch, wall, age_ms_max);
         self.end = first.plus(u64::from(batch.count));
         first
+    }
+
+    /// Joins old spans each time that their number has grown by a quarter. A shard has
+    /// `JOINED_SPANS_LEVEL` from the entry on that opens its balance.
+    #[inline]
+    pub(crate) fn bound_spans(&mut self, changes: &Changes) {
+        if self.spans.len() >= self.join_at.max(JOIN_SPANS_MIN) && changes.keeps_balance() {
+            self.join_old_spans();
+        }
+    }
+
+    /// No joined span has skipped offsets, or lies partly in a range that an abort may remove.
+    #[cold]
+    fn join_old_spans(&mut self) {
+        let (skips, undecided) = (&self.skips, &self.undecided);
+        self.spans.join_old(|offsets| {
+            let open = undecided.last_upto(&Offset::new(offsets.end.get() - 1));
+            let splits = open.is_some_and(|(first, it)| it.splits(*first, offsets));
+            !splits && skips.lost_until(offsets).is_none()
+        });
+        self.join_at = self.spans.len() + self.spans.len() / 4;
     }
 
     /// Removes all messages below `first`. It is no error if they were removed before.
@@ -438,8 +467,8 @@ impl Partition {
 
     /// The offset below which retention no longer keeps messages at the time `wall`; `None` if all
     /// are kept. Retention by age removes whole spans, once their last message is too old. For
-    /// retention by bytes, a message counts as the average of its span. A span in which compaction
-    /// has left gaps is only removed as a whole. An orphan keeps all messages.
+    /// retention by bytes, a message counts as the average of its span. A span that was joined or
+    /// has gaps is only removed as a whole. An orphan keeps all messages.
     #[must_use]
     pub fn trim_point(&self, wall: Wall) -> Option<Offset> {
         self.trim_point_within(1, wall)
@@ -501,7 +530,7 @@ impl Partition {
         let counted = self.spans.bytes().saturating_sub(self.bytes_from(end));
         let mut excess = counted.saturating_sub(bytes_max);
         for (first, span) in self.spans.iter() {
-            if excess < span.bytes && span.has_gaps() {
+            if excess < span.bytes && (span.is_joined || span.has_gaps()) {
                 return first;
             }
             if excess < span.bytes {

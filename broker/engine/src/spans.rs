@@ -8,6 +8,7 @@
 
 mod browsing;
 mod gaps;
+mod joining;
 mod overheads;
 
 use alloc::sync::Arc;
@@ -15,7 +16,9 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use millrace_types::rabbitmq::RABBITMQ_LEVEL;
-use millrace_types::{Offset, PATTERNS_LEVEL, RULES_LEVEL, STREAMS_LEVEL, Wall};
+use millrace_types::{
+    JOINED_SPANS_LEVEL, Offset, PATTERNS_LEVEL, RULES_LEVEL, STREAMS_LEVEL, Wall,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::chunks::Chunks;
@@ -74,6 +77,9 @@ pub(crate) struct Span {
     /// Bytes of each message that no limit counts; 0 for a removed one, and beyond the list.
     #[serde(skip)]
     overheads: Option<Arc<Vec<u32>>>,
+    /// True if it was joined from spans whose messages may differ in size by any factor.
+    #[serde(skip)]
+    pub(crate) is_joined: bool,
 }
 
 numbered! { struct Span {
@@ -81,6 +87,7 @@ numbered! { struct Span {
     20: sizes since RULES_LEVEL,
     90: produced since STREAMS_LEVEL,
     850: overheads since RABBITMQ_LEVEL,
+    970: is_joined since JOINED_SPANS_LEVEL,
 } }
 
 impl Span {
@@ -175,6 +182,7 @@ impl Spans {
             wall_last: wall,
             keys: None,
             overheads: None,
+            is_joined: false,
             sizes: sizes.map(|sizes| Arc::new(sizes.to_vec())),
             produced: batch.produced.map(|times| times.latest_of_all(wall)),
         };

@@ -42,6 +42,7 @@ impl From<PartitionV1> for Partition {
             arrivals: Default::default(),
             kept_since: None,
             link: None,
+            join_at: 0,
             undecided: Default::default(),
         }
     }

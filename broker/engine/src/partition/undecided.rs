@@ -21,6 +21,14 @@ pub(super) struct OpenRange {
     ticket: Ticket,
 }
 
+impl OpenRange {
+    /// True if the range has some of these offsets, but not all. It begins at `first`, which is
+    /// below their end.
+    pub(super) fn splits(&self, first: Offset, offsets: &Range<Offset>) -> bool {
+        offsets.start < self.end && (offsets.start < first || self.end < offsets.end)
+    }
+}
+
 impl Partition {
     /// The last stable offset: that of the first undecided message, or else the end.
     #[must_use]

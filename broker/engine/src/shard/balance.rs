@@ -70,6 +70,10 @@ impl Changes {
         }
     }
 
+    pub(crate) const fn keeps_balance(&self) -> bool {
+        self.book.is_some()
+    }
+
     #[inline]
     fn book_for(&mut self, messages: u64) -> Option<&mut Book> {
         let book = self.book.as_mut().filter(|_| messages > 0);

@@ -180,6 +180,7 @@ impl Shard {
         if let Some(partition) = own(&mut self.partitions, log) {
             let before = partition.messages();
             partition.append_mirrored(append);
+            partition.bound_spans(changes);
             changes.enter(partition.topic().namespace(), Intake::Mirrored, copies);
             changes.explain(before, partition.messages());
             let link = partition.link.get_or_insert_default();

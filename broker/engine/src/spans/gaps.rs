@@ -40,12 +40,13 @@ impl Span {
     }
 
     /// Takes over the next span, which begins `distance` offsets after this one.
-    fn join(&mut self, next: &Self, distance: u64) {
+    pub(super) fn join(&mut self, next: &Self, distance: u64) {
         let has_times = self.produced.is_some() || next.produced.is_some();
         self.produced = has_times.then(|| self.produced_last().max(next.produced_last()));
         self.width = distance.saturating_add(next.width);
-        self.live += next.live;
-        self.bytes += next.bytes;
+        self.live = self.live.saturating_add(next.live);
+        self.bytes = self.bytes.saturating_add(next.bytes);
+        self.is_joined |= next.is_joined;
         self.wall_last = next.wall_last;
     }
 }

@@ -28,6 +28,7 @@ mod freezing;
 mod groups;
 mod growth;
 mod hold;
+mod joined_spans;
 mod last_values;
 mod leases;
 mod limits;

@@ -16,9 +16,10 @@ use crate::model::requests::{Isolation, Position, Read, ReadAnswer, Record};
 use crate::shards::placement::load::work_of_read;
 use crate::view::logs::Extent;
 
-/// Upper bound of messages that one read by time skips because they are older: about one span of
-/// the partition's index.
+/// Upper bound of messages that one read by time skips because they are older.
 const SKIPPED_MAX: usize = 100_000;
+/// After skipping this many, the read asks the store's index, because the span was joined.
+const SKIPPED_BEFORE_SEARCH: usize = 4_096;
 
 impl Broker {
     /// Reads a partition once, up to its last stable offset. The answer may be empty.
@@ -76,15 +77,7 @@ impl Broker {
             }
             let looked = found.len();
             let last = found.last().map(|record| record.offset.plus(1));
-            let records: Vec<Record> = found
-                .into_iter()
-                .filter(|record| record.stored_at >= since)
-                .map(|record| Record {
-                    offset: record.offset,
-                    stored_at: record.stored_at,
-                    message: record.message,
-                })
-                .collect();
+            let records = stored_since(found, since);
             skipped += looked;
             let next = last.unwrap_or(from);
             // Retention has overtaken the read, or newer messages have superseded all it asked for.
@@ -93,6 +86,11 @@ impl Broker {
             let too_old = looked > 0 && records.is_empty() && skipped < SKIPPED_MAX;
             if trimmed || too_old {
                 from = next;
+                if too_old && skipped > SKIPPED_BEFORE_SEARCH {
+                    let found = Box::pin(bodies.offset_at(log, since)).await;
+                    let found = found.map_err(|error| bodies.unreadable(&error))?;
+                    from = found.unwrap_or(from).min(extent.end).max(from);
+                }
                 continue;
             }
             let sizes = records.iter().map(|record| record.message.len());
@@ -317,4 +315,14 @@ fn visible(isolation: Isolation, extent: &Extent) -> Extent {
         Isolation::Committed => *extent,
         Isolation::Uncommitted => extent.written(),
     }
+}
+
+fn stored_since(found: Vec<StoredRecord>, since: Wall) -> Vec<Record> {
+    let recent = found.into_iter().filter(|it| it.stored_at >= since);
+    let records = recent.map(|it| Record {
+        offset: it.offset,
+        stored_at: it.stored_at,
+        message: it.message,
+    });
+    records.collect()
 }

@@ -12,6 +12,7 @@ use millrace_types::{ErrorCode, Wall};
 use proptest::prelude::*;
 
 use super::{TOPIC, checked, id, reply, stage, step, ticket, write};
+use crate::joined_spans::{joining, publish_mixed};
 use crate::support::{
     Bench, EPOCH, PARTITION, QUEUE, address, at, batch, configure_partition, partition_spec,
     queue_spec, refused,
@@ -72,6 +73,31 @@ fn an_abort_removes_the_bodies_and_refuses_even_a_repeated_batch() {
     assert_eq!(checked(&mut bench, Finish(ticket(1, 1), Abort)).bodies, []);
     let to_queue = checked(&mut bench, write(QUEUE, ticket(1, 2), 1, 1));
     assert_eq!(refused(&to_queue), ErrorCode::WrongKind);
+}
+
+#[test]
+fn joined_spans_cover_old_aborts_and_leave_an_open_transaction_exact() {
+    let mut bench = joining();
+    publish_mixed(&mut bench, 100);
+    let before = partition(&bench).bytes();
+    bench.apply(write(PARTITION, ticket(2, 1), 0, 6));
+    for number in 1..=3_000 {
+        bench.apply(write(
+            PARTITION,
+            ticket(1, number),
+            u32::try_from(number).unwrap(),
+            1,
+        ));
+        bench.apply(Finish(ticket(1, number), Abort).into());
+        bench.apply(plain(1));
+    }
+    checked(&mut bench, Finish(ticket(2, 1), Abort));
+
+    let left = (partition(&bench).messages(), partition(&bench).bytes());
+    assert_eq!(left, (3_100, before + 300_000));
+    assert_eq!(partition(&bench).count(at(100)..at(106)), 0);
+    let bytes = bench.shard.snapshot().len();
+    assert!(bytes < 20_000, "{bytes} bytes");
 }
 
 #[test]
