@@ -168,6 +168,10 @@ pub(crate) struct Args {
     /// and acknowledge messages [default: 64Mi]
     #[arg(long, value_name = "SIZE", env = "MILLRACE_DISK_RESERVE", value_parser = size)]
     disk_reserve: Option<u64>,
+    /// Bytes per second at which this broker copies replicas to others, such as 200Mi. Copying
+    /// gives way to clients at any rate [default: no limit]
+    #[arg(long, value_name = "SIZE", env = "MILLRACE_COPY_RATE", value_parser = size)]
+    copy_rate: Option<u64>,
     /// Size of a journal file, which is also the amount of journal after which a shard writes a
     /// checkpoint. With a small size, tests see checkpoints within seconds instead of hours
     #[arg(long, value_name = "SIZE", hide = true, value_parser = size)]
@@ -450,6 +454,7 @@ fn config(args: Args) -> Config {
         workers: args.workers.map(usize::from),
         memory_limit: args.memory_limit,
         disk_reserve: args.disk_reserve,
+        copy_rate: args.copy_rate.unwrap_or(0),
         journal_file_size: args.journal_file_size,
         lead_at_least: None,
         verdict_hold: args.verdict_hold,

@@ -9,6 +9,7 @@ create: true
 # One exception: without `auth.mode`, a new cluster gets `Enforce`, and one that is there keeps what it has.
 cluster: {}
   # auth: {mode: Audit}
+  # config: {copyMiBPerSecond: 200}
   # listeners: {kafka: {port: 9092}, amqp: {port: 5672, tlsPort: 5671}, ui: {port: 7074}}
   # replicas: 3
   # restore: {from: {url: "s3://backups/main", secretName: s3}, backup: latest}

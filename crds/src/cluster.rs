@@ -120,6 +120,7 @@ pub(crate) const LABEL_VALUE_PATTERN: &str = "^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za
     printcolumn(name = "Nodes", type_ = "integer", json_path = ".status.readyReplicas"),
     printcolumn(name = "Of", type_ = "integer", json_path = ".spec.replicas"),
     printcolumn(name = "Version", type_ = "string", json_path = ".status.version"),
+    printcolumn(name = "Copying", type_ = "string", json_path = ".status.copying"),
     printcolumn(
         name = "Age",
         type_ = "date",
@@ -334,6 +335,12 @@ pub struct BrokerConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = between("1s", "168h"))]
     pub max_transaction_timeout: Option<Span>,
+    /// Mebibytes per second at which each broker copies replicas to others. Copying gives way to
+    /// clients at any rate. The brokers restart when it changes. Default: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "copyMiBPerSecond")]
+    #[schemars(range(min = 1, max = 100_000))]
+    pub copy_mib_per_second: Option<u32>,
 }
 
 /// How a broker stops.
@@ -441,6 +448,7 @@ impl Default for BrokerConfig {
             replication: replication(),
             log: log(),
             max_transaction_timeout: None,
+            copy_mib_per_second: None,
         }
     }
 }

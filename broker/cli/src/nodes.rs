@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use millrace_client::{Code, Control, Error};
 use millrace_proto::v1::{
-    Blocker, MoveReplicaRequest, Node, NodeAddress, NodeHosting, Shard, ShardMember,
+    Blocker, CopyProgress, MoveReplicaRequest, Node, NodeAddress, NodeHosting, Shard, ShardMember,
     TransferLeaderRequest,
 };
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ use crate::argument::duration;
 use crate::connection::ControlPort;
 use crate::exit::Failure;
 use crate::output::{self, TableOrJson};
-use crate::table::table;
+use crate::table::{bytes, span, table};
 use crate::tell;
 
 /// Pause between two checks of a node that is being drained. Handing over a leadership takes less
@@ -214,11 +214,13 @@ pub(crate) async fn shards(args: ListArgs) -> Result<(), Failure> {
         let shards: Vec<Value> = answer.shards.iter().map(shard_value).collect();
         return output::text(&format!("{:#}", Value::Array(shards)));
     }
-    const HEAD: [&str; 8] = [
-        "SHARD", "NODE", "ROLE", "LAG", "TERM", "APPLIED", "STATE", "FOR",
+    const HEAD: [&str; 9] = [
+        "SHARD", "NODE", "ROLE", "LAG", "TERM", "APPLIED", "STATE", "FOR", "COPIED",
     ];
-    let rows = answer.shards.iter().flat_map(shard_rows);
-    output::text(&table(&HEAD, &rows.collect::<Vec<_>>()))
+    let rows: Vec<_> = answer.shards.iter().flat_map(shard_rows).collect();
+    // The last column is there only while a replica is being copied.
+    let columns = rows.iter().map(Vec::len).fold(HEAD.len() - 1, usize::max);
+    output::text(&table(&HEAD[..columns], &rows))
 }
 
 fn shard_rows(shard: &Shard) -> Vec<Vec<String>> {
@@ -226,6 +228,7 @@ fn shard_rows(shard: &Shard) -> Vec<Vec<String>> {
         let told = !shard.leader.is_empty();
         let word = match (told, member.active) {
             (false, _) => "NoLeader",
+            (true, _) if member.copy.is_some() => "Copying",
             (true, false) => "Away",
             (true, true) if shard.changing => "Changing",
             (true, true) => "Active",
@@ -235,7 +238,7 @@ fn shard_rows(shard: &Shard) -> Vec<Vec<String>> {
         } else {
             "<unknown>".to_owned()
         };
-        vec![
+        let mut row = vec![
             shard.shard.to_string(),
             member.node_id.clone(),
             role(shard, member).to_owned(),
@@ -244,9 +247,23 @@ fn shard_rows(shard: &Shard) -> Vec<Vec<String>> {
             shard.applied.to_string(),
             word.to_owned(),
             purpose(shard),
-        ]
+        ];
+        row.extend(member.copy.map(copied));
+        row
     };
     shard.members.iter().map(row).collect()
+}
+
+/// Formats the progress of a copy: `1.5Gi of 20Gi, 3m left`.
+fn copied(copy: CopyProgress) -> String {
+    let all = copy.sent_bytes.saturating_add(copy.left_bytes);
+    let left = seconds_left(copy).map(|it| format!(", {} left", span(Duration::from_secs(it))));
+    let (sent, all) = (bytes(copy.sent_bytes), bytes(all));
+    format!("{sent} of {all}{}", left.unwrap_or_default())
+}
+
+fn seconds_left(copy: CopyProgress) -> Option<u64> {
+    (copy.bytes_per_second > 0).then(|| copy.left_bytes.div_ceil(copy.bytes_per_second))
 }
 
 /// What a shard holds. `set-shards` counts those for `any` queue or topic.
@@ -274,6 +291,11 @@ fn shard_value(shard: &Shard) -> Value {
             "role": role(shard, member),
             "lag": member.lag,
             "active": member.active,
+            "copy": member.copy.map(|it| json!({
+                "sent_bytes": it.sent_bytes,
+                "left_bytes": it.left_bytes,
+                "seconds_left": seconds_left(it),
+            })),
         })
     };
     json!({

@@ -7,7 +7,7 @@ use crate::terminal;
 /// Number of spaces between two columns.
 const GAP: usize = 3;
 
-/// Formats a table with left-aligned columns. All rows have as many cells as the head. Control
+/// Formats a table with left-aligned columns. No row has more cells than the head. Control
 /// characters in cells are escaped.
 #[must_use]
 pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {

@@ -1,6 +1,7 @@
 //! The node's files: recovery at the start, the schedule of checkpoints, and reads of records and
 //! message bodies.
 
+pub(crate) mod background;
 pub(crate) mod bodies;
 pub(crate) mod buffers;
 pub(crate) mod checkpoint_plan;

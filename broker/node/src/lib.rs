@@ -93,7 +93,9 @@ pub use model::groups::calls::{
 };
 pub use model::groups::subscription::assigned_partitions;
 pub use model::mirror_check::check_mirrored;
-pub use model::placement::standing::{Blocker, BlockerReason, MemberStanding, ShardStanding};
+pub use model::placement::standing::{
+    Blocker, BlockerReason, CopyProgress, MemberStanding, ReplicaCopy, ShardStanding,
+};
 pub use model::reach::{Reach, ReachCounts, has_lasting_bindings};
 pub use model::requests::{
     Acknowledge, Acknowledged, Batch, ConsumerOptions, Credit, Delivered, Guarantee, Isolation,

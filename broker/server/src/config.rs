@@ -82,6 +82,8 @@ pub struct Config {
     /// Publishes are refused if the disk has fewer free bytes than this; `None` takes the size that
     /// a checkpoint needs.
     pub disk_reserve: Option<u64>,
+    /// Bytes per second at which the node copies replicas to others; 0 means no limit.
+    pub copy_rate: u64,
     /// Size of a journal file in bytes, and of the journal after which a shard makes a checkpoint;
     /// `None` takes the default. For tests.
     pub journal_file_size: Option<u64>,
@@ -255,6 +257,7 @@ impl Config {
             workers: None,
             memory_limit: None,
             disk_reserve: None,
+            copy_rate: 0,
             journal_file_size: Some(LOCAL_JOURNAL_FILE_BYTES),
             lead_at_least: None,
             verdict_hold: None,

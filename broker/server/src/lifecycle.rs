@@ -476,6 +476,7 @@ pub(crate) fn node_options(config: &Config) -> NodeOptions {
     let mut options = NodeOptions::new(&config.data_dir);
     options.cluster_id.clone_from(&config.cluster_id);
     options.shards = config.shards;
+    options.snapshot_bytes_per_second = config.copy_rate;
     options.feature_level_max = config.feature_level_max;
     let limit = memory_limit(config);
     options.memory_bytes_max = Budget::left_for_messages(limit);

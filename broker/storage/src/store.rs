@@ -482,6 +482,14 @@ impl Store {
         read::read_each(self, log, offsets, bytes_max)
     }
 
+    /// If a read from this offset on is far from the end of its log: a time by which the message
+    /// there had been stored.
+    #[must_use]
+    pub fn far_behind(&self, log: LogId, from: Offset) -> Option<Wall> {
+        self.log(log)
+            .and_then(|log| read::far_behind(&log, from.get()))
+    }
+
     /// Offset of the first remaining message that was stored at `wall` or later; `None` if there is
     /// none.
     ///

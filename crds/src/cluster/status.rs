@@ -60,6 +60,11 @@ pub struct BrokerClusterStatus {
     /// their own. Absent until brokers of version 0.3.0 or later have reported it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<i32>,
+    /// What is left to copy to replicas that are new or far behind, and about how long that takes,
+    /// such as `120Gi, 14m left`. Absent when nothing is copied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub copying: Option<String>,
     /// The last `config.replication` that the brokers have accepted. Absent until it is raised.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<i32>,
@@ -303,6 +308,7 @@ impl Default for BrokerClusterStatus {
             version: unknown(),
             feature_level: None,
             shards: None,
+            copying: None,
             replication: None,
             moving_to_storage_class: None,
             cluster_id: None,

@@ -41,7 +41,7 @@ async fn no_column_is_empty_before_the_operator_has_come_by() {
         for (column, cell) in columns.iter().zip(cells) {
             let empty = cell.is_null() || *cell == "" || *cell == "<none>";
             // Only a cluster with a listener for MQTT has shared subscriptions.
-            let may_be_empty = column["name"] == "Shared";
+            let may_be_empty = column["name"] == "Shared" || column["name"] == "Copying";
             assert!(
                 !empty || may_be_empty,
                 "{kind}: {} is empty",

@@ -103,6 +103,17 @@ pub struct View {
     pub nodes: BTreeMap<String, Node>,
     /// Shards by number; 0 is the metadata shard.
     pub shards: BTreeMap<u32, Shard>,
+    /// The replicas that are being copied, together; `None` if there are none.
+    pub copying: Option<Copying>,
+}
+
+/// The progress of all copies of replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Copying {
+    /// Bytes that are still to be sent.
+    pub left_bytes: u64,
+    /// 0 if it is not known yet.
+    pub bytes_per_second: u64,
 }
 
 impl View {

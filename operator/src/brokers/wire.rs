@@ -39,6 +39,7 @@ use crate::names;
 use crate::token::Token;
 
 mod backups;
+mod copies;
 mod links;
 mod policies;
 
@@ -584,6 +585,7 @@ fn view(nodes: Vec<v1::Node>, shards: &[v1::Shard]) -> View {
         (shard.shard, seen)
     };
     View {
+        copying: copies::copying(shards),
         nodes: nodes.into_iter().map(node).collect(),
         shards: shards.iter().map(shard).collect(),
         ..View::default()

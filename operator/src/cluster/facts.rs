@@ -16,7 +16,8 @@ use super::restore::{RestoreFacts, RestoreSecret};
 pub use super::claim::{Claim, Volume};
 pub use crate::access::TokenKeys;
 pub use crate::brokers::facts::{
-    Act, Answer, AppliedState, Blocker, Leader, Node, Question, Reply, Room, Said, Shard, View,
+    Act, Answer, AppliedState, Blocker, Copying, Leader, Node, Question, Reply, Room, Said, Shard,
+    View,
 };
 pub use crate::pods::{BrokerContainer, Pod, PodTrouble};
 pub use crate::refusals::{Refusal, Rejection};

@@ -7,13 +7,14 @@ use millrace_crds::{
 };
 
 use super::desired::Desired;
-use super::facts::{Observed, Pod, Rejection};
+use super::facts::{Copying, Observed, Pod, Rejection};
 use super::outdated::Wanted;
 use super::plan::{
     EMPTY_NODE, MOVE_VOLUME, Plan, RECOVER, REMOVE_POD, REPLACE_NODE, RESTART_POD, Record, Step,
     Waiting, adoption, is_in_force, last_class, recovery_state,
 };
 use crate::condition::{conditions, cut};
+use crate::figures::rounded_bytes;
 use crate::labels;
 use crate::topology::report::Report;
 
@@ -167,8 +168,23 @@ fn add_observed(status: &mut BrokerClusterStatus, desired: &Desired, observed: &
     status.feature_level = level.or(status.feature_level);
     let shards = observed.view.as_ref().and_then(|view| view.ordinary_shards);
     status.shards = shards.and_then(|it| it.try_into().ok()).or(status.shards);
+    status.copying = observed
+        .view
+        .as_ref()
+        .and_then(|it| it.copying)
+        .map(copying);
     status.storage_class_name = last_class(desired, observed).map(str::to_owned);
     status.spreading = spread::spreading(desired, observed, status);
+}
+
+/// Rounded, so that the status seldom changes.
+fn copying(all: Copying) -> String {
+    let left = rounded_bytes(all.left_bytes);
+    match all.left_bytes.checked_div(all.bytes_per_second) {
+        Some(seconds @ ..7_200) => format!("{left}, {}m left", seconds / 60 + 1),
+        Some(seconds) => format!("{left}, {}h left", seconds.div_ceil(3_600)),
+        None => format!("{left} left"),
+    }
 }
 
 /// The nodes of `spec.replaceNodes` that no claim and no broker has any more.

@@ -31,6 +31,8 @@ pub(super) const SHARDS_VARIABLE: &str = "MILLRACE_SHARDS";
 const DRAIN_VARIABLE: &str = "MILLRACE_DRAIN_TIMEOUT";
 /// Environment variable with the longest time limit of a transaction.
 const TRANSACTION_VARIABLE: &str = "MILLRACE_MAX_TRANSACTION_TIMEOUT";
+/// Environment variable with the bytes per second at which a broker copies replicas.
+const COPY_RATE_VARIABLE: &str = "MILLRACE_COPY_RATE";
 /// Settings file with the filter of the broker's log.
 const LOG_FILE: &str = "log";
 /// Settings file with the highest feature level that the broker offers; empty means any.
@@ -285,6 +287,9 @@ fn settings(
     ]);
     if let Some(max) = &spec.config.max_transaction_timeout {
         settings.insert(TRANSACTION_VARIABLE.to_owned(), max.as_str().to_owned());
+    }
+    if let Some(rate) = spec.config.copy_mib_per_second {
+        settings.insert(COPY_RATE_VARIABLE.to_owned(), format!("{rate}Mi"));
     }
     if let Some(reserve) = &spec.storage.reserve {
         let bytes = bytes("spec.storage.reserve", reserve)?;

@@ -116,6 +116,14 @@ fn the_longest_transaction_timeout_reaches_the_brokers() {
     );
 }
 
+#[test]
+fn the_copy_rate_reaches_the_brokers() {
+    let spec = serde_json::json!({ "config": { "copyMiBPerSecond": 200 } });
+    let built = manifests(&validated(&with_spec(spec), claimless()));
+
+    assert!(built.contains("MILLRACE_COPY_RATE: 200Mi"), "{built}");
+}
+
 /// The hashes are from the golden files of version 0.3.0. Never write them again.
 #[test]
 fn an_upgrade_of_the_operator_from_0_3_0_restarts_no_broker() {

@@ -1,7 +1,7 @@
 //! Tests how the number of shards is raised.
 
 use millrace_operator::cluster::desired::Desired;
-use millrace_operator::cluster::facts::{Leader, Observed, References, View};
+use millrace_operator::cluster::facts::{Copying, Leader, Observed, References, View};
 use millrace_operator::{condition, reasons};
 use serde_json::json;
 
@@ -104,4 +104,21 @@ fn an_added_shard_needs_all_copies_although_it_comes_behind_one_that_does_not() 
     added.copies = 2;
 
     assert_eq!(view(&mut observed).thin(&desired), ["6"]);
+}
+
+#[test]
+fn the_status_says_what_is_left_to_copy_and_for_how_long() {
+    let (desired, mut observed) = (asking(Some(4)), running());
+    assert_eq!(of(&desired, &observed, None).copying, None);
+    for (mebibytes, text) in [
+        (0, "120Gi left"),
+        (150, "120Gi, 14m left"),
+        (10, "120Gi, 4h left"),
+    ] {
+        view(&mut observed).copying = Some(Copying {
+            left_bytes: 120 << 30,
+            bytes_per_second: mebibytes << 20,
+        });
+        assert_eq!(of(&desired, &observed, None).copying.unwrap(), text);
+    }
 }

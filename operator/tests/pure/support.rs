@@ -162,6 +162,7 @@ pub(crate) fn converged(desired: &Desired) -> Observed {
         view: Some(View {
             feature_level: 1,
             ordinary_shards: None,
+            copying: None,
             nodes: nodes.collect(),
             shards: (0..=desired.shards)
                 .map(|number| (number, shard(number)))

@@ -9969,6 +9969,21 @@ pub struct ShardMember {
     /// It was heard of lately and gets entries as they come.
     #[prost(bool, tag = "5")]
     pub active: bool,
+    /// Set while the leader copies the shard to it.
+    #[prost(message, optional, tag = "970")]
+    pub copy: ::core::option::Option<CopyProgress>,
+}
+/// How far the copy of a shard to a replica has come.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyProgress {
+    #[prost(uint64, tag = "1")]
+    pub sent_bytes: u64,
+    /// Falls faster than bytes are sent if the replica has some of them already.
+    #[prost(uint64, tag = "2")]
+    pub left_bytes: u64,
+    /// The average so far; 0 while the copy waits for its turn, and in its first second.
+    #[prost(uint64, tag = "3")]
+    pub bytes_per_second: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeRequest {
@@ -15642,7 +15657,7 @@ pub mod broker_state {
         pub started_at: ::core::option::Option<::prost_types::Timestamp>,
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ShardState {
     #[prost(uint32, tag = "1")]
     pub shard: u32,
@@ -15652,6 +15667,19 @@ pub struct ShardState {
     /// The ids of the brokers with a replica.
     #[prost(string, repeated, tag = "3")]
     pub replicas: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "970")]
+    pub copies: ::prost::alloc::vec::Vec<ReplicaCopy>,
+}
+/// A replica to which the leader copies the shard.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplicaCopy {
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// The id of the broker with the replica.
+    #[prost(string, tag = "2")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub progress: ::core::option::Option<CopyProgress>,
 }
 /// Generated client implementations.
 pub mod monitor_client {

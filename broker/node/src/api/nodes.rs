@@ -12,7 +12,7 @@ use super::Broker;
 use super::lost_shards::only_copies;
 use crate::model::placement::plan::moving;
 use crate::model::placement::standing::{
-    self, Blocker, ShardStanding, accepts_stops, catch_up_blockers, stop_blockers,
+    self, Blocker, ReplicaCopy, ShardStanding, accepts_stops, catch_up_blockers, stop_blockers,
 };
 
 /// State of one node, from the catalogue and from the leaders of the shards.
@@ -103,6 +103,12 @@ impl Broker {
             true => self.core.standing_here().await,
             false => self.core.standing_of(node).await.unwrap_or_default(),
         }
+    }
+
+    /// The shards that this node copies to others.
+    #[must_use]
+    pub fn copies(&self) -> Vec<ReplicaCopy> {
+        self.core.peers.snapshots.copies(self.core.host.now())
     }
 
     /// Reasons why a node must not stop now; empty if it can.

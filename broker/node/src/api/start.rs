@@ -102,7 +102,7 @@ pub(crate) fn start(
     let view = first_view(&found);
     let snapshots = Snapshots::new(&*host, &options);
     let slots = Slots::new(slots(&found, &inboxes), slots_used(&dir));
-    let (now, readers) = (host.now(), Readers::new(&options));
+    let (now, readers) = (host.now(), Readers::new(&options, journal.clone()));
     let core = Arc::new(Core {
         catalogue: LocalCatalogue::new(view, options.feature_level_max),
         options,

@@ -94,9 +94,6 @@ const JOURNAL_DISK_PARTS: u64 = 32;
 const JOURNAL_FILE_BYTES_MIN: u64 = 1 << 20;
 /// Number of journal files of a running node: the present one, the next one, and some for reuse.
 const JOURNAL_FILES: u64 = 4;
-/// Default of the bytes of snapshots that a node sends per second: half of what a slow disk reads,
-/// so that consumers notice little. A gigabyte takes a quarter of a minute.
-const SNAPSHOT_BYTES_PER_SECOND_DEFAULT: u64 = 64 << 20;
 /// Upper bound and default of the bytes that one consumer may have in flight.
 pub(crate) const CONSUMER_BYTES_MAX: u64 = 64 << 20;
 
@@ -194,7 +191,7 @@ impl NodeOptions {
             memory_bytes_max: MEMORY_BYTES_DEFAULT,
             disk_reserve_bytes: DISK_RESERVE_BYTES_DEFAULT,
             scrub_bytes_per_second: SCRUB_BYTES_PER_SECOND_DEFAULT,
-            snapshot_bytes_per_second: SNAPSHOT_BYTES_PER_SECOND_DEFAULT,
+            snapshot_bytes_per_second: 0,
             checkpoint_journal_bytes: 64 << 20,
             checkpoint_entries: 200_000,
             lead_at_least: Duration::from_secs(5),

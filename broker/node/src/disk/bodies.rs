@@ -10,9 +10,13 @@ use millrace_host::Host;
 use millrace_storage::{Action, Limits, ReadError, Store, StoredRecord, Stretch};
 use millrace_types::{ErrorCode, LogId, Offset, Refusal, ShardId, Wall};
 
+use super::background::wall_ms;
 use super::readers::Readers;
 use crate::base::options::{ANSWER_BYTES_MAX, DISK_READ_WAIT_MAX, WRAPPING_BYTES_MAX};
 use crate::base::refusals::quarantined;
+
+/// A message far from the end of its log is old after this time. Its reader gives way to others.
+const OLD_AFTER_MS: u64 = 60_000;
 
 /// One result for each requested message.
 pub(crate) type ReadResults = Vec<Result<StoredRecord, ReadError>>;
@@ -135,9 +139,12 @@ impl Bodies {
         let found = if self.store.begins_resident(log, from) {
             self.store.read_stretch(log, from, limits)
         } else {
-            self.on_disk(move |store| store.read_stretch(log, from, limits))
-                .await
-                .flatten()
+            let size = |it: &Stretch| {
+                let packed = it.packed.iter().map(|batch| batch.bytes.len() as u64);
+                it.records.iter().map(bytes).chain(packed).sum::<u64>()
+            };
+            let read = move |store: &Store| store.read_stretch(log, from, limits);
+            self.in_order(log, from, read, size).await
         };
         found.inspect_err(|error| self.note(error))
     }
@@ -153,6 +160,40 @@ impl Bodies {
     ) -> Result<Option<Offset>, ReadError> {
         let found = self.on_disk(move |store| store.offset_at(log, wall)).await;
         found.flatten().inspect_err(|error| self.note(error))
+    }
+
+    /// Runs a read from the disk that begins at `from`. If the messages there are old, it gives way
+    /// to publishers and to other readers.
+    async fn in_order<T: Send + 'static>(
+        &self,
+        log: LogId,
+        from: Offset,
+        read: impl FnOnce(&Store) -> Result<T, ReadError> + Send + 'static,
+        size: fn(&T) -> u64,
+    ) -> Result<T, ReadError> {
+        let (host, readers) = (&*self.host, &self.readers);
+        let is_old = |at: Wall| wall_ms(host).saturating_sub(at.as_millis()) >= OLD_AFTER_MS;
+        let mut place = None;
+        if self.store.far_behind(log, from).is_some_and(is_old) {
+            let free = self
+                .host
+                .within(DISK_READ_WAIT_MAX, readers.old_places.acquire());
+            place = Some(Box::pin(free).await.ok_or_else(|| self.timed_out())?);
+            readers.background.give_way(host).await;
+        }
+        let found = self.on_disk(read).await.flatten()?;
+        if place.is_some() {
+            readers.background.count(size(&found));
+        }
+        Ok(found)
+    }
+
+    fn timed_out(&self) -> ReadError {
+        ReadError::Io {
+            path: format!("shards/{}/segments", self.store.shard()).into(),
+            action: Action::Read,
+            source: io::ErrorKind::TimedOut.into(),
+        }
     }
 
     /// Runs a read on a blocking thread, within the limit of concurrent reads. If the disk is too
@@ -177,11 +218,7 @@ impl Bodies {
             Some(None) => {
                 std::panic::resume_unwind(Box::new("a read of stored messages has ended"))
             }
-            None => Err(ReadError::Io {
-                path: format!("shards/{}/segments", self.store.shard()).into(),
-                action: Action::Read,
-                source: io::ErrorKind::TimedOut.into(),
-            }),
+            None => Err(self.timed_out()),
         }
     }
 

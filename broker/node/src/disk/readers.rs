@@ -9,10 +9,11 @@ use bytes::Bytes;
 use millrace_engine::SelectorScan;
 use millrace_host::Host;
 use millrace_records::{BatchError, KafkaBatch, UNPACKED_BYTES_MAX};
-use millrace_storage::Store;
+use millrace_storage::{JournalHandle, Store};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 
+use super::background::Background;
 use super::unpacked::{BatchKey, UnpackedCache};
 use crate::base::concurrency::DISK_READS;
 use crate::base::options::NodeOptions;
@@ -25,10 +26,15 @@ pub(super) const INLINE_BYTES_MAX: usize = 256 << 10;
 const INLINE_PACKED_BYTES_MAX: usize = 64 << 10;
 /// Upper bound of the pages that the selectors of consumers work on at a time.
 const SCANS_MAX: usize = 2;
+/// Reads of old messages get one in this many of the places.
+const OLD_PARTS: usize = 4;
 
 pub(crate) struct Readers {
     /// Bounds concurrent reads of message bodies from the disk.
     pub(super) places: Arc<Semaphore>,
+    /// Bounds those of them that read old messages.
+    pub(super) old_places: Semaphore,
+    pub(crate) background: Background,
     /// Makes the scans of selectors take turns, page by page.
     pub(crate) scans: Semaphore,
     /// Bounds the scans with a large cache. Together they get as much memory as `cache`.
@@ -38,13 +44,15 @@ pub(crate) struct Readers {
 }
 
 impl Readers {
-    pub(crate) fn new(options: &NodeOptions) -> Self {
+    pub(crate) fn new(options: &NodeOptions, journal: JournalHandle) -> Self {
         let cache_bytes = options.memory_bytes_max / CACHE_PARTS;
         let large_scans =
             u16::try_from(cache_bytes / SelectorScan::LARGE_BYTES).unwrap_or(u16::MAX);
         let cache_bytes = usize::try_from(cache_bytes).unwrap_or(usize::MAX);
         Self {
             places: Arc::new(Semaphore::new(DISK_READS.of(options))),
+            old_places: Semaphore::new(DISK_READS.of(options) / OLD_PARTS),
+            background: Background::new(journal),
             scans: Semaphore::new(SCANS_MAX),
             large_scans: Arc::new(Semaphore::new(large_scans.into())),
             turn: Arc::new(Semaphore::new(1)),

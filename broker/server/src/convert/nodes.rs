@@ -97,6 +97,11 @@ fn member(member: MemberStanding) -> v1::ShardMember {
         votes: member.votes,
         lag: member.lag,
         active: member.active,
+        copy: member.copy.map(|it| v1::CopyProgress {
+            sent_bytes: it.sent_bytes,
+            left_bytes: it.left_bytes,
+            bytes_per_second: it.bytes_per_second,
+        }),
     }
 }
 

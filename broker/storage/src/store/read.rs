@@ -19,6 +19,9 @@ use crate::error::{Corruption, ReadError};
 use crate::records;
 use crate::size::in_memory;
 
+/// A read is far behind if its log has this many bytes in later runs.
+const FAR_BEHIND_BYTES: u64 = 32 << 20;
+
 /// Fetches bodies of one log. Remembers the last block, because neighbouring messages are asked for
 /// together.
 struct Fetch<'a> {
@@ -316,11 +319,18 @@ impl<'a> Fetch<'a> {
         {
             return Ok(block.clone());
         }
-        let block = match self.store.files.cache.block(run, at) {
+        let cache = &self.store.files.cache;
+        let block = match cache.block(run, at) {
             Some(block) => block,
             None => {
                 let which = |blocks: &[index::Block]| index::block_of(blocks, at);
                 let block = self.store.block(self.log.id, run, which)?;
+                // A replay must not push out the blocks that readers of the end share.
+                if far_behind(self.log, at).is_some()
+                    && let Some(passed) = cache.block(run, block.offsets().start.saturating_sub(1))
+                {
+                    cache.forget_block(run, passed.offsets().start);
+                }
                 self.store.keep(run, &block, None);
                 block
             }
@@ -346,6 +356,18 @@ impl<'a> Fetch<'a> {
             BodyLocation::Disk(run) => picker::malformed(self.store, run),
         }
     }
+}
+
+/// As `Store::far_behind`.
+pub(super) fn far_behind(log: &Log, offset: u64) -> Option<Wall> {
+    let state = log.lock();
+    let later = &state.runs[state.runs.partition_point(|run| run.first <= offset)..];
+    let mut bytes = 0;
+    let is_far = later.iter().any(|run| {
+        bytes += u64::from(run.bytes);
+        bytes >= FAR_BEHIND_BYTES
+    });
+    is_far.then(|| later[0].oldest)
 }
 
 /// The reason why a message is missing in a log that ends at `end`.

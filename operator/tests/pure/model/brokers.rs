@@ -112,6 +112,7 @@ impl Brokers {
         let mut view = View {
             feature_level: self.feature_level,
             ordinary_shards: Some(SHARDS),
+            copying: None,
             nodes: self.nodes.clone(),
             shards: BTreeMap::new(),
         };

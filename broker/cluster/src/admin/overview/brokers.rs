@@ -37,6 +37,8 @@ pub(crate) struct NodeVitals {
     deletion_losses: Vec<DeletionLoss>,
     #[prost(message, repeated, tag = "5")]
     stalled_outboxes: Vec<v1::DeletedOutbox>,
+    #[prost(message, repeated, tag = "970")]
+    copies: Vec<v1::ReplicaCopy>,
 }
 
 /// Messages that were deleted with their queue.
@@ -109,8 +111,18 @@ impl Operation for ReportVitals {
                 messages,
             },
         });
+        let copies = broker.copies().into_iter().map(|it| v1::ReplicaCopy {
+            shard: it.shard.get(),
+            node_id: it.node.to_string(),
+            progress: Some(v1::CopyProgress {
+                sent_bytes: it.progress.sent_bytes,
+                left_bytes: it.progress.left_bytes,
+                bytes_per_second: it.progress.bytes_per_second,
+            }),
+        });
         Ok(NodeVitals {
             figures,
+            copies: copies.collect(),
             deletion_losses: deleted.collect(),
             stalled_outboxes: watched.stalled_outboxes.clone(),
             has_invalid_access_file: cluster.access().is_file_invalid(),
@@ -169,7 +181,10 @@ impl AdminLayer {
         let shards = view.roster().shards().map(|(shard, replicas)| {
             let replicas: BTreeSet<NodeId> = replicas.nodes().collect();
             let leader = leaders.get(&shard).map(ToString::to_string);
+            let copies = vitals.0.values().flatten().flat_map(|it| &it.copies);
+            let copies = copies.filter(|it| it.shard == ShardId::get(shard));
             v1::ShardState {
+                copies: copies.cloned().collect(),
                 shard: ShardId::get(shard),
                 leader: leader.unwrap_or_default(),
                 replicas: replicas.iter().map(ToString::to_string).collect(),

@@ -164,6 +164,7 @@ mod tests {
                 votes: true,
                 lag,
                 active,
+                copy: None,
             };
             let report = ShardStanding {
                 shard: ShardId::new(1),

@@ -6,7 +6,7 @@ use millrace_proto::v1::broker_state::Figures;
 
 use super::Page;
 use super::parts::{Tone, aside, card, known, or_dash, state, table};
-use crate::format::{age, bytes, count, counted, rate};
+use crate::format::{age, bytes, count, counted, rate, span};
 use crate::links::Href;
 use crate::reply::Fault;
 use crate::text::Short;
@@ -126,7 +126,11 @@ fn shards(all: &v1::BrokersResponse) -> Markup {
                 td.l {
                     @if !answers(&shard.leader) { (state(Tone::Bad, "No leader")) }
                     @else if missing > 0 { (state(Tone::Warning, "A replica is missing")) }
-                    @else { (state(Tone::Good, "Whole")) }
+                    @else if shard.copies.is_empty() { (state(Tone::Good, "Whole")) }
+                    @else { (state(Tone::Warning, "Copying")) }
+                    @for copy in &shard.copies {
+                        " " small { "to " (Short(&name(&copy.node_id), 32)) ": " (progress(copy)) }
+                    }
                 }
                 td.l { (or_dash(&name(&shard.leader))) }
                 td.l { (Short(&replicas.join(", "), 120)) }
@@ -134,4 +138,13 @@ fn shards(all: &v1::BrokersResponse) -> Markup {
         }
     };
     table(&["Shard", "<State", "<Leader", "<Replicas"], rows)
+}
+
+fn progress(copy: &v1::ReplicaCopy) -> String {
+    let it = copy.progress.unwrap_or_default();
+    let all = it.sent_bytes.saturating_add(it.left_bytes);
+    let seconds = it.left_bytes.checked_div(it.bytes_per_second);
+    let left = seconds.map(|it| format!(", {} left", span(it.cast_signed())));
+    let (sent, all) = (bytes(it.sent_bytes), bytes(all));
+    format!("{sent} of {all}{}", left.unwrap_or_default())
 }

@@ -194,6 +194,7 @@ fn standing() -> ShardStanding {
             votes: true,
             lag: 1,
             active: true,
+            copy: None,
         }],
     }
 }

@@ -1,7 +1,7 @@
 //! Reads packed batches: as they are stored, or as messages.
 
 use millrace_records::{BatchError, KafkaBatch, PackedMessages};
-use millrace_storage::{Corruption, Limits, PackedBatch, ReadError, StoredRecord, Stretch};
+use millrace_storage::{Corruption, Limits, PackedBatch, ReadError, Store, StoredRecord, Stretch};
 use millrace_types::{LogId, Offset};
 
 use super::Bodies;
@@ -33,9 +33,10 @@ impl Bodies {
         let found = if self.store.begins_resident(log, from) {
             self.store.read_packed(log, from, limits)
         } else {
-            self.on_disk(move |store| store.read_packed(log, from, limits))
-                .await
-                .flatten()
+            let size =
+                |it: &Vec<PackedBatch>| it.iter().map(|it| it.bytes.len() as u64).sum::<u64>();
+            let read = move |store: &Store| store.read_packed(log, from, limits);
+            self.in_order(log, from, read, size).await
         };
         let mut batches = found.inspect_err(|error| self.note(error))?;
         batches.retain(|batch| batch.offsets.end <= end);

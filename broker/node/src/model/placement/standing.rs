@@ -46,6 +46,33 @@ pub struct MemberStanding {
     pub lag: u64,
     /// Whether the member has answered lately and receives entries as they are added.
     pub active: bool,
+    /// Set while the leader copies the shard to it. Between nodes, it follows the answer.
+    #[serde(skip)]
+    pub copy: Option<CopyProgress>,
+}
+
+/// How far the transfer of a snapshot has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyProgress {
+    /// Bytes that were sent.
+    pub sent_bytes: u64,
+    /// Bytes that are still to be sent, at most.
+    pub left_bytes: u64,
+    /// The average so far; 0 if it is not known yet.
+    pub bytes_per_second: u64,
+}
+
+/// A snapshot that this node sends, or will send when it is its turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicaCopy {
+    /// The shard of the snapshot.
+    pub shard: ShardId,
+    /// The replica that gets it.
+    pub replica: ReplicaId,
+    /// The node of that replica.
+    pub node: NodeId,
+    /// How far it has come.
+    pub progress: CopyProgress,
 }
 
 /// An obstacle for a node that should stop or catch up.
@@ -116,6 +143,7 @@ impl MemberStanding {
                 last.get().saturating_sub(matched)
             },
             active: is_own || progress.is_some_and(|it| it.keeps_up(last)),
+            copy: None,
         }
     }
 
@@ -134,6 +162,9 @@ impl MemberStanding {
                 self.replica,
                 name(self.node)
             )
+        } else if self.copy.is_some() {
+            let (replica, node) = (self.replica, name(self.node));
+            format!("replica {replica} on node {node} is being copied")
         } else if self.active {
             format!(
                 "replica {} on node {} is {} entries behind",
@@ -195,6 +226,7 @@ fn unknown(member: &millrace_engine::catalogue::Assigned) -> MemberStanding {
         votes: member.role == Role::Voter,
         lag: 0,
         active: false,
+        copy: None,
     }
 }
 
@@ -330,6 +362,7 @@ mod tests {
             votes: true,
             lag: *lag,
             active: *lag < u64::MAX,
+            copy: None,
         };
         ShardStanding {
             shard: ShardId::new(1),

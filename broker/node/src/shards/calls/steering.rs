@@ -10,14 +10,15 @@ use super::sending::not_understood;
 use super::{at_leader, decode_answer, encode, rpc, with_version};
 use crate::base::reply::Reply;
 use crate::model::placement::balance::ShardLoads;
-use crate::model::placement::standing::ShardStanding;
+use crate::model::placement::standing::{CopyProgress, ShardStanding};
 use crate::shards::core::Core;
 use crate::shards::worker::input::Input;
 use crate::view::leaders::Led;
 
 rpc! {
     /// The state of the shards that the node leads.
-    8: StandingRpc {} -> Vec<ShardStanding> => |core: Core| Ok(core.standing_here().await);
+    8: StandingRpc {} -> Vec<ShardStanding>, codec(encode_standing, decode_standing)
+        => |core: Core| Ok(core.standing_here().await);
     /// Hands over the leadership of a shard, and answers when that has begun.
     9: HandOverRpc { shard: ShardId, to: NodeId } -> () => |core: Core| {
         core.check_leads(shard)?;
@@ -33,11 +34,18 @@ rpc! {
 impl Core {
     /// The state of the shards that this node leads.
     pub(crate) async fn standing_here(&self) -> Vec<ShardStanding> {
-        let mut all = Vec::new();
+        let mut all: Vec<ShardStanding> = Vec::new();
         for answer in self.workers.ask(Input::Standing) {
             // A worker that has stopped or hangs leads no shards.
             let answer = self.soon(ShardId::METADATA, answer.answer());
             all.extend(answer.await.unwrap_or_default());
+        }
+        for copy in self.peers.snapshots.copies(self.host.now()) {
+            let of_shard = all.iter_mut().filter(|it| it.shard == copy.shard);
+            let mut members = of_shard.flat_map(|it| &mut it.members);
+            if let Some(member) = members.find(|it| it.replica == copy.replica) {
+                member.copy = Some(copy.progress);
+            }
         }
         all
     }
@@ -112,6 +120,28 @@ impl Core {
         let own = view.roster();
         Ok((own.revision() > known).then(|| Roster::clone(own)))
     }
+}
+
+/// Encodes the answer to `StandingRpc`. If replicas are being copied, `copy` of each member
+/// follows, which older versions do not read.
+fn encode_standing(shards: Result<Vec<ShardStanding>, Refusal>) -> Bytes {
+    let mut bytes = with_version(&shards);
+    let members = shards.into_iter().flatten().flat_map(|it| it.members);
+    let copies: Vec<Option<CopyProgress>> = members.map(|it| it.copy).collect();
+    if copies.iter().any(Option::is_some) {
+        bytes.append(&mut with_version(&copies));
+    }
+    bytes.into()
+}
+
+fn decode_standing(answer: &Bytes) -> Option<Result<Vec<ShardStanding>, Refusal>> {
+    let (mut shards, rest) = decode_answer::<Vec<ShardStanding>>(answer)?;
+    let copies = postcard::from_bytes::<(u8, Vec<Option<CopyProgress>>)>(rest);
+    let members = shards.iter_mut().flatten().flat_map(|it| &mut it.members);
+    for (member, copy) in members.zip(copies.unwrap_or_default().1) {
+        member.copy = copy;
+    }
+    Some(shards)
 }
 
 /// Encodes the answer to `RosterRpc`, and behind it the numbered fields of the roster.

@@ -12,12 +12,14 @@
 
 mod pace;
 mod prepared;
+mod progress;
 mod receiving;
 mod sending;
 mod window;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Instant;
 
 use millrace_host::Host;
 use millrace_replica::{Next, SnapshotAck};
@@ -28,7 +30,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::base::options::NodeOptions;
+use crate::model::placement::standing::ReplicaCopy;
 use pace::Pace;
+use progress::CopyMeter;
 use receiving::Incoming;
 
 pub(crate) use prepared::{Prepared, promote, replaced};
@@ -70,6 +74,8 @@ struct Outgoing {
     stop: CancellationToken,
     /// Number of attempts in a row that have failed.
     failures: u32,
+    /// `None` once the transfer has ended.
+    meter: Option<CopyMeter>,
 }
 
 /// An event in the transfer of a snapshot that is being sent.
@@ -134,6 +140,22 @@ impl Snapshots {
     pub(crate) fn under_way(&self) -> usize {
         let transfers = self.lock();
         transfers.outgoing.len() + transfers.incoming.len()
+    }
+
+    pub(crate) fn copies(&self, now: Instant) -> Vec<ReplicaCopy> {
+        let transfers = self.lock();
+        let copies = transfers
+            .outgoing
+            .iter()
+            .filter_map(|(&(shard, replica), it)| {
+                Some(ReplicaCopy {
+                    shard,
+                    replica,
+                    node: it.node,
+                    progress: it.meter.as_ref()?.progress(now),
+                })
+            });
+        copies.collect()
     }
 
     /// Stops all transfers, each after its present step.

@@ -181,6 +181,34 @@ fn a_state_goes_on_where_it_was_cut() {
     });
 }
 
+async fn shown(cluster: &Cluster, node: usize, shard: ShardId) -> Option<crate::CopyProgress> {
+    let shards = cluster.broker(node).shards().await.unwrap();
+    let standing = shards.into_iter().find(|it| it.shard == shard).unwrap();
+    standing.members.into_iter().find_map(|it| it.copy)
+}
+
+#[test]
+fn every_node_shows_how_far_a_copy_has_come_and_how_fast() {
+    live(43, SLOW, |cluster| async move {
+        let (shard, leader, away) = behind(&cluster).await;
+        cluster.start(away);
+        let total = state_total(&cluster, away, shard).await;
+        let since = cluster.host.elapsed();
+        while state_bytes(&cluster, away) < total / 2 {
+            cluster.wait(since, "half of it has come").await;
+        }
+
+        let copy = shown(&cluster, 3 - leader - away, shard).await.unwrap();
+        assert_eq!(copy.sent_bytes + copy.left_bytes, total as u64);
+        assert!((1..copy.sent_bytes).contains(&copy.left_bytes), "{copy:?}");
+        assert!((100_000..600_000).contains(&copy.bytes_per_second));
+
+        cluster.catches_up(away, leader, shard).await;
+        cluster.host.sleep(Duration::from_secs(6)).await;
+        assert_eq!(shown(&cluster, leader, shard).await, None);
+    });
+}
+
 #[test]
 fn entries_that_are_published_while_a_state_travels_come_from_the_log() {
     live(42, SLOW, |cluster| async move {

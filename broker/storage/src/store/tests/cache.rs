@@ -111,6 +111,34 @@ fn ten_readers_of_a_stream_read_it_once() {
 }
 
 #[test]
+fn a_replay_leaves_the_cache_to_the_readers_of_the_end() {
+    const STEP: u64 = 20_000;
+    let store = backlog(&cached_dir(&MemoryDisk::new()), STEP);
+    for first in (STEP..STEP + 220_000).step_by(1_000) {
+        append(&store, LOG, first..first + 1_000);
+    }
+    checkpoint(&checkpointer(), &store, 2).unwrap();
+    let read = |first| {
+        let limits = Limits {
+            messages_max: 250,
+            ..EVERYTHING
+        };
+        let records = store.read(LOG, Offset::new(first), limits).unwrap();
+        assert_eq!(records[249].message, message(first + 249));
+    };
+    let behind = |offset| store.far_behind(LOG, Offset::new(offset));
+    assert_eq!(behind(0), Some(Wall::from_millis(1_000 + STEP)));
+    assert_eq!(behind(239_000), None);
+
+    read(239_000);
+    (0..STEP - 500).step_by(250).for_each(read);
+    let before = store.stats().read_bytes;
+    read(239_000);
+
+    assert_eq!(store.stats().read_bytes, before);
+}
+
+#[test]
 fn damage_in_a_piece_is_found_although_its_block_was_sound_before() {
     let disk = MemoryDisk::new();
     let store = backlog(&cached_dir(&disk), 10_000);

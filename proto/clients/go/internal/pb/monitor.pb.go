@@ -958,7 +958,8 @@ type ShardState struct {
 	// The id of a broker; empty if no leader is known.
 	Leader string `protobuf:"bytes,2,opt,name=leader,proto3" json:"leader,omitempty"`
 	// The ids of the brokers with a replica.
-	Replicas      []string `protobuf:"bytes,3,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	Replicas      []string       `protobuf:"bytes,3,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	Copies        []*ReplicaCopy `protobuf:"bytes,970,rep,name=copies,proto3" json:"copies,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1014,6 +1015,75 @@ func (x *ShardState) GetReplicas() []string {
 	return nil
 }
 
+func (x *ShardState) GetCopies() []*ReplicaCopy {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+// A replica to which the leader copies the shard.
+type ReplicaCopy struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Shard uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	// The id of the broker with the replica.
+	NodeId        string        `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	Progress      *CopyProgress `protobuf:"bytes,3,opt,name=progress,proto3" json:"progress,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplicaCopy) Reset() {
+	*x = ReplicaCopy{}
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplicaCopy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplicaCopy) ProtoMessage() {}
+
+func (x *ReplicaCopy) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplicaCopy.ProtoReflect.Descriptor instead.
+func (*ReplicaCopy) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_monitor_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ReplicaCopy) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *ReplicaCopy) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *ReplicaCopy) GetProgress() *CopyProgress {
+	if x != nil {
+		return x.Progress
+	}
+	return nil
+}
+
 type BrokerState_Figures struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Draining         bool                   `protobuf:"varint,1,opt,name=draining,proto3" json:"draining,omitempty"`
@@ -1030,7 +1100,7 @@ type BrokerState_Figures struct {
 
 func (x *BrokerState_Figures) Reset() {
 	*x = BrokerState_Figures{}
-	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1042,7 +1112,7 @@ func (x *BrokerState_Figures) String() string {
 func (*BrokerState_Figures) ProtoMessage() {}
 
 func (x *BrokerState_Figures) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_monitor_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1111,7 +1181,7 @@ var File_millrace_go_client_v1_monitor_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_monitor_proto_rawDesc = "" +
 	"\n" +
-	"#millrace_go_client/v1/monitor.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/admin.proto\x1a#millrace_go_client/v1/backups.proto\x1a\"millrace_go_client/v1/groups.proto\x1a!millrace_go_client/v1/links.proto\"P\n" +
+	"#millrace_go_client/v1/monitor.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a$millrace_go_client/v1/activity.proto\x1a!millrace_go_client/v1/admin.proto\x1a#millrace_go_client/v1/backups.proto\x1a\"millrace_go_client/v1/groups.proto\x1a!millrace_go_client/v1/links.proto\x1a!millrace_go_client/v1/nodes.proto\"P\n" +
 	"\x0fOverviewRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1f\n" +
 	"\vobjects_max\x18\x02 \x01(\rR\n" +
@@ -1206,12 +1276,17 @@ const file_millrace_go_client_v1_monitor_proto_rawDesc = "" +
 	"\bsync_p99\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\asyncP99\x12 \n" +
 	"\vconnections\x18\x06 \x01(\x04R\vconnections\x129\n" +
 	"\n" +
-	"started_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\tstartedAt\"V\n" +
+	"started_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\tstartedAt\"\x93\x01\n" +
 	"\n" +
 	"ShardState\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x1a\n" +
-	"\breplicas\x18\x03 \x03(\tR\breplicas2\xc0\x01\n" +
+	"\breplicas\x18\x03 \x03(\tR\breplicas\x12;\n" +
+	"\x06copies\x18\xca\a \x03(\v2\".millrace_go_client.v1.ReplicaCopyR\x06copies\"}\n" +
+	"\vReplicaCopy\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x17\n" +
+	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12?\n" +
+	"\bprogress\x18\x03 \x01(\v2#.millrace_go_client.v1.CopyProgressR\bprogress2\xc0\x01\n" +
 	"\aMonitor\x12[\n" +
 	"\bOverview\x12&.millrace_go_client.v1.OverviewRequest\x1a'.millrace_go_client.v1.OverviewResponse\x12X\n" +
 	"\aBrokers\x12%.millrace_go_client.v1.BrokersRequest\x1a&.millrace_go_client.v1.BrokersResponseB\x1fZ\x1dmillrace.dev/proto/millracev1b\x06proto3"
@@ -1228,7 +1303,7 @@ func file_millrace_go_client_v1_monitor_proto_rawDescGZIP() []byte {
 	return file_millrace_go_client_v1_monitor_proto_rawDescData
 }
 
-var file_millrace_go_client_v1_monitor_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_millrace_go_client_v1_monitor_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_millrace_go_client_v1_monitor_proto_goTypes = []any{
 	(*OverviewRequest)(nil),       // 0: millrace_go_client.v1.OverviewRequest
 	(*OverviewResponse)(nil),      // 1: millrace_go_client.v1.OverviewResponse
@@ -1241,57 +1316,61 @@ var file_millrace_go_client_v1_monitor_proto_goTypes = []any{
 	(*BrokersResponse)(nil),       // 8: millrace_go_client.v1.BrokersResponse
 	(*BrokerState)(nil),           // 9: millrace_go_client.v1.BrokerState
 	(*ShardState)(nil),            // 10: millrace_go_client.v1.ShardState
-	(*BrokerState_Figures)(nil),   // 11: millrace_go_client.v1.BrokerState.Figures
-	(*Summary)(nil),               // 12: millrace_go_client.v1.Summary
-	(*GroupSummary)(nil),          // 13: millrace_go_client.v1.GroupSummary
-	(*BackupStatus)(nil),          // 14: millrace_go_client.v1.BackupStatus
-	(*Loss)(nil),                  // 15: millrace_go_client.v1.Loss
-	(*DeletedOutbox)(nil),         // 16: millrace_go_client.v1.DeletedOutbox
-	(*LinkStatus)(nil),            // 17: millrace_go_client.v1.LinkStatus
-	(*Rates)(nil),                 // 18: millrace_go_client.v1.Rates
-	(*History)(nil),               // 19: millrace_go_client.v1.History
-	(*timestamppb.Timestamp)(nil), // 20: google.protobuf.Timestamp
-	(Verdict_Kind)(0),             // 21: millrace_go_client.v1.Verdict.Kind
-	(*durationpb.Duration)(nil),   // 22: google.protobuf.Duration
+	(*ReplicaCopy)(nil),           // 11: millrace_go_client.v1.ReplicaCopy
+	(*BrokerState_Figures)(nil),   // 12: millrace_go_client.v1.BrokerState.Figures
+	(*Summary)(nil),               // 13: millrace_go_client.v1.Summary
+	(*GroupSummary)(nil),          // 14: millrace_go_client.v1.GroupSummary
+	(*BackupStatus)(nil),          // 15: millrace_go_client.v1.BackupStatus
+	(*Loss)(nil),                  // 16: millrace_go_client.v1.Loss
+	(*DeletedOutbox)(nil),         // 17: millrace_go_client.v1.DeletedOutbox
+	(*LinkStatus)(nil),            // 18: millrace_go_client.v1.LinkStatus
+	(*Rates)(nil),                 // 19: millrace_go_client.v1.Rates
+	(*History)(nil),               // 20: millrace_go_client.v1.History
+	(*timestamppb.Timestamp)(nil), // 21: google.protobuf.Timestamp
+	(Verdict_Kind)(0),             // 22: millrace_go_client.v1.Verdict.Kind
+	(*CopyProgress)(nil),          // 23: millrace_go_client.v1.CopyProgress
+	(*durationpb.Duration)(nil),   // 24: google.protobuf.Duration
 }
 var file_millrace_go_client_v1_monitor_proto_depIdxs = []int32{
-	12, // 0: millrace_go_client.v1.OverviewResponse.queues:type_name -> millrace_go_client.v1.Summary
-	13, // 1: millrace_go_client.v1.OverviewResponse.groups:type_name -> millrace_go_client.v1.GroupSummary
-	12, // 2: millrace_go_client.v1.OverviewResponse.topics:type_name -> millrace_go_client.v1.Summary
-	12, // 3: millrace_go_client.v1.OverviewResponse.dead_letters:type_name -> millrace_go_client.v1.Summary
+	13, // 0: millrace_go_client.v1.OverviewResponse.queues:type_name -> millrace_go_client.v1.Summary
+	14, // 1: millrace_go_client.v1.OverviewResponse.groups:type_name -> millrace_go_client.v1.GroupSummary
+	13, // 2: millrace_go_client.v1.OverviewResponse.topics:type_name -> millrace_go_client.v1.Summary
+	13, // 3: millrace_go_client.v1.OverviewResponse.dead_letters:type_name -> millrace_go_client.v1.Summary
 	2,  // 4: millrace_go_client.v1.OverviewResponse.totals:type_name -> millrace_go_client.v1.Totals
 	5,  // 5: millrace_go_client.v1.OverviewResponse.verdicts:type_name -> millrace_go_client.v1.VerdictCount
 	6,  // 6: millrace_go_client.v1.OverviewResponse.connections:type_name -> millrace_go_client.v1.ProtocolCount
-	14, // 7: millrace_go_client.v1.OverviewResponse.backups:type_name -> millrace_go_client.v1.BackupStatus
-	15, // 8: millrace_go_client.v1.OverviewResponse.deletion_losses:type_name -> millrace_go_client.v1.Loss
-	16, // 9: millrace_go_client.v1.OverviewResponse.stalled_outboxes:type_name -> millrace_go_client.v1.DeletedOutbox
-	17, // 10: millrace_go_client.v1.OverviewResponse.links:type_name -> millrace_go_client.v1.LinkStatus
+	15, // 7: millrace_go_client.v1.OverviewResponse.backups:type_name -> millrace_go_client.v1.BackupStatus
+	16, // 8: millrace_go_client.v1.OverviewResponse.deletion_losses:type_name -> millrace_go_client.v1.Loss
+	17, // 9: millrace_go_client.v1.OverviewResponse.stalled_outboxes:type_name -> millrace_go_client.v1.DeletedOutbox
+	18, // 10: millrace_go_client.v1.OverviewResponse.links:type_name -> millrace_go_client.v1.LinkStatus
 	3,  // 11: millrace_go_client.v1.OverviewResponse.balances:type_name -> millrace_go_client.v1.NamespaceBalance
-	18, // 12: millrace_go_client.v1.Totals.rates:type_name -> millrace_go_client.v1.Rates
-	19, // 13: millrace_go_client.v1.Totals.history:type_name -> millrace_go_client.v1.History
-	20, // 14: millrace_go_client.v1.NamespaceBalance.since:type_name -> google.protobuf.Timestamp
+	19, // 12: millrace_go_client.v1.Totals.rates:type_name -> millrace_go_client.v1.Rates
+	20, // 13: millrace_go_client.v1.Totals.history:type_name -> millrace_go_client.v1.History
+	21, // 14: millrace_go_client.v1.NamespaceBalance.since:type_name -> google.protobuf.Timestamp
 	4,  // 15: millrace_go_client.v1.NamespaceBalance.entered:type_name -> millrace_go_client.v1.BalanceItem
 	4,  // 16: millrace_go_client.v1.NamespaceBalance.held:type_name -> millrace_go_client.v1.BalanceItem
 	4,  // 17: millrace_go_client.v1.NamespaceBalance.left:type_name -> millrace_go_client.v1.BalanceItem
 	4,  // 18: millrace_go_client.v1.NamespaceBalance.missed:type_name -> millrace_go_client.v1.BalanceItem
 	4,  // 19: millrace_go_client.v1.NamespaceBalance.objects:type_name -> millrace_go_client.v1.BalanceItem
-	20, // 20: millrace_go_client.v1.BalanceItem.first:type_name -> google.protobuf.Timestamp
-	20, // 21: millrace_go_client.v1.BalanceItem.last:type_name -> google.protobuf.Timestamp
-	21, // 22: millrace_go_client.v1.VerdictCount.kind:type_name -> millrace_go_client.v1.Verdict.Kind
+	21, // 20: millrace_go_client.v1.BalanceItem.first:type_name -> google.protobuf.Timestamp
+	21, // 21: millrace_go_client.v1.BalanceItem.last:type_name -> google.protobuf.Timestamp
+	22, // 22: millrace_go_client.v1.VerdictCount.kind:type_name -> millrace_go_client.v1.Verdict.Kind
 	9,  // 23: millrace_go_client.v1.BrokersResponse.brokers:type_name -> millrace_go_client.v1.BrokerState
 	10, // 24: millrace_go_client.v1.BrokersResponse.shards:type_name -> millrace_go_client.v1.ShardState
-	11, // 25: millrace_go_client.v1.BrokerState.figures:type_name -> millrace_go_client.v1.BrokerState.Figures
-	22, // 26: millrace_go_client.v1.BrokerState.Figures.sync_p99:type_name -> google.protobuf.Duration
-	20, // 27: millrace_go_client.v1.BrokerState.Figures.started_at:type_name -> google.protobuf.Timestamp
-	0,  // 28: millrace_go_client.v1.Monitor.Overview:input_type -> millrace_go_client.v1.OverviewRequest
-	7,  // 29: millrace_go_client.v1.Monitor.Brokers:input_type -> millrace_go_client.v1.BrokersRequest
-	1,  // 30: millrace_go_client.v1.Monitor.Overview:output_type -> millrace_go_client.v1.OverviewResponse
-	8,  // 31: millrace_go_client.v1.Monitor.Brokers:output_type -> millrace_go_client.v1.BrokersResponse
-	30, // [30:32] is the sub-list for method output_type
-	28, // [28:30] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	12, // 25: millrace_go_client.v1.BrokerState.figures:type_name -> millrace_go_client.v1.BrokerState.Figures
+	11, // 26: millrace_go_client.v1.ShardState.copies:type_name -> millrace_go_client.v1.ReplicaCopy
+	23, // 27: millrace_go_client.v1.ReplicaCopy.progress:type_name -> millrace_go_client.v1.CopyProgress
+	24, // 28: millrace_go_client.v1.BrokerState.Figures.sync_p99:type_name -> google.protobuf.Duration
+	21, // 29: millrace_go_client.v1.BrokerState.Figures.started_at:type_name -> google.protobuf.Timestamp
+	0,  // 30: millrace_go_client.v1.Monitor.Overview:input_type -> millrace_go_client.v1.OverviewRequest
+	7,  // 31: millrace_go_client.v1.Monitor.Brokers:input_type -> millrace_go_client.v1.BrokersRequest
+	1,  // 32: millrace_go_client.v1.Monitor.Overview:output_type -> millrace_go_client.v1.OverviewResponse
+	8,  // 33: millrace_go_client.v1.Monitor.Brokers:output_type -> millrace_go_client.v1.BrokersResponse
+	32, // [32:34] is the sub-list for method output_type
+	30, // [30:32] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_monitor_proto_init() }
@@ -1304,6 +1383,7 @@ func file_millrace_go_client_v1_monitor_proto_init() {
 	file_millrace_go_client_v1_backups_proto_init()
 	file_millrace_go_client_v1_groups_proto_init()
 	file_millrace_go_client_v1_links_proto_init()
+	file_millrace_go_client_v1_nodes_proto_init()
 	file_millrace_go_client_v1_monitor_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -1311,7 +1391,7 @@ func file_millrace_go_client_v1_monitor_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_monitor_proto_rawDesc), len(file_millrace_go_client_v1_monitor_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

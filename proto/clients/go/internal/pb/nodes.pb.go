@@ -596,7 +596,9 @@ type ShardMember struct {
 	// Entries that it is behind.
 	Lag uint64 `protobuf:"varint,4,opt,name=lag,proto3" json:"lag,omitempty"`
 	// It was heard of lately and gets entries as they come.
-	Active        bool `protobuf:"varint,5,opt,name=active,proto3" json:"active,omitempty"`
+	Active bool `protobuf:"varint,5,opt,name=active,proto3" json:"active,omitempty"`
+	// Set while the leader copies the shard to it.
+	Copy          *CopyProgress `protobuf:"bytes,970,opt,name=copy,proto3" json:"copy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -666,6 +668,76 @@ func (x *ShardMember) GetActive() bool {
 	return false
 }
 
+func (x *ShardMember) GetCopy() *CopyProgress {
+	if x != nil {
+		return x.Copy
+	}
+	return nil
+}
+
+// How far the copy of a shard to a replica has come.
+type CopyProgress struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	SentBytes uint64                 `protobuf:"varint,1,opt,name=sent_bytes,json=sentBytes,proto3" json:"sent_bytes,omitempty"`
+	// Falls faster than bytes are sent if the replica has some of them already.
+	LeftBytes uint64 `protobuf:"varint,2,opt,name=left_bytes,json=leftBytes,proto3" json:"left_bytes,omitempty"`
+	// The average so far; 0 while the copy waits for its turn, and in its first second.
+	BytesPerSecond uint64 `protobuf:"varint,3,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *CopyProgress) Reset() {
+	*x = CopyProgress{}
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyProgress) ProtoMessage() {}
+
+func (x *CopyProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyProgress.ProtoReflect.Descriptor instead.
+func (*CopyProgress) Descriptor() ([]byte, []int) {
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *CopyProgress) GetSentBytes() uint64 {
+	if x != nil {
+		return x.SentBytes
+	}
+	return 0
+}
+
+func (x *CopyProgress) GetLeftBytes() uint64 {
+	if x != nil {
+		return x.LeftBytes
+	}
+	return 0
+}
+
+func (x *CopyProgress) GetBytesPerSecond() uint64 {
+	if x != nil {
+		return x.BytesPerSecond
+	}
+	return 0
+}
+
 type NodeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -675,7 +747,7 @@ type NodeRequest struct {
 
 func (x *NodeRequest) Reset() {
 	*x = NodeRequest{}
-	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -687,7 +759,7 @@ func (x *NodeRequest) String() string {
 func (*NodeRequest) ProtoMessage() {}
 
 func (x *NodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[8]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -700,7 +772,7 @@ func (x *NodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRequest.ProtoReflect.Descriptor instead.
 func (*NodeRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{8}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *NodeRequest) GetNodeId() string {
@@ -720,7 +792,7 @@ type BlockersResponse struct {
 
 func (x *BlockersResponse) Reset() {
 	*x = BlockersResponse{}
-	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -732,7 +804,7 @@ func (x *BlockersResponse) String() string {
 func (*BlockersResponse) ProtoMessage() {}
 
 func (x *BlockersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[9]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -745,7 +817,7 @@ func (x *BlockersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockersResponse.ProtoReflect.Descriptor instead.
 func (*BlockersResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{9}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *BlockersResponse) GetBlockers() []*Blocker {
@@ -768,7 +840,7 @@ type Blocker struct {
 
 func (x *Blocker) Reset() {
 	*x = Blocker{}
-	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -780,7 +852,7 @@ func (x *Blocker) String() string {
 func (*Blocker) ProtoMessage() {}
 
 func (x *Blocker) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[10]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -793,7 +865,7 @@ func (x *Blocker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Blocker.ProtoReflect.Descriptor instead.
 func (*Blocker) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{10}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Blocker) GetShard() uint32 {
@@ -826,7 +898,7 @@ type OrderedResponse struct {
 
 func (x *OrderedResponse) Reset() {
 	*x = OrderedResponse{}
-	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -838,7 +910,7 @@ func (x *OrderedResponse) String() string {
 func (*OrderedResponse) ProtoMessage() {}
 
 func (x *OrderedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[11]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -851,7 +923,7 @@ func (x *OrderedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OrderedResponse.ProtoReflect.Descriptor instead.
 func (*OrderedResponse) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{11}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{12}
 }
 
 type TransferLeaderRequest struct {
@@ -865,7 +937,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -877,7 +949,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[12]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -890,7 +962,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{12}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TransferLeaderRequest) GetShard() uint32 {
@@ -918,7 +990,7 @@ type MoveReplicaRequest struct {
 
 func (x *MoveReplicaRequest) Reset() {
 	*x = MoveReplicaRequest{}
-	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -930,7 +1002,7 @@ func (x *MoveReplicaRequest) String() string {
 func (*MoveReplicaRequest) ProtoMessage() {}
 
 func (x *MoveReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[13]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -943,7 +1015,7 @@ func (x *MoveReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveReplicaRequest.ProtoReflect.Descriptor instead.
 func (*MoveReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{13}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *MoveReplicaRequest) GetShard() uint32 {
@@ -977,7 +1049,7 @@ type SetReplicationRequest struct {
 
 func (x *SetReplicationRequest) Reset() {
 	*x = SetReplicationRequest{}
-	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -989,7 +1061,7 @@ func (x *SetReplicationRequest) String() string {
 func (*SetReplicationRequest) ProtoMessage() {}
 
 func (x *SetReplicationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[14]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1002,7 +1074,7 @@ func (x *SetReplicationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicationRequest.ProtoReflect.Descriptor instead.
 func (*SetReplicationRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{14}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SetReplicationRequest) GetReplication() uint32 {
@@ -1022,7 +1094,7 @@ type SetShardsRequest struct {
 
 func (x *SetShardsRequest) Reset() {
 	*x = SetShardsRequest{}
-	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[15]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1034,7 +1106,7 @@ func (x *SetShardsRequest) String() string {
 func (*SetShardsRequest) ProtoMessage() {}
 
 func (x *SetShardsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[15]
+	mi := &file_millrace_go_client_v1_nodes_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1047,7 +1119,7 @@ func (x *SetShardsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetShardsRequest.ProtoReflect.Descriptor instead.
 func (*SetShardsRequest) Descriptor() ([]byte, []int) {
-	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{15}
+	return file_millrace_go_client_v1_nodes_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SetShardsRequest) GetShards() uint32 {
@@ -1098,13 +1170,20 @@ const file_millrace_go_client_v1_nodes_proto_rawDesc = "" +
 	"\aapplied\x18\x05 \x01(\x04R\aapplied\x12\x1a\n" +
 	"\bchanging\x18\x06 \x01(\bR\bchanging\x12<\n" +
 	"\amembers\x18\a \x03(\v2\".millrace_go_client.v1.ShardMemberR\amembers\x12'\n" +
-	"\x0fown_replication\x18\b \x01(\rR\x0eownReplication\"\x80\x01\n" +
+	"\x0fown_replication\x18\b \x01(\rR\x0eownReplication\"\xba\x01\n" +
 	"\vShardMember\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\x04R\areplica\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x14\n" +
 	"\x05votes\x18\x03 \x01(\bR\x05votes\x12\x10\n" +
 	"\x03lag\x18\x04 \x01(\x04R\x03lag\x12\x16\n" +
-	"\x06active\x18\x05 \x01(\bR\x06active\"&\n" +
+	"\x06active\x18\x05 \x01(\bR\x06active\x128\n" +
+	"\x04copy\x18\xca\a \x01(\v2#.millrace_go_client.v1.CopyProgressR\x04copy\"v\n" +
+	"\fCopyProgress\x12\x1d\n" +
+	"\n" +
+	"sent_bytes\x18\x01 \x01(\x04R\tsentBytes\x12\x1d\n" +
+	"\n" +
+	"left_bytes\x18\x02 \x01(\x04R\tleftBytes\x12(\n" +
+	"\x10bytes_per_second\x18\x03 \x01(\x04R\x0ebytesPerSecond\"&\n" +
 	"\vNodeRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"N\n" +
 	"\x10BlockersResponse\x12:\n" +
@@ -1146,7 +1225,7 @@ func file_millrace_go_client_v1_nodes_proto_rawDescGZIP() []byte {
 }
 
 var file_millrace_go_client_v1_nodes_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_millrace_go_client_v1_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_millrace_go_client_v1_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_millrace_go_client_v1_nodes_proto_goTypes = []any{
 	(NodeHosting)(0),              // 0: millrace_go_client.v1.NodeHosting
 	(*NodesRequest)(nil),          // 1: millrace_go_client.v1.NodesRequest
@@ -1157,14 +1236,15 @@ var file_millrace_go_client_v1_nodes_proto_goTypes = []any{
 	(*ShardsResponse)(nil),        // 6: millrace_go_client.v1.ShardsResponse
 	(*Shard)(nil),                 // 7: millrace_go_client.v1.Shard
 	(*ShardMember)(nil),           // 8: millrace_go_client.v1.ShardMember
-	(*NodeRequest)(nil),           // 9: millrace_go_client.v1.NodeRequest
-	(*BlockersResponse)(nil),      // 10: millrace_go_client.v1.BlockersResponse
-	(*Blocker)(nil),               // 11: millrace_go_client.v1.Blocker
-	(*OrderedResponse)(nil),       // 12: millrace_go_client.v1.OrderedResponse
-	(*TransferLeaderRequest)(nil), // 13: millrace_go_client.v1.TransferLeaderRequest
-	(*MoveReplicaRequest)(nil),    // 14: millrace_go_client.v1.MoveReplicaRequest
-	(*SetReplicationRequest)(nil), // 15: millrace_go_client.v1.SetReplicationRequest
-	(*SetShardsRequest)(nil),      // 16: millrace_go_client.v1.SetShardsRequest
+	(*CopyProgress)(nil),          // 9: millrace_go_client.v1.CopyProgress
+	(*NodeRequest)(nil),           // 10: millrace_go_client.v1.NodeRequest
+	(*BlockersResponse)(nil),      // 11: millrace_go_client.v1.BlockersResponse
+	(*Blocker)(nil),               // 12: millrace_go_client.v1.Blocker
+	(*OrderedResponse)(nil),       // 13: millrace_go_client.v1.OrderedResponse
+	(*TransferLeaderRequest)(nil), // 14: millrace_go_client.v1.TransferLeaderRequest
+	(*MoveReplicaRequest)(nil),    // 15: millrace_go_client.v1.MoveReplicaRequest
+	(*SetReplicationRequest)(nil), // 16: millrace_go_client.v1.SetReplicationRequest
+	(*SetShardsRequest)(nil),      // 17: millrace_go_client.v1.SetShardsRequest
 }
 var file_millrace_go_client_v1_nodes_proto_depIdxs = []int32{
 	3,  // 0: millrace_go_client.v1.NodesResponse.nodes:type_name -> millrace_go_client.v1.Node
@@ -1172,12 +1252,13 @@ var file_millrace_go_client_v1_nodes_proto_depIdxs = []int32{
 	4,  // 2: millrace_go_client.v1.Node.addresses:type_name -> millrace_go_client.v1.NodeAddress
 	7,  // 3: millrace_go_client.v1.ShardsResponse.shards:type_name -> millrace_go_client.v1.Shard
 	8,  // 4: millrace_go_client.v1.Shard.members:type_name -> millrace_go_client.v1.ShardMember
-	11, // 5: millrace_go_client.v1.BlockersResponse.blockers:type_name -> millrace_go_client.v1.Blocker
-	6,  // [6:6] is the sub-list for method output_type
-	6,  // [6:6] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	9,  // 5: millrace_go_client.v1.ShardMember.copy:type_name -> millrace_go_client.v1.CopyProgress
+	12, // 6: millrace_go_client.v1.BlockersResponse.blockers:type_name -> millrace_go_client.v1.Blocker
+	7,  // [7:7] is the sub-list for method output_type
+	7,  // [7:7] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_millrace_go_client_v1_nodes_proto_init() }
@@ -1191,7 +1272,7 @@ func file_millrace_go_client_v1_nodes_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_millrace_go_client_v1_nodes_proto_rawDesc), len(file_millrace_go_client_v1_nodes_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   16,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -19,6 +19,7 @@ use millrace_types::{NodeId, ShardId};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use super::progress::CopyMeter;
 use super::window::{AckProgress, Window};
 use super::{EVENTS_MAX, Event, Outgoing};
 use crate::shards::core::Core;
@@ -90,6 +91,8 @@ pub(crate) fn send(core: &Arc<Core>, order: Order) {
     };
     let (events, heard) = mpsc::channel(EVENTS_MAX);
     let stop = core.peers.snapshots.stop.child_token();
+    let store = core.slots.owned(shard).store();
+    let stored_bytes = store.map_or(0, |it| it.disk_bytes() + it.state_bytes());
     {
         let mut transfers = core.peers.snapshots.lock();
         let before = transfers.outgoing.remove(&(shard, to));
@@ -102,6 +105,7 @@ pub(crate) fn send(core: &Arc<Core>, order: Order) {
             events,
             stop: stop.clone(),
             failures,
+            meter: Some(CopyMeter::new(stored_bytes)),
         };
         transfers.outgoing.insert((shard, to), outgoing);
     }
@@ -139,7 +143,9 @@ impl Sender {
 
     async fn fate(&mut self) -> SendOutcome {
         let (shard, to) = (self.order.shard, self.order.message.to);
-        let failed = match self.transfer().await {
+        let transferred = self.transfer().await;
+        self.outgoing(|outgoing| outgoing.meter = None);
+        let failed = match transferred {
             Ok(()) => {
                 self.outgoing(|outgoing| outgoing.failures = 0);
                 self.core.figures.snapshots_sent.add(1);
@@ -252,6 +258,9 @@ impl Sender {
             // No publisher is slowed down, and all of them wait for these replicas.
             Duration::ZERO
         } else {
+            let background = &core.disk.readers.background;
+            background.give_way(&*core.host).await;
+            background.count(bytes);
             let mut pace = core.peers.snapshots.pace.lock();
             pace.take(bytes, core.host.now())
         };
@@ -270,6 +279,11 @@ impl Sender {
             }
         };
         core.figures.snapshot_sent_bytes.add(bytes);
+        self.outgoing(|outgoing| {
+            if let Some(meter) = &mut outgoing.meter {
+                meter.note_chunk(bytes, window.total() - stretch.end, core.host.now());
+            }
+        });
         self.say(Body::Chunk(SnapshotChunk {
             from: self.order.message.from,
             to: self.order.message.to,
