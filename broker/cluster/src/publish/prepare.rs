@@ -212,7 +212,10 @@ impl PublishLayer {
     ) -> Result<(), Refusal> {
         let look = || {
             let (view, caller) = (self.present_view(), entrance.caller());
-            let checked = self.check_handover(&view, caller, address, HandoverStage::Closed);
+            let topology = view.topology().ok();
+            let stage = topology.filter(|it| it.handover(address).is_some());
+            let stage = stage.map_or(HandoverStage::Closed, |it| it.closing_stage(address));
+            let checked = self.check_handover(&view, caller, address, stage);
             std::future::ready(match checked {
                 Err(refusal) if refusal.code == ErrorCode::ShardUnavailable => Err(refusal),
                 decided => Ok(decided),

@@ -233,6 +233,18 @@ pub(crate) fn is_missing(refusal: &Refusal) -> bool {
     ) && !refusal.metadata.contains_key("principal")
 }
 
+/// Closes the connection of a publisher whose target another cluster serves, so that it tries its
+/// next address.
+pub(crate) fn served_elsewhere(refusal: &Refusal) -> Option<Fault> {
+    let detail = |key: &str| refusal.metadata.get(key).map(String::as_str);
+    // The refusal of a copy that is set aside has no address.
+    let is_elsewhere = refusal.code == ErrorCode::NotAllowed
+        && matches!(detail("reason"), Some("mirror" | "demoted"))
+        && detail("address").is_some();
+    let fault = || Fault::new(Code::ConnectionForced, refusal.message.clone());
+    is_elsewhere.then(|| fault().because(refusal.code))
+}
+
 /// Translates a refusal for which RabbitMQ has no text. Temporary ones close the connection,
 /// because that is what clients recover from by themselves.
 pub(crate) fn general_fault(refusal: &Refusal) -> Fault {

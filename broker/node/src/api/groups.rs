@@ -128,14 +128,14 @@ impl Broker {
         call: MemberCall,
     ) -> Result<MemberReply, Refusal> {
         let shard = self.group_shard(name).await?;
-        let has_sealed = |it: &Topology| it.handovers().any(takes_no_commits);
-        if self.core.view().topology().is_ok_and(has_sealed) {
+        let dismisses = |it: &Topology| it.handovers().any(dismisses_members);
+        if self.core.view().topology().is_ok_and(dismisses) {
             Box::pin(self.dismiss_for_handover(shard, name, &call)).await?;
         }
         self.call_coordinator(shard, name, call).await
     }
 
-    /// Removes and refuses a member whose topic takes no more commits here. If it kept its
+    /// Removes and refuses a member whose topic another cluster takes over. If it kept its
     /// partitions, it would read on at the other cluster, which knows no such member: its commit
     /// would fail there, and the group would get these records again.
     async fn dismiss_for_handover(
@@ -153,7 +153,7 @@ impl Broker {
         let view = self.core.view();
         let topology = view.topology()?;
         let refusal = |topic: &Address| {
-            let handover = topology.handover(topic).filter(|it| takes_no_commits(it));
+            let handover = topology.handover(topic).filter(|it| dismisses_members(it));
             handover.map(|it| it.refusal(topic))
         };
         if read.iter().find_map(refusal).is_some() {
@@ -420,6 +420,6 @@ impl Broker {
     }
 }
 
-fn takes_no_commits(handover: &Handover) -> bool {
-    (HandoverStage::Sealed..HandoverStage::Ended).contains(&handover.stage)
+fn dismisses_members(handover: &Handover) -> bool {
+    (HandoverStage::Dismissing..HandoverStage::Ended).contains(&handover.stage)
 }

@@ -21,6 +21,8 @@ use crate::mirror::{Demoted, Demotion, LinkRole};
 pub const HANDOVER_LEVEL: u32 = 6;
 /// Upper bound of a source's handovers. The oldest of those without effect makes room.
 const HANDOVERS_MAX: usize = 128;
+/// Without such a time, a refusal would count as damage, for which no publish waits.
+const HANDOVER_RETRY_MS: u64 = 200;
 
 /// One attempt of another cluster to take over objects of this one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,7 +46,12 @@ pub enum HandoverStage {
     Announced,
     /// As `Demotion::Draining`.
     Draining,
-    /// Publishes and declarations wait, and groups can still commit.
+    /// Declarations wait, and so do publishes that can reach a stored topic. Groups can commit
+    /// the ends, while the publishers of queues go on.
+    TopicsClosed,
+    /// The members of groups are removed, and cannot join again.
+    Dismissing,
+    /// All publishes wait.
     Closed,
     /// As `Demotion::Sealed`.
     Sealed,
@@ -140,10 +147,10 @@ impl Handover {
         self.to == to && overlap(&self.patterns, patterns)
     }
 
-    /// True from `Closed` until it has ended.
+    /// True from `TopicsClosed` until it has ended.
     #[must_use]
     pub fn is_in_force(&self) -> bool {
-        (HandoverStage::Closed..HandoverStage::Ended).contains(&self.stage)
+        (HandoverStage::TopicsClosed..HandoverStage::Ended).contains(&self.stage)
     }
 
     /// For a client that uses an address. Until the promotion, it may try again.
@@ -161,7 +168,8 @@ impl Handover {
             _ => Refusal::new(
                 ErrorCode::ShardUnavailable,
                 format!("{address} is read-only while it is handed over to {to}; {reclaim}"),
-            ),
+            )
+            .retry_after_millis(HANDOVER_RETRY_MS),
         };
         refusal
             .with("address", address.to_string())
@@ -176,7 +184,9 @@ impl HandoverStage {
     pub const fn demotion(self) -> Option<Demotion> {
         match self {
             Self::Announced | Self::Ended => None,
-            Self::Draining | Self::Closed => Some(Demotion::Draining),
+            Self::Draining | Self::TopicsClosed | Self::Dismissing | Self::Closed => {
+                Some(Demotion::Draining)
+            }
             Self::Sealed => Some(Demotion::Sealed),
             Self::Stopped | Self::Promoted => Some(Demotion::Stopped),
         }
@@ -249,6 +259,18 @@ impl Topology {
             };
             link_matches(patterns, address)
         })
+    }
+
+    /// The stage of a handover from which on publishes to an address wait.
+    #[must_use]
+    pub fn closing_stage(&self, address: &Address) -> HandoverStage {
+        let is_stored_topic = |it: &Address| !it.is_queue() && !self.logs(it).is_empty();
+        match is_stored_topic(address)
+            || self.reached_from(address).into_iter().any(is_stored_topic)
+        {
+            true => HandoverStage::TopicsClosed,
+            false => HandoverStage::Closed,
+        }
     }
 
     /// What is stored of the link with a name, beside its settings.

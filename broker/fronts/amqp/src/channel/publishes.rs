@@ -20,7 +20,7 @@ use tokio::time::{Instant, Sleep, sleep, timeout_at};
 
 use super::confirms::Confirms;
 use super::outgoing::{Copies, Outgoing, Target};
-use crate::client::{Block, Client, general_fault};
+use crate::client::{Block, Client, general_fault, served_elsewhere};
 use crate::fault::Fault;
 use crate::outbox::Traffic;
 use crate::wire::{MethodId, Reply};
@@ -259,10 +259,10 @@ impl Publishes {
         );
         // Each message counts, also if the channel stays open or is closing already.
         self.client.link.count_refusals(refusal.code, 1);
-        let fault = match outgoing.target.address() {
+        let fault = served_elsewhere(refusal).unwrap_or_else(|| match outgoing.target.address() {
             Some(address) => self.client.refused(address, refusal),
             None => general_fault(refusal),
-        };
+        });
         match self.mode {
             PublishMode::Confirms if is_dropped || lacks_room => {
                 let nack = self.confirms.refuse(outgoing.number);

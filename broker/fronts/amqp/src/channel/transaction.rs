@@ -17,7 +17,7 @@ use super::holder::{Unacked, settlement};
 use super::outgoing::{Outgoing, Target};
 use super::publishes::{PublishMode, RETRY_AFTER};
 use super::{Channel, Incoming};
-use crate::client::{Client, general_fault, random_name};
+use crate::client::{Client, general_fault, random_name, served_elsewhere};
 use crate::fault::{Code, Fault};
 use crate::wire::{MethodId, Reply, Verdict};
 
@@ -89,7 +89,10 @@ impl Transaction {
                     block.get_or_insert_with(|| client.block(&refusal.message));
                     sleep(RETRY_AFTER).await;
                 }
-                None => return Err(refused(client, &refusal)),
+                None => {
+                    let fault = served_elsewhere(&refusal);
+                    return Err(fault.unwrap_or_else(|| refused(client, &refusal)));
+                }
             }
         }
         Ok(None)

@@ -28,7 +28,7 @@ use super::link::is_fatal;
 use super::receiving::{Arrived, ReceivingEnd};
 use super::session::Parting;
 use super::transaction::{Enlistment, StagedSend};
-use crate::client::general_fault;
+use crate::client::{general_fault, served_elsewhere};
 use crate::fault::{Code, Fault};
 use target::LinkTarget;
 
@@ -317,6 +317,9 @@ impl Publisher<'_> {
             client.link.count_refusals(code, 1);
             self.link.settle(id, Released {}.into());
             return Ok(());
+        }
+        if let Some(fault) = served_elsewhere(&refusal) {
+            return Err(fault);
         }
         if short.taken > 0 {
             refusal.message = format!("{why}; {} other targets have the message", short.taken);

@@ -65,8 +65,8 @@ impl Mirrors {
             Err(refusal) if refusal.code == ErrorCode::RevisionConflict => return Ok(false),
             ordered => ordered?,
         };
-        if stage == HandoverStage::Closed {
-            // No shard refuses what an exchange passes to sessions and last values.
+        if matches!(stage, HandoverStage::TopicsClosed | HandoverStage::Closed) {
+            // The node that takes a publish holds it back, so each has to know.
             self.outlast(self.leases_left().await, revision).await;
         }
         self.await_roles(revision).await.map(|()| true)

@@ -154,7 +154,7 @@ impl RemoteSource {
         ) {
             (Some(true), _) => Ok(true),
             (Some(false), _) => Err(Refusal::new(ErrorCode::RevisionConflict, RECLAIMED)),
-            (None, Some(demotion)) if stage != HandoverStage::Closed => {
+            (None, Some(demotion)) if stage != HandoverStage::TopicsClosed => {
                 self.confirm(LinkStage::Promoting).await?;
                 self.demote(addresses, Some(demotion)).await.map(|()| true)
             }
@@ -330,27 +330,15 @@ impl LinkDriver {
         }
         // The workers may have left work that cannot end, and publishers are still served.
         source.check_work().await?;
-        let is_closed = source.stop(attempt, HandoverStage::Closed, &[]).await?;
-        let closed = self.mirrors.host.now();
-        while is_closed
-            && let Some(group) = self.uncommitted_group(closed).await?
-            && self.mirrors.host.now() < closed + FINISH_WITHIN
+        if source
+            .stop(attempt, HandoverStage::TopicsClosed, &[])
+            .await?
         {
-            self.wait(format!(
-                "{group} has not committed the last records at the source"
-            ))
-            .await;
+            self.stop_groups(attempt).await?;
+            source.stop(attempt, HandoverStage::Closed, &[]).await?;
         }
         source.stop(attempt, HandoverStage::Sealed, all).await?;
-        let until = self.mirrors.host.now() + REACT_WITHIN;
         source.flush().await?;
-        while is_closed
-            && let Some((group, _)) = source.survey().await?.running.pop_first()
-            && self.mirrors.host.now() < until
-        {
-            self.wait(format!("{group} still has members at the source"))
-                .await;
-        }
         let is_busy = |it: &MirrorFacts| it.role.has_reached(Demotion::Sealed) && !it.is_drained;
         while let Some(busy) = self.find(is_busy).await? {
             let what = "dead letters, commits, transactions or removed bindings";
@@ -360,6 +348,27 @@ impl LinkDriver {
         }
         source.flush().await?;
         source.stop(attempt, HandoverStage::Stopped, all).await?;
+        Ok(())
+    }
+
+    /// Waits until the source's groups have committed, and their members have been dismissed.
+    async fn stop_groups(&self, attempt: AttemptNumber) -> Result<(), Refusal> {
+        let (source, host) = (&self.source, &self.mirrors.host);
+        let closed = host.now();
+        while let Some(group) = self.uncommitted_group(closed).await?
+            && host.now() < closed + FINISH_WITHIN
+        {
+            let why = format!("{group} has not committed the last records at the source");
+            self.wait(why).await;
+        }
+        source.stop(attempt, HandoverStage::Dismissing, &[]).await?;
+        let until = host.now() + REACT_WITHIN;
+        while let Some((group, _)) = source.survey().await?.running.pop_first()
+            && host.now() < until
+        {
+            let why = format!("{group} still has members at the source");
+            self.wait(why).await;
+        }
         Ok(())
     }
 

@@ -68,6 +68,11 @@ fn a_promotion_waits_for_the_first_commit_of_a_member_and_dismisses_it() {
         west.promote(Mode::Planned).await.unwrap();
 
         west.shows(|it| it.problem.contains("not committed")).await;
+        let view = east.broker().catalogue().borrow().clone();
+        let topology = view.topology().unwrap();
+        let stage = topology.handover(&address(JOBS)).unwrap().stage;
+        let waits = |it| stage >= topology.closing_stage(&address(it));
+        assert_eq!([TOPIC, JOBS].map(waits), [true, false]);
         let by = Committer {
             member: joined.member.clone(),
             instance: None,
