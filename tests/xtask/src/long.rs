@@ -80,6 +80,8 @@ pub(crate) enum Area {
     Link,
     /// Every kind of state, made by real clients, through every event from a kill to a promotion
     Estate,
+    /// Memory, checkpoints, starts and catching up, at ten times the stored data
+    Scale,
     /// The `console` blocks of the README and the guides, against real brokers
     Manual,
     /// The packages of a release, installed outside the clone, and the workflow that makes them
@@ -210,6 +212,7 @@ impl Area {
             Self::Backup => _ = report.run("backup", &[], || nextest::run(house, Group::Backup)),
             Self::Link => _ = report.run("link", &[], || nextest::run(house, Group::Link)),
             Self::Estate => _ = report.run("estate", &[], || estate(house)),
+            Self::Scale => _ = report.run("scale", &[], || nextest::run(house, Group::Scale)),
             Self::Packages => package::test(house, report),
             Self::Manual => {
                 let needs = [Need::Python, Need::Java, Need::Namespaces];
@@ -220,10 +223,7 @@ impl Area {
             Self::Faults => faults(house, report),
             Self::Properties => properties(house, report),
             Self::Simulation => simulation(house, report),
-            Self::KnownBugs => {
-                let bugs = sim::Options::of_known_bugs();
-                report.run("known bugs", &[], || sim::run(house, &bugs));
-            }
+            Self::KnownBugs => known_bugs(house, report),
             Self::Benchmarks => {
                 let run = || nextest::run(house, Group::Benchmarks);
                 report.run("benchmarks", &[Need::Minio], run);
@@ -256,6 +256,11 @@ fn kube_backup(house: &House, report: &Report) {
     let options = kube::Options::of_suite("backup");
     let needs = [&kube::NEEDS[..], &[Need::Minio]].concat();
     report.run("kubernetes backup", &needs, || kube::run(house, &options));
+}
+
+fn known_bugs(house: &House, report: &Report) {
+    let bugs = sim::Options::of_known_bugs();
+    report.run("known bugs", &[], || sim::run(house, &bugs));
 }
 
 fn estate(house: &House) -> Result<Tally> {

@@ -41,6 +41,8 @@ pub(crate) enum Group {
     Link,
     /// All events on the estate.
     Estate,
+    /// Three brokers with ten times the stored data.
+    Scale,
     /// The `console` blocks of the README and the guides.
     Manual,
     /// The benchmarks at a small size. They keep all cores busy.
@@ -99,6 +101,7 @@ const GROUPS: &[(Group, &str)] = &[
     ),
     (Group::Link, "binary(suite) & test(/^link::long::/)"),
     (Group::Estate, "binary(suite) & test(/^estate::long_/)"),
+    (Group::Scale, "binary(suite) & test(/^scale::/)"),
     (Group::JmsClients, "binary(suite) & test(/^jms_clients::/)"),
     (Group::Manual, "binary(suite) & test(/^manual::/)"),
     (Group::Languages, "binary(suite) & test(/^prepare::/)"),

@@ -45,6 +45,7 @@ mod recorded;
 mod released;
 mod replicated;
 mod rust_client;
+mod scale;
 mod selectors;
 mod sharing;
 mod sqs;
