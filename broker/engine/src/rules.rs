@@ -203,6 +203,11 @@ pub enum Ordering {
 }
 
 impl QueueRules {
+    /// True if a message above the limit of bytes overflows like any other, as in RabbitMQ.
+    pub(crate) const fn takes_oversized(&self) -> bool {
+        self.counts_bodies && !matches!(self.overflow, Overflow::Reject)
+    }
+
     /// True if the queue ends with its consumers or its connection.
     #[must_use]
     pub const fn is_temporary(&self) -> bool {

@@ -201,6 +201,17 @@ def a_limit_of_bytes_counts_only_bodies() -> None:
 
 
 @case
+def a_body_above_the_limit_of_bytes_overflows_like_any_other() -> None:
+    channel = connect()
+    dead = queue(channel)
+    to = queue(channel, max_length_bytes=3, dead_letter_exchange="", dead_letter_routing_key=dead)
+    for body in ["a", "large", "b"]:
+        channel.basic_publish("", to, body)
+    until(lambda: ready(channel, dead) == 2, channel)
+    assert (drain(channel, to), drain(channel, dead)) == ("b", "alarge")
+
+
+@case
 def a_quorum_queue_without_a_limit_counts_and_requeues_to_the_back() -> None:
     channel = connect()
     publish(channel, to := queue(channel, queue_type="quorum", delivery_limit=-1), "pab")

@@ -274,6 +274,7 @@ impl DeclaredLimits {
             messages: self.messages_max,
             bytes: self.bytes_max,
             counts_bodies: false,
+            takes_oversized: false,
         }
     }
 }
@@ -328,12 +329,14 @@ impl DeclaredSpec {
         match self {
             Self::Queue(queue) => Capacity {
                 counts_bodies: queue.rules.counts_bodies,
+                takes_oversized: queue.rules.takes_oversized(),
                 ..queue.limits.capacity()
             },
             Self::Topic(_) | Self::Exchange(_) => Capacity {
                 messages: None,
                 bytes: None,
                 counts_bodies: false,
+                takes_oversized: false,
             },
         }
     }

@@ -387,6 +387,8 @@ pub struct Capacity {
     pub bytes: Option<u64>,
     /// True if `bytes` counts only the bodies.
     pub counts_bodies: bool,
+    /// True if a single message may exceed `bytes`.
+    pub takes_oversized: bool,
 }
 
 /// The kind of an object, and where it lives.

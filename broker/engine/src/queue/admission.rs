@@ -193,7 +193,7 @@ impl Queue {
             return Ok(());
         }
         // A message that is larger than the limit would hold up all behind it for ever.
-        let is_alone = way.waits() && batch.count == 1;
+        let is_alone = (way.waits() || self.spec.rules.takes_oversized()) && batch.count == 1;
         if self.semantics == Semantics::Legacy {
             return self.legacy_check_room(batch, is_alone);
         }

@@ -394,6 +394,9 @@ fn check_capacity(address: &Address, capacity: Capacity, batch: &Batch) -> Resul
         // can recognise a retry of it.
         return Ok(());
     }
+    if capacity.takes_oversized && batch.count == 1 {
+        return Ok(());
+    }
     let (count, mut bytes) = (u64::from(batch.count), batch.records.len() as u64);
     if capacity.counts_bodies && capacity.bytes.is_some_and(|limit| bytes > limit) {
         let overheads = crate::base::marks::overheads(&batch.records);

@@ -272,7 +272,9 @@ impl SingleMessage<'_> {
             true => message.payload.len() as u64,
             false => record.len() as u64,
         };
-        if let Some(limit) = rules.capacity.bytes.filter(|limit| bytes > *limit) {
+        if let Some(limit) = rules.capacity.bytes.filter(|limit| bytes > *limit)
+            && !rules.capacity.takes_oversized
+        {
             let text = format!("{address} holds at most {limit} bytes, this message has {bytes}");
             return Err(
                 Refusal::new(ErrorCode::QueueFull, text).with("address", address.to_string())

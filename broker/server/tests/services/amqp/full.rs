@@ -88,7 +88,8 @@ async fn a_message_that_is_too_large_for_one_queue_gets_a_nack() {
     node.declare(vec![subscriber("a", |_| {}), small]).await;
     let mut wire = guest(address).await;
     wire.call((85, 10), &[&[0]]).await;
-    let length = long(b"\x12x-max-length-bytesI\0\0\x03\xe8");
+    let length =
+        long(b"\x12x-max-length-bytesI\0\0\x03\xe8\x0ax-overflowS\0\0\0\x0ereject-publish");
     wire.call((50, 10), &[&[0, 0], &short("tap"), &[2], &length])
         .await;
 
