@@ -274,6 +274,7 @@ mod tests {
             offset: 0,
             total: bytes as u64,
             data: vec![0; bytes].into(),
+            is_partial: false,
         }))
     }
 

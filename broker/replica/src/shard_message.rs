@@ -46,10 +46,20 @@ pub struct SnapshotChunk {
     pub total: u64,
     /// At most [`CHUNK_BYTES_MAX`] bytes.
     pub data: Bytes,
+    /// The snapshot leaves out bodies that the receiver has offered to keep.
+    pub is_partial: bool,
+}
+
+impl SnapshotChunk {
+    /// True if the chunk has no content, and asks for the receiver's offer.
+    #[must_use]
+    pub const fn asks_for_offer(&self) -> bool {
+        self.is_partial && self.total == 0
+    }
 }
 
 /// The answer to a chunk of a snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotAck {
     /// The replica that receives the snapshot.
     pub from: ReplicaId,
@@ -95,10 +105,12 @@ impl ShardMessage {
 }
 
 /// How the sender of a snapshot has to continue after a chunk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
     /// The receiver expects the chunk that begins at this byte.
     From(u64),
     /// The receiver does not want the snapshot any more.
     Refused,
+    /// The receiver has these bodies, in at most [`CHUNK_BYTES_MAX`] bytes.
+    Offer(Bytes),
 }

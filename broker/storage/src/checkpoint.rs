@@ -240,7 +240,7 @@ fn corrupt(path: &Path, kind: Corruption) -> OpenError {
 
 /// Checks that everything ascends, nothing overlaps and runs are within their segments, on which
 /// other code relies.
-fn is_sound(manifest: &Manifest) -> bool {
+pub(crate) fn is_sound(manifest: &Manifest) -> bool {
     let segments: BTreeMap<u64, u64> = manifest
         .segments
         .iter()

@@ -66,7 +66,7 @@ pub use scrubber::{
     ScrubberHandle, Stores,
 };
 pub use signal::Signal;
-pub use snapshot::{Export, Import, ImportError, Staged, complete_install};
+pub use snapshot::{Export, Import, ImportError, Offer, Staged, complete_install};
 pub use store::backup::{
     BuildError, CutExport, CutRead, FrameChunk, FrozenCut, LiveOffsets, LogOutline, LogRange,
     ShardBuilder, ShardCheck, ShardOutline,

@@ -2,8 +2,11 @@
 //! as one sequence of bytes.
 //!
 //! ```text
-//! snapshot = the checkpoint's file | frames of every listed run, by segment and place in it
+//! snapshot = the checkpoint's file | difference? | frames of the runs, by segment and place in it
 //! ```
+//! The receiver may first make an `Offer` of the bodies that it has. The `difference` then says
+//! which of them it keeps, and their frames are left out.
+//!
 //! `Export` returns any part of the sequence, verified, while the shard continues to work. `Import`
 //! takes the bytes in their order, verifies every frame, and writes the bodies to new segments. It
 //! uses no name, number or place of the sender's files. Dead data in the sender's segments is not
@@ -12,11 +15,14 @@
 //! The import writes beside the state in force (`layout` has the names): the sender's checkpoint as
 //! it arrives, the segments, and the checkpoint that lists them. Each is durable before the next
 //! one. `promote` puts that checkpoint in force by renaming it. The files of the replaced state are
-//! removed when nothing reads them any more.
+//! removed when nothing reads them any more, except the segments that the new state has kept.
 
+mod difference;
 mod export;
+mod finished;
 mod import;
 mod layout;
+mod offer;
 mod sink;
 mod staged;
 #[cfg(test)]
@@ -24,6 +30,8 @@ mod tests;
 
 pub use export::Export;
 pub use import::{Import, ImportError};
+pub use offer::Offer;
 pub use staged::{Staged, complete_install};
 
+pub(crate) use finished::FinishedSegment;
 pub(crate) use layout::{clean, era_of, is_importing, staged_from};

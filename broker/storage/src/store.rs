@@ -29,6 +29,7 @@ mod clock_cache;
 pub(crate) mod copy;
 pub(crate) mod files;
 pub(crate) mod index;
+mod lending;
 pub(crate) mod linked;
 mod listing;
 mod log;
@@ -90,6 +91,8 @@ pub struct Store {
     leftover: Mutex<Leftover>,
     measurements: Measurements,
     captures: Captures,
+    /// Keeps the segments that the successor has taken over readable for this store.
+    given: Mutex<Option<Pin>>,
 }
 
 #[derive(Default)]
@@ -399,12 +402,15 @@ impl Store {
     }
 
     /// Opens the bodies of a staged snapshot, and leaves all other files alone.
-    pub(crate) fn open_staged(
-        dir: &DataDir,
-        shard: ShardId,
-        manifest: &Manifest,
-    ) -> Result<Arc<Self>, OpenError> {
-        open::open_listed(dir, shard, Some(manifest)).map(|(store, _)| store)
+    pub(crate) fn open_successor(&self, manifest: &Manifest) -> Result<Arc<Self>, OpenError> {
+        open::open_listed(&self.dir, self.shard, Some(manifest), Some(self)).map(|(store, _)| store)
+    }
+
+    /// True if the store was opened beside parts of a snapshot, which stay until the next import or
+    /// `remove_import`.
+    #[must_use]
+    pub fn has_import(&self) -> bool {
+        self.files.lock().has_import
     }
 
     /// Removes the segments of a store that another one has replaced, once nothing reads them.
@@ -415,6 +421,7 @@ impl Store {
     pub fn remove(&self) -> Result<(), DiskFailure> {
         assert!(self.is_retired(), "a store that is in use is removed");
         let numbers: Vec<u64> = self.files.lock().known.keys().copied().collect();
+        *self.given.lock().unwrap_or_else(PoisonError::into_inner) = None;
         numbers
             .into_iter()
             .try_for_each(|number| self.remove_segment(number))

@@ -87,6 +87,8 @@ pub const LONG_TRANSACTIONS_LEVEL: u32 = 6;
 pub const JMS_LEVEL: u32 = 6;
 /// Feature level from which on a partition joins its old spans.
 pub const JOINED_SPANS_LEVEL: u32 = 6;
+/// The feature level from which a snapshot leaves out the bodies that its receiver has.
+pub const PARTIAL_SNAPSHOTS_LEVEL: u32 = 6;
 /// Data shards of a new cluster unless configured. They divide evenly among 3, 6 and 9 brokers.
 pub const SHARDS_DEFAULT: u32 = 18;
 /// Upper bound of a cluster's data shards. Each shard costs a checkpoint and space in each journal

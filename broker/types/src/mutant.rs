@@ -84,6 +84,10 @@ pub enum Mutant {
     ChunkNotVerified,
     /// A snapshot takes effect before its message bodies are synced.
     InstallBeforeSync,
+    /// The segments that a snapshot has kept are removed with the state that it replaces.
+    KeptSegmentRemoved,
+    /// A snapshot leaves out a whole run, although its receiver keeps only some of it.
+    PartlyKeptNotSent,
     /// A queue that orders messages by key delivers them without waiting for earlier ones.
     KeyIgnored,
     /// Later messages with the key of a parked message are delivered.
@@ -233,13 +237,15 @@ impl Mutant {
         Self::ReceivedAlone,
     ];
     /// Bugs that only a simulation of several whole nodes finds.
-    pub const CLUSTER: [Self; 10] = [
+    pub const CLUSTER: [Self; 12] = [
         Self::CommittedAlone,
         Self::ReceivedAlone,
         Self::LostLeadNotApplied,
         Self::FailoverExpiresLeases,
         Self::ChunkNotVerified,
         Self::InstallBeforeSync,
+        Self::KeptSegmentRemoved,
+        Self::PartlyKeptNotSent,
         Self::DedupForgotten,
         Self::QuarantinedVotes,
         Self::RestoredVotes,

@@ -415,9 +415,13 @@ pub struct SnapshotChunk {
     /// This is the last chunk.
     #[prost(bool, tag = "6")]
     pub last: bool,
+    /// The snapshot leaves out bodies that the receiver has offered to keep. With a `total` of 0, the
+    /// chunk asks for that offer. From feature level 6 on.
+    #[prost(bool, tag = "980")]
+    pub partial: bool,
 }
 /// Confirms a chunk. The sender limits the number of unconfirmed bytes.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotAck {
     #[prost(uint64, tag = "1")]
     pub id: u64,
@@ -427,6 +431,9 @@ pub struct SnapshotAck {
     /// The receiver refuses the rest of the snapshot.
     #[prost(bool, tag = "3")]
     pub refused: bool,
+    /// The bodies that the receiver has, if the chunk has asked for them. At most 1 MiB.
+    #[prost(bytes = "bytes", optional, tag = "980")]
+    pub offer: ::core::option::Option<::prost::bytes::Bytes>,
 }
 /// Kinds of streams. Each has a connection of its own, so that they do not delay each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

@@ -80,7 +80,9 @@ const fn seeds(mutant: Mutant) -> fn(u64) -> bool {
         Mutant::QuarantinedVotes => generate::loses_a_replica,
         Mutant::RestoredVotes => generate::rolls_a_disk_back,
         Mutant::ChunkNotVerified => generate::flips_snapshots,
-        Mutant::InstallBeforeSync => generate::needs_snapshots,
+        Mutant::InstallBeforeSync | Mutant::KeptSegmentRemoved | Mutant::PartlyKeptNotSent => {
+            generate::needs_snapshots
+        }
         Mutant::RoutedByOutdatedView => generate::routes_at_several_nodes,
         _ => generate::has_several_nodes,
     }

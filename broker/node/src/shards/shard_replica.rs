@@ -97,6 +97,9 @@ impl<W: ShardWork> ShardReplica<W> {
             work: W::default(),
         };
         this.note_voters();
+        if this.state.store().has_import() {
+            snapshots::expire_later(core, id);
+        }
         W::opened(&mut this);
         this
     }

@@ -263,7 +263,10 @@ fn took(shard: ShardId, chunk: &SnapshotChunk) -> ShardMessage {
         from: chunk.to,
         to: chunk.from,
         id: chunk.id,
-        next: Next::From(chunk.offset + chunk.data.len() as u64),
+        next: match chunk.asks_for_offer() {
+            true => Next::Offer(Bytes::new()),
+            false => Next::From(chunk.offset + chunk.data.len() as u64),
+        },
     });
     ShardMessage { shard, body }
 }

@@ -100,10 +100,11 @@ pub(crate) fn unpacked(message: proto::ShardMessage) -> Result<ShardMessage, Bad
             from,
             to,
             id: ack.id,
-            next: if ack.refused {
-                Next::Refused
-            } else {
-                Next::From(ack.next)
+            next: match ack.offer {
+                _ if ack.refused => Next::Refused,
+                Some(offer) if offer.len() > CHUNK_BYTES_MAX => return Err(BadMessage::Malformed),
+                Some(offer) => Next::Offer(offer),
+                None => Next::From(ack.next),
             },
         }),
     };
@@ -122,6 +123,7 @@ fn chunk_to_wire(chunk: SnapshotChunk) -> proto::SnapshotChunk {
         last: end == Some(chunk.total),
         data: chunk.data,
         crc32c: 0,
+        partial: chunk.is_partial,
     }
 }
 
@@ -147,17 +149,20 @@ fn stretch(
         offset: chunk.offset,
         total: chunk.total,
         data,
+        is_partial: chunk.partial,
     })
 }
 
-const fn ack_to_wire(ack: SnapshotAck) -> proto::SnapshotAck {
-    let (next, refused) = match ack.next {
-        Next::From(offset) => (offset, false),
-        Next::Refused => (0, true),
+fn ack_to_wire(ack: SnapshotAck) -> proto::SnapshotAck {
+    let (next, refused, offer) = match ack.next {
+        Next::From(offset) => (offset, false, None),
+        Next::Refused => (0, true, None),
+        Next::Offer(offer) => (0, false, Some(offer)),
     };
     proto::SnapshotAck {
         id: ack.id,
         next,
         refused,
+        offer,
     }
 }

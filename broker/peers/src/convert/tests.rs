@@ -130,6 +130,7 @@ fn messages() -> Named<ShardMessage> {
         offset: 10,
         total: 14,
         data: Bytes::from_static(b"data"),
+        is_partial: false,
     });
     let ack = |next| {
         Body::Ack(SnapshotAck {
@@ -232,6 +233,30 @@ fn frames_of_version_1_are_what_they_were_and_are_read() {
             "{name}"
         );
     }
+}
+
+#[test]
+fn an_offer_and_the_request_for_it_arrive_as_sent_even_if_empty() {
+    let (shard, (from, to)) = (ShardId::new(3), ENDS);
+    let request = SnapshotChunk {
+        from,
+        to,
+        id: 77,
+        offset: 0,
+        total: 0,
+        data: Bytes::new(),
+        is_partial: true,
+    };
+    assert!(request.asks_for_offer());
+    let offer = |bytes: usize| {
+        let (id, next) = (77, Next::Offer(vec![1; bytes].into()));
+        Body::Ack(SnapshotAck { from, to, id, next })
+    };
+    let sent = |body| unpacked(Packed::from(ShardMessage { shard, body }).sealed());
+    for body in [Body::Chunk(request), offer(0), offer(1 << 20)] {
+        assert_eq!(sent(body.clone()), Ok(ShardMessage { shard, body }));
+    }
+    assert_eq!(sent(offer((1 << 20) + 1)), Err(BadMessage::Malformed));
 }
 
 #[test]

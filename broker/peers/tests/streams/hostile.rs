@@ -168,6 +168,7 @@ async fn what_is_damaged_or_malformed_ends_its_stream() {
             data: Bytes::from_static(b"body"),
             crc32c,
             last,
+            partial: false,
         }))
     };
     let good = crc32c::crc32c(b"body");

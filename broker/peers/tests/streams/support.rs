@@ -294,6 +294,7 @@ pub(crate) fn chunk(shard: u32, bytes: usize) -> ShardMessage {
         offset: 0,
         total: bytes as u64,
         data: Bytes::from(vec![7; bytes]),
+        is_partial: false,
     };
     ShardMessage {
         shard: ShardId::new(shard),

@@ -7,12 +7,14 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_types::LogId;
 
+use super::difference::Difference;
 use crate::checkpoint::{self, Checkpoint, Covered, Manifest};
 use crate::disk::{DiskFile, OpenMode};
 use crate::envelope;
@@ -34,6 +36,8 @@ pub struct Export {
     path: PathBuf,
     /// Size of the checkpoint's file.
     file_bytes: u64,
+    /// The encoded answer to the receiver's offer; empty without one.
+    difference: Bytes,
     /// The runs in the order in which they are sent.
     parts: Vec<SentRun>,
     total: u64,
@@ -41,12 +45,14 @@ pub struct Export {
     block: Option<LoadedFrames>,
 }
 
-/// The frames of a run.
+/// The frames of a run that are sent.
 struct SentRun {
     /// Place of its first byte in the snapshot.
     at: u64,
     log: LogId,
     run: Run,
+    /// Place of the frames in the run.
+    within: Range<u64>,
 }
 
 /// Some frames of a run.
@@ -64,6 +70,18 @@ impl Store {
     /// # Errors
     /// If the checkpoint is damaged or a disk operation fails.
     pub fn export(self: &Arc<Self>) -> Result<Option<Export>, OpenError> {
+        self.export_without(None)
+    }
+
+    /// As `export`, for a receiver that may have made an offer. The bodies that it can keep are
+    /// left out.
+    ///
+    /// # Errors
+    /// As `export`.
+    pub fn export_without(
+        self: &Arc<Self>,
+        offer: Option<&[u8]>,
+    ) -> Result<Option<Export>, OpenError> {
         for _ in 0..TRIES {
             let mut pin = self.pin();
             let Some(path) = checkpoint::newest(&self.dir, self.shard) else {
@@ -88,7 +106,13 @@ impl Store {
                 continue;
             }
             let file_bytes = file.bytes().map_err(failed(Action::Read, &path))?;
-            let (parts, total) = parts(&checkpoint.manifest, file_bytes);
+            let all = &checkpoint.manifest;
+            let decided = offer.map(|offer| Difference::decide(all, offer, &**self));
+            let rest = decided.as_ref().map(|decided| decided.apply(all.clone()));
+            let rest = rest.map(|rest| rest.expect("the difference was made of this manifest"));
+            let difference = decided.as_ref().map(Difference::encode).unwrap_or_default();
+            let start = file_bytes + difference.len() as u64;
+            let (parts, total) = parts(all, rest.as_ref().unwrap_or(all), start);
             return Ok(Some(Export {
                 store: Arc::clone(self),
                 _pin: pin,
@@ -96,6 +120,7 @@ impl Store {
                 file,
                 path,
                 file_bytes,
+                difference,
                 parts,
                 total,
                 block: None,
@@ -111,16 +136,21 @@ fn header(file: &dyn DiskFile) -> Option<[u8; envelope::HEADER_BYTES]> {
     file.read_exact_at(&mut header, 0).ok().map(|()| header)
 }
 
-/// All runs in the order in which they are sent, and the size of the snapshot.
-fn parts(manifest: &Manifest, file_bytes: u64) -> (Vec<SentRun>, u64) {
-    let mut parts = Vec::new();
-    for (log, run) in runs(manifest) {
-        parts.push(SentRun { at: 0, log, run });
-    }
-    let mut at = file_bytes;
-    for part in &mut parts {
-        part.at = at;
-        at += u64::from(part.run.bytes);
+/// The runs of `sent`, which are parts of those of `all`, in their order from byte `at` of the
+/// snapshot on, and the size of the snapshot.
+fn parts(all: &Manifest, sent: &Manifest, mut at: u64) -> (Vec<SentRun>, u64) {
+    let (all, mut parts) = (runs(all), Vec::new());
+    for (log, part) in runs(sent) {
+        let (_, run) = all[all.partition_point(|(_, run)| run.place() <= part.place()) - 1];
+        let start = u64::from(part.at - run.at);
+        let within = start..start + u64::from(part.bytes);
+        parts.push(SentRun {
+            at,
+            log,
+            run,
+            within,
+        });
+        at += u64::from(part.bytes);
     }
     (parts, at)
 }
@@ -161,6 +191,9 @@ impl Export {
             let wanted = wanted - found.len();
             if at < self.file_bytes {
                 self.read_file(at, wanted, &mut found)?;
+            } else if at - self.file_bytes < self.difference.len() as u64 {
+                let rest = &self.difference[in_memory(at - self.file_bytes)..];
+                found.extend_from_slice(&rest[..wanted.min(rest.len())]);
             } else {
                 self.read_part(at, wanted, &mut found)?;
             }
@@ -178,7 +211,9 @@ impl Export {
 
     fn read_part(&mut self, at: u64, wanted: usize, found: &mut Vec<u8>) -> Result<(), ReadError> {
         let place = self.parts.partition_point(|part| part.at <= at) - 1;
-        let within = at - self.parts[place].at;
+        let part = &self.parts[place];
+        let within = part.within.start + (at - part.at);
+        let wanted = wanted.min(in_memory(part.within.end - within));
         let holds = |block: &&LoadedFrames| {
             let end = block.at + block.bytes.len() as u64;
             block.part == place && (block.at..end).contains(&within)

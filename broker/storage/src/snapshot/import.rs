@@ -3,25 +3,29 @@
 //!
 //! What `finish` returns is complete, verified and durable, and the state in force was not touched.
 //! Memory holds the data written last, the list of bodies and, at the end, the checkpoint, as at a
-//! start. The files of an import that is given up are removed, at the latest by the next start.
-//! After a restart an import begins anew, because files that a crash left are not trusted.
+//! start. The files of an import that fails are removed. If an import after an offer is dropped or
+//! crashes, its finished segments stay for the next offer; the next start removes everything else.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io::IoSlice;
+use std::io::{self, IoSlice};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_types::{LogId, ShardId};
 
+use super::difference::{DIFFERENCE, Difference};
+use super::finished::FinishedSegment;
+use super::offer::{KeptRuns, Offer};
 use super::sink::{Arrival, Sink};
 use super::staged::Staged;
 use super::{export, layout};
-use crate::checkpoint::{CHECKPOINT, Checkpoint, Covered, ListedSegment, Manifest};
+use crate::checkpoint::{self, CHECKPOINT, Checkpoint, Covered, ListedSegment, Manifest};
 use crate::data_dir::DataDir;
 use crate::disk::{DiskFile, OpenMode};
 use crate::envelope;
 use crate::error::{Action, Corruption, DiskFailure, OpenError, failed};
+use crate::size::in_memory;
 use crate::store::Store;
 use crate::store::run::Run;
 use crate::store::segment::{self, SegmentHeader};
@@ -74,14 +78,18 @@ pub struct Import {
     at: u64,
     /// Number of bytes received since the free room was checked.
     unseen: u64,
-    /// Number of the first segment of the import.
+    /// Number of the first segment that the import writes.
     base: u64,
+    offer: Option<Offer>,
+    kept: KeptRuns,
     stage: ImportStage,
 }
 
 enum ImportStage {
     /// The sender's checkpoint arrives.
     Checkpoint(Arriving),
+    /// The answer to the offer arrives.
+    Difference(Vec<u8>),
     /// The bodies arrive.
     Bodies(Box<Bodies>),
     /// The import has ended or failed.
@@ -107,6 +115,8 @@ struct Bodies {
     owners: BTreeMap<u64, Option<LogId>>,
     sink: Option<(u64, Sink)>,
     run: Option<(Waiting, Arrival)>,
+    /// The runs in the sink's segment; `None` if segments get no trailer.
+    written: Option<Vec<(LogId, Run)>>,
 }
 
 /// A run that has not arrived, as its sender describes it.
@@ -124,9 +134,24 @@ impl Import {
     /// # Errors
     /// If there is too little room, or the disk fails.
     pub fn begin(store: &Arc<Store>, total: u64, reserve_bytes: u64) -> Result<Self, ImportError> {
-        let (dir, shard) = (&store.dir, store.shard);
+        Self::begin_after(None, store, total, reserve_bytes)
+    }
+
+    /// As `begin`, for a snapshot that may answer the last offer of `store`.
+    ///
+    /// # Errors
+    /// As `begin`.
+    pub fn begin_after(
+        offer: Option<Offer>,
+        store: &Arc<Store>,
+        total: u64,
+        reserve_bytes: u64,
+    ) -> Result<Self, ImportError> {
+        if offer.is_none() {
+            store.remove_import().map_err(ImportError::Disk)?;
+        }
         let base = layout::staged_from(store.next_segment());
-        let stage = Arriving::begin(dir, shard, base).map_err(ImportError::Disk)?;
+        let stage = Arriving::begin(&store.dir, store.shard).map_err(ImportError::Disk)?;
         let mut import = Self {
             store: Arc::clone(store),
             reserve_bytes,
@@ -134,6 +159,8 @@ impl Import {
             at: 0,
             unseen: 0,
             base,
+            offer,
+            kept: KeptRuns::default(),
             stage: ImportStage::Checkpoint(stage),
         };
         match import.check_room() {
@@ -183,7 +210,7 @@ impl Import {
     /// If the disk fails.
     pub fn discard(mut self) -> Result<(), DiskFailure> {
         self.stage = ImportStage::Nothing;
-        self.remove()
+        self.store.remove_import()
     }
 
     fn take(&mut self, mut data: Bytes) -> Result<(), ImportError> {
@@ -206,8 +233,18 @@ impl Import {
                 ImportStage::Checkpoint(arriving) => {
                     let whole = arriving.take(&mut data, self.at, self.total)?;
                     self.at += (before - data.len()) as u64;
-                    if whole {
-                        self.begin_bodies()?;
+                    match (whole, &self.offer) {
+                        (false, _) => {}
+                        (true, Some(_)) => self.stage = ImportStage::Difference(Vec::new()),
+                        (true, None) => self.begin_bodies(None)?,
+                    }
+                }
+                ImportStage::Difference(begun) => {
+                    let whole = take_difference(begun, &mut data);
+                    self.at += (before - data.len()) as u64;
+                    if let Some(difference) = whole.map_err(|kind| self.unsound(kind))? {
+                        self.keep(&difference)?;
+                        self.begin_bodies(Some(&difference))?;
                     }
                 }
                 ImportStage::Bodies(bodies) => {
@@ -225,15 +262,32 @@ impl Import {
         Ok(())
     }
 
+    /// Gives up what was offered and is not kept.
+    fn keep(&mut self, difference: &Difference) -> Result<(), ImportError> {
+        let kept = self.offer.take().and_then(|offer| offer.kept(difference));
+        self.kept = kept.ok_or_else(|| self.unsound(Corruption::Content))?;
+        let mut own = self.kept.numbers();
+        let arrived = own.split_off(own.partition_point(|number| *number < self.base));
+        self.store.lend(own);
+        self.base = arrived.last().map_or(self.base, |last| last + 1);
+        layout::remove_segments(&self.store, &arrived).map_err(ImportError::Disk)
+    }
+
     /// Reads the sender's checkpoint, which has arrived and lists the runs that follow.
-    fn begin_bodies(&mut self) -> Result<(), ImportError> {
+    fn begin_bodies(&mut self, difference: Option<&Difference>) -> Result<(), ImportError> {
         let (dir, shard) = (&self.store.dir, self.store.shard);
         let path = layout::arriving(dir, shard);
         let found = Checkpoint::read(dir, shard, &path).map_err(|error| self.unread(error))?;
         let Checkpoint {
             covered, manifest, ..
         } = found.ok_or_else(|| self.unsound(Corruption::Missing))?;
-        let bodies = Bodies::new(covered, manifest);
+        let sent = match difference {
+            Some(difference) => difference.apply(manifest),
+            None => Some(manifest),
+        };
+        let sent = sent.ok_or_else(|| self.unsound(Corruption::Content))?;
+        let mut bodies = Bodies::new(covered, sent);
+        bodies.written = difference.map(|_| Vec::new());
         let follows = bodies
             .waiting
             .iter()
@@ -246,24 +300,21 @@ impl Import {
     }
 
     fn stage_all(&mut self) -> Result<Staged, ImportError> {
-        let ImportStage::Bodies(bodies) = std::mem::replace(&mut self.stage, ImportStage::Nothing)
-        else {
+        let stage = std::mem::replace(&mut self.stage, ImportStage::Nothing);
+        let ImportStage::Bodies(mut bodies) = stage else {
             return Err(self.unsound(Corruption::Content));
         };
         if !self.is_complete() {
             let (expected, found) = (self.total, self.at);
             return Err(self.unsound(Corruption::Short { expected, found }));
         }
-        let Bodies {
-            covered,
-            mut manifest,
-            sink,
-            ..
-        } = *bodies;
-        if let Some((_, sink)) = sink {
-            sink.finish().map_err(|failure| self.disk(failure))?;
-        }
+        bodies.end_segment().map_err(|failure| self.disk(failure))?;
+        let (covered, mut manifest) = (bodies.covered, bodies.manifest);
         manifest.next_segment = self.base + manifest.segments.len() as u64;
+        let added = std::mem::take(&mut self.kept).add_to(&mut manifest);
+        if added.is_none() || !checkpoint::is_sound(&manifest) {
+            return Err(self.unsound(Corruption::Content));
+        }
         let path = layout::arriving(&self.store.dir, self.store.shard);
         let read = Checkpoint::read(&self.store.dir, self.store.shard, &path);
         let found = read.map_err(|error| self.unread(error))?;
@@ -320,27 +371,25 @@ impl Import {
     /// because it is worse.
     fn give_up(&mut self, error: ImportError) -> ImportError {
         self.stage = ImportStage::Nothing;
-        match self.remove() {
+        match self.store.remove_import() {
             Ok(()) => error,
             Err(failure) => ImportError::Disk(failure),
         }
     }
-
-    fn remove(&self) -> Result<(), DiskFailure> {
-        let (dir, shard) = (&self.store.dir, self.store.shard);
-        layout::remove_segments(dir, shard, self.base)?;
-        layout::clean(dir, shard)
-    }
 }
 
 impl Arriving {
-    /// Removes what an earlier import has left, and creates an empty file.
-    fn begin(dir: &DataDir, shard: ShardId, base: u64) -> Result<Self, DiskFailure> {
-        layout::remove_segments(dir, shard, base)?;
-        layout::clean(dir, shard)?;
+    /// Creates an empty file, or empties that of an earlier import, whose segments it marks.
+    fn begin(dir: &DataDir, shard: ShardId) -> Result<Self, DiskFailure> {
         let (disk, directory) = (dir.disk(), dir.shard_path(shard));
         let path = layout::arriving(dir, shard);
-        let file = disk.open(&path, OpenMode::CreateNew);
+        let file = match disk.open(&path, OpenMode::CreateNew) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                let file = disk.open(&path, OpenMode::Write);
+                file.and_then(|file| file.set_bytes(0).map(|()| file))
+            }
+            created => created,
+        };
         let file = file.map_err(failed(Action::Create, &path))?;
         // If a crash leaves a segment of the import, this file must exist, too, because it marks
         // the import.
@@ -380,6 +429,24 @@ impl Arriving {
     }
 }
 
+/// Takes the bytes that belong to the difference, and returns it once it is complete.
+fn take_difference(
+    begun: &mut Vec<u8>,
+    data: &mut Bytes,
+) -> Result<Option<Difference>, Corruption> {
+    let size = |begun: &[u8]| match begun.get(..envelope::HEADER_BYTES) {
+        Some(header) => envelope::length(header, DIFFERENCE).map(in_memory),
+        None => Ok(envelope::HEADER_BYTES),
+    };
+    let missing = size(begun)? - begun.len();
+    begun.extend_from_slice(&data.split_to(missing.min(data.len())));
+    if begun.len() < size(begun)? {
+        return Ok(None);
+    }
+    let decoded = Difference::decode(begun);
+    decoded.map(Some).ok_or(Corruption::Checksum)
+}
+
 fn full_or(failure: DiskFailure, needed: u64) -> ImportError {
     if failure.is_full() {
         return ImportError::Full { needed, free: 0 };
@@ -402,6 +469,7 @@ impl Bodies {
             manifest,
             sink: None,
             run: None,
+            written: None,
         }
     }
 
@@ -450,16 +518,27 @@ impl Bodies {
         let listed = self.manifest.segments.last_mut();
         let listed = listed.filter(|listed| listed.number == here.file);
         listed.ok_or(Corruption::Content)?.bytes = bytes;
+        if let Some(written) = &mut self.written {
+            written.push((waiting.log, here));
+        }
         Ok(())
+    }
+
+    /// Makes the current segment durable, if there is one.
+    fn end_segment(&mut self) -> Result<(), DiskFailure> {
+        let Some(((_, sink), &segment)) = self.sink.take().zip(self.manifest.segments.last())
+        else {
+            return Ok(());
+        };
+        let runs = self.written.as_mut().map(std::mem::take);
+        sink.finish(runs.map(|runs| FinishedSegment { segment, runs }.encode()))
     }
 
     /// The segment that receives the runs of the sender's segment `theirs`.
     fn sink(&mut self, store: &Store, base: u64, theirs: u64) -> Result<&mut Sink, DiskFailure> {
         let goes_on = self.sink.as_ref().is_some_and(|(of, _)| *of == theirs);
         if !goes_on {
-            if let Some((_, done)) = self.sink.take() {
-                done.finish()?;
-            }
+            self.end_segment()?;
             let number = base + self.manifest.segments.len() as u64;
             let owner = self.owners.get(&theirs).copied().flatten();
             let path = store.segment_path(number);

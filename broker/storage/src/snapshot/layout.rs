@@ -3,7 +3,7 @@
 //! The segments of a snapshot are in the same directory as those of the shard, with numbers of a
 //! later era that the state in force never reaches. They need no renaming when they come into
 //! force, and cannot be confused with others. Numbers of an earlier era than that of a checkpoint's
-//! next segment belong to a state that a snapshot has replaced.
+//! next segment belong to a state that a snapshot has replaced, unless the checkpoint lists them.
 
 use std::path::PathBuf;
 
@@ -11,8 +11,7 @@ use millrace_types::{LogIndex, ShardId};
 
 use crate::data_dir::DataDir;
 use crate::error::{Action, DiskFailure, failed};
-use crate::store::files;
-use crate::store::segment;
+use crate::store::{Store, files, segment};
 
 /// Number of segments in an era: more than a shard ever writes, and few enough for as many eras.
 const ERA: u64 = 1 << 32;
@@ -60,18 +59,30 @@ pub(crate) fn clean(dir: &DataDir, shard: ShardId) -> Result<(), DiskFailure> {
     Ok(())
 }
 
-/// Removes segments from this number on.
-pub(super) fn remove_segments(dir: &DataDir, shard: ShardId, from: u64) -> Result<(), DiskFailure> {
-    let (disk, directory) = (dir.disk(), files::directory(dir, shard));
-    let names = disk.list(&directory);
+/// The numbers of the segments that imports have written beside a store, in ascending order.
+pub(super) fn staged_segments(store: &Store) -> Result<Vec<u64>, DiskFailure> {
+    let directory = files::directory(&store.dir, store.shard);
+    let names = store.dir.disk().list(&directory);
     let names = names.map_err(failed(Action::List, &directory))?;
-    for name in names {
-        if segment::parse_name(&name).is_some_and(|number| number >= from) {
-            let path = directory.join(name);
-            disk.remove(&path).map_err(failed(Action::Remove, &path))?;
-        }
+    let from = staged_from(store.next_segment());
+    let numbers = names.iter().filter_map(|name| segment::parse_name(name));
+    Ok(numbers.filter(|number| *number >= from).collect())
+}
+
+/// Removes these segments for good, except those in `kept`, which ascends.
+pub(super) fn remove_segments(store: &Store, kept: &[u64]) -> Result<(), DiskFailure> {
+    let (disk, directory) = (store.dir.disk(), files::directory(&store.dir, store.shard));
+    let mut numbers = staged_segments(store)?;
+    numbers.retain(|number| kept.binary_search(number).is_err());
+    if numbers.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    for number in numbers {
+        let path = directory.join(segment::name(number));
+        disk.remove(&path).map_err(failed(Action::Remove, &path))?;
+    }
+    let synced = disk.sync_dir(&directory);
+    synced.map_err(failed(Action::Sync, &directory))
 }
 
 fn names(dir: &DataDir, shard: ShardId) -> Result<Vec<String>, DiskFailure> {

@@ -174,10 +174,12 @@ impl Sink {
         Ok(())
     }
 
-    /// Writes and syncs everything. The name of the file is not durable yet.
-    pub(super) fn finish(mut self) -> Result<(), DiskFailure> {
+    /// Writes and syncs everything, and then writes the trailer. The file's name is not durable yet.
+    pub(super) fn finish(mut self, trailer: Option<Vec<u8>>) -> Result<(), DiskFailure> {
         self.flush()?;
-        self.sync()
+        self.sync()?;
+        self.add(trailer.unwrap_or_default().into());
+        self.flush()
     }
 
     fn sync(&mut self) -> Result<(), DiskFailure> {

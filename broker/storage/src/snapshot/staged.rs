@@ -44,7 +44,7 @@ impl Staged {
         while !file.step(&**dir.disk())? {}
         Ok(Self {
             old: Arc::clone(old),
-            store: Store::open_staged(dir, shard, &manifest)?,
+            store: old.open_successor(&manifest)?,
             covered,
             snapshot,
             path,
@@ -78,6 +78,7 @@ impl Staged {
         let (dir, shard) = (&self.store.dir, self.store.shard);
         let target = checkpoint::path(dir, shard, self.covered.index);
         rename(dir, shard, &self.path, &target)?;
+        self.old.hand_over(&self.store);
         checkpoint::remove_older(dir, shard, self.covered.index)?;
         layout::clean(dir, shard)
     }
@@ -87,10 +88,7 @@ impl Staged {
     /// # Errors
     /// If the disk fails.
     pub fn discard(self) -> Result<(), DiskFailure> {
-        let (dir, shard) = (&self.old.dir, self.old.shard);
-        let base = layout::staged_from(self.old.next_segment());
-        layout::remove_segments(dir, shard, base)?;
-        layout::clean(dir, shard)
+        self.old.remove_import()
     }
 }
 

@@ -21,6 +21,7 @@ use crate::{
 
 mod arriving;
 mod crashes;
+mod keeping;
 mod sending;
 
 const SHARD: ShardId = ShardId::new(1);

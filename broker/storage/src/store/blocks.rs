@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_types::LogId;
+use millrace_types::{LogId, Wall};
 
 use super::Store;
 use super::files::Index;
@@ -46,6 +46,18 @@ impl LoadedBlock {
     /// Place of the block in its segment's file.
     pub(super) fn place(&self) -> Range<u64> {
         self.at..self.at + self.bytes.len() as u64
+    }
+
+    /// Place in the segment's file and time of the frame that begins at this offset.
+    pub(crate) fn frame_at(&self, offset: u64) -> Option<(u64, Wall)> {
+        let mut at = self.at;
+        for Frame { header, .. } in self.frames.iter() {
+            if header.first == offset {
+                return Some((at, header.stored_at));
+            }
+            at += FRAME_HEADER_BYTES as u64 + u64::from(header.length);
+        }
+        None
     }
 
     /// Memory that the block takes besides its bytes.

@@ -31,8 +31,9 @@ pub(crate) struct Files {
     path: PathBuf,
     open_max: usize,
     state: Mutex<FilesState>,
-    /// The number of the journal file of each linked segment. Locked after `state`.
-    sources: Mutex<BTreeMap<u64, u64>>,
+    /// The number of the journal file of each linked segment. Locked after `state`. Shared with
+    /// the store's successor, because either may replace a segment of both by its copy.
+    pub(super) sources: Arc<Mutex<BTreeMap<u64, u64>>>,
 }
 
 #[derive(Default)]
@@ -46,6 +47,10 @@ pub(crate) struct FilesState {
     pub(crate) damaged: BTreeSet<u64>,
     /// Segments that are being sent to other nodes, with the number of pins.
     pins: BTreeMap<u64, u32>,
+    /// The segments that are pinned for a snapshot that may keep them.
+    pub(super) lent: Vec<u64>,
+    /// The start has found finished segments of an import, and left them for the next one.
+    pub(super) has_import: bool,
     /// Number of cuts that do not know yet which segments they need, and so pin all of them.
     pub(crate) holds: u32,
     /// Pinned segments that have to be removed when they are no longer pinned.
@@ -82,7 +87,7 @@ impl Files {
             path: directory(dir, shard),
             open_max: (OPEN_FILES_MAX / shards).max(OPEN_FILES_MIN),
             state: Mutex::default(),
-            sources: Mutex::default(),
+            sources: Arc::default(),
             cache: StoreCache::new(dir.block_cache()),
         }
     }

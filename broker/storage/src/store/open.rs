@@ -5,7 +5,7 @@
 //!
 //! - Those with a number from the manifest's `next_segment` on. They belong to an attempt that did
 //!   not become a checkpoint, whose bodies are still in the journal, or to a snapshot that was not
-//!   installed.
+//!   installed. Finished segments of a snapshot stay, so that the next one can keep them.
 //! - Those that the checkpoint names as retired.
 //! - Those of an earlier era, whose state a snapshot has replaced.
 //!
@@ -38,7 +38,7 @@ use crate::data_dir::DataDir;
 use crate::disk::OpenMode;
 use crate::error::{Action, Corruption, OpenError, failed};
 use crate::journal::files::{numbers_kept, retained_path};
-use crate::snapshot;
+use crate::snapshot::{self, FinishedSegment};
 
 /// A shard without a checkpoint numbers its segments by its term, which each start of a single node
 /// raises. So segments that arrive late do not replace new ones.
@@ -69,7 +69,7 @@ impl Store {
     ) -> Result<(Arc<Self>, Cleanup), OpenError> {
         let checkpoint = checkpoint.map(|it| (it.covered.index, it.manifest));
         let manifest = checkpoint.as_ref().map(|(_, manifest)| manifest);
-        let (store, tails) = open_listed(dir, shard, manifest)?;
+        let (store, tails) = open_listed(dir, shard, manifest, None)?;
         let cleanup = Cleanup {
             store: Arc::clone(&store),
             checkpoint,
@@ -100,31 +100,39 @@ pub(super) fn open(
     shard: ShardId,
     manifest: Option<&Manifest>,
 ) -> Result<Arc<Store>, OpenError> {
-    let (store, tails) = open_listed(dir, shard, manifest)?;
+    let (store, tails) = open_listed(dir, shard, manifest, None)?;
     sweep(&store, manifest, &tails)?;
     Ok(store)
 }
 
-/// Opens the listed segments, and changes no file.
+/// Opens the listed segments, and changes no file. Those of an earlier era are kept from the store
+/// that this one is to replace, if there is one, which has checked them.
 pub(super) fn open_listed(
     dir: &DataDir,
     shard: ShardId,
     manifest: Option<&Manifest>,
+    replaced: Option<&Store>,
 ) -> Result<(Arc<Store>, Tails), OpenError> {
-    let (files, mut tails) = (Files::new(dir, shard), Tails::new());
+    let (mut files, mut tails) = (Files::new(dir, shard), Tails::new());
     let (mut active, mut disk_bytes) = (BTreeMap::new(), 0);
     if let Some(manifest) = manifest {
-        find_linked(dir, &files, manifest)?;
+        match replaced {
+            Some(replaced) => files.sources = Arc::clone(&replaced.files.sources),
+            None => find_linked(dir, &files, manifest)?,
+        }
         let mut state = files.lock();
         state.next = manifest.next_segment;
         for listed in &manifest.segments {
             let is_linked = files.source(listed.number).is_some();
             let path = files.path(listed.number);
-            if !is_linked && check_segment(dir, shard, listed, &path)? > listed.bytes {
+            let is_kept = listed.number < snapshot::era_of(manifest.next_segment);
+            let is_checked = is_linked || (is_kept && replaced.is_some());
+            if !is_checked && check_segment(dir, shard, listed, &path)? > listed.bytes {
                 tails.push((path, listed.bytes));
             }
             let (bytes, owner) = (listed.bytes, listed.owner);
-            let closed = is_linked || bytes >= SEGMENT_BYTES_MAX;
+            // The replaced store may have appended to a kept segment, and may still read that.
+            let closed = is_linked || is_kept || bytes >= SEGMENT_BYTES_MAX;
             let known = Known {
                 bytes,
                 owner,
@@ -159,8 +167,10 @@ pub(super) fn open_listed(
         leftover: Mutex::default(),
         measurements: Measurements::default(),
         captures: Captures::default(),
+        given: Mutex::default(),
     });
-    for listed in manifest.iter().flat_map(|manifest| &manifest.segments) {
+    let in_force = manifest.filter(|_| replaced.is_none());
+    for listed in in_force.iter().flat_map(|manifest| &manifest.segments) {
         store.note_listed(listed.number, listed.bytes);
     }
     store.resume_reclaim();
@@ -259,12 +269,20 @@ fn sweep(store: &Store, manifest: Option<&Manifest>, tails: &Tails) -> Result<()
     };
     let may_be_listed =
         |number: &u64| manifest.is_none() && snapshot::era_of(number.saturating_add(1)) == 0;
+    let staged = snapshot::staged_from(manifest.map_or(0, |manifest| manifest.next_segment));
+    let has_arrived = |number: u64| {
+        importing && number >= staged && FinishedSegment::read(dir, shard, number).is_some()
+    };
     for name in disk.list(&path).map_err(failed(Action::List, &path))? {
         let link = linked::parse_name(&name);
         let number = segment::parse_name(&name).or(link.map(|(number, _)| number));
         let file = path.join(&name);
         let of_listed = number.filter(|number| listed.contains(number));
         if of_listed.is_some_and(|number| store.files.path(number) == file) {
+            continue;
+        }
+        if number.is_some_and(has_arrived) {
+            store.files.lock().has_import = true;
             continue;
         }
         if of_listed.is_some() {
@@ -287,7 +305,9 @@ fn sweep(store: &Store, manifest: Option<&Manifest>, tails: &Tails) -> Result<()
         // The file that marks an import must not disappear before the segments of the import.
         disk.sync_dir(&path).map_err(failed(Action::Sync, &path))?;
     }
-    snapshot::clean(dir, shard)?;
+    if !store.has_import() {
+        snapshot::clean(dir, shard)?;
+    }
     Ok(())
 }
 

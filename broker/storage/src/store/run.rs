@@ -42,6 +42,11 @@ impl Run {
         u64::from(self.at) + u64::from(self.bytes) + u64::from(self.index_bytes)
     }
 
+    /// True if some offsets of its range have no message in the run.
+    pub(crate) fn has_holes(&self) -> bool {
+        u64::from(self.messages) != self.end - self.first
+    }
+
     /// True if the numbers are consistent, on which other code relies.
     pub(crate) fn is_sound(&self) -> bool {
         let messages = u64::from(self.messages);

@@ -6,10 +6,13 @@
 //! leader's replica learns how the transfer ended. The follower stages the chunks, and gives the
 //! state to its replica when it is complete, durable and checked.
 //!
+//! From feature level 6 on, the sender first asks for the follower's bodies, and leaves them out.
+//!
 //! Promises: no more than a window of each transfer is in memory. Every transfer ends, and the
 //! leader's replica learns the result. At most one state of a shard arrives at a time. Does not
 //! decide which followers need a snapshot.
 
+mod expiry;
 mod pace;
 mod prepared;
 mod progress;
@@ -35,6 +38,7 @@ use pace::Pace;
 use progress::CopyMeter;
 use receiving::Incoming;
 
+pub(crate) use expiry::expire_later;
 pub(crate) use prepared::{Prepared, promote, replaced};
 pub(crate) use receiving::receive;
 pub(crate) use sending::{Order, SendOutcome, send};
@@ -62,6 +66,8 @@ struct Transfers {
     incoming: BTreeMap<ShardId, Incoming>,
     /// By shard: the lock on the files into which its next state is written.
     files: BTreeMap<ShardId, Arc<tokio::sync::Mutex<()>>>,
+    /// By shard: cancels the removal of what an interrupted transfer has left.
+    expiring: BTreeMap<ShardId, CancellationToken>,
 }
 
 /// A snapshot that is being sent.
@@ -79,7 +85,7 @@ struct Outgoing {
 }
 
 /// An event in the transfer of a snapshot that is being sent.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 enum Event {
     /// The receiver has answered.
     Ack(Next),

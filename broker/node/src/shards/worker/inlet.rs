@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use millrace_replica::{Body, Lane, Payload, ShardMessage};
+use millrace_replica::{Body, Lane, Next, Payload, ShardMessage};
 use millrace_types::NodeId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -84,7 +84,10 @@ fn size(message: &ShardMessage) -> usize {
             _ => 0,
         },
         Body::Chunk(chunk) => chunk.data.len(),
-        Body::Ack(_) => 0,
+        Body::Ack(ack) => match &ack.next {
+            Next::Offer(offer) => offer.len(),
+            Next::From(_) | Next::Refused => 0,
+        },
     };
     data + MESSAGE_BYTES
 }
@@ -108,6 +111,7 @@ mod tests {
                 offset: 0,
                 total: bytes as u64,
                 data: Bytes::from(vec![0; bytes]),
+                is_partial: false,
             }),
         }]
     }

@@ -14,6 +14,15 @@ impl Worker {
         let here = self.shards.get(shard);
         let may_come = here.is_some_and(|shard| shard.log().may_come(from, &chunk));
         if may_come {
+            if let Some(here) = self.shards.get_mut(shard)
+                && chunk.asks_for_offer()
+            {
+                // Only bodies in segments can be offered. The sender asks again.
+                here.checkpoint(true, self.core.host.now());
+                if here.is_checkpointing() {
+                    return;
+                }
+            }
             snapshots::receive(&self.core, from, shard, chunk);
         } else {
             let (replica, own) = (chunk.from, chunk.to);

@@ -71,12 +71,21 @@ async fn numbers(cluster: &Cluster, node: usize) -> Vec<u64> {
 /// Prepares a cluster in which a stopped follower needs a snapshot. Returns the shard, its leader
 /// and that follower.
 async fn behind(cluster: &Cluster) -> (ShardId, usize, usize) {
+    behind_by(cluster, 0..40).await
+}
+
+/// As `behind`, for a follower that has the messages before the missed ones in its journal.
+async fn behind_by(cluster: &Cluster, missed: std::ops::Range<u64>) -> (ShardId, usize, usize) {
     cluster.declare(vec![queue(QUEUE)]).await;
     let shard = cluster.shard(QUEUE);
     let leader = cluster.leader(shard, &[0, 1, 2]).await;
     let away = (leader + 1) % 3;
+    if missed.start > 0 {
+        publish(cluster, 0..missed.start).await;
+        cluster.catches_up(away, leader, shard).await;
+    }
     cluster.kill(away);
-    publish(cluster, 0..40).await;
+    publish(cluster, missed).await;
     cluster.host.sleep(FORGOTTEN).await;
     for node in cluster.alive() {
         compact(cluster, node, shard).await;
@@ -127,7 +136,7 @@ async fn state_total(cluster: &Cluster, node: usize, shard: ShardId) -> usize {
         let found = cluster.net.state().states.iter().find_map(|(to, message)| {
             let is_it = *to == id && message.shard == shard;
             match &message.body {
-                Body::Chunk(chunk) if is_it => usize::try_from(chunk.total).ok(),
+                Body::Chunk(chunk) if is_it && chunk.total > 0 => usize::try_from(chunk.total).ok(),
                 _ => None,
             }
         });
@@ -157,6 +166,75 @@ fn a_follower_that_was_away_for_too_long_gets_the_state_while_everybody_serves()
             },
         );
     }
+}
+
+#[test]
+fn a_follower_gets_only_what_it_has_missed_from_feature_level_6_on() {
+    let held: fn(&mut NodeOptions) = |options| options.feature_level_max = 5;
+    let free: fn(&mut NodeOptions) = |_| {};
+    // A killed follower may not know that its last 128 KiB were committed.
+    for (change, messages) in [(free, 10..20), (held, 70..71)] {
+        live(35, change, move |cluster| async move {
+            let (shard, leader, away) = behind_by(&cluster, 60..70).await;
+            cluster.start(away);
+            let total = state_total(&cluster, away, shard).await;
+            cluster.catches_up(away, leader, shard).await;
+
+            assert!(messages.contains(&(total / 20_000)), "{total} bytes");
+            // The kept segments have to be there after the replaced state is removed.
+            cluster.host.sleep(Duration::from_secs(5)).await;
+            cluster.kill(away);
+            cluster.start(away);
+            check(&cluster, shard, (leader, away), 70).await;
+        });
+    }
+}
+
+/// Kills a follower that has got the first of the two segments of its snapshot.
+async fn interrupted(cluster: &Cluster) -> (ShardId, usize, usize) {
+    let (shard, leader, away) = behind_by(cluster, 0..60).await;
+    publish(cluster, 60..100).await;
+    compact(cluster, leader, shard).await;
+    cluster.start(away);
+    let since = cluster.host.elapsed();
+    while state_bytes(cluster, away) < 1_500_000 {
+        cluster.wait(since, "the first segment has come").await;
+    }
+    cluster.host.sleep(Duration::from_millis(100)).await;
+    // Only the process dies, so the unsynced trailer stays.
+    cluster.disk(away).crash(Crash::KeepAll);
+    cluster.kill(away);
+    (shard, leader, away)
+}
+
+#[test]
+fn a_transfer_continues_after_its_receiver_was_killed() {
+    live(36, SLOW, |cluster| async move {
+        let (shard, leader, away) = interrupted(&cluster).await;
+        cluster.net.state().states.clear();
+        cluster.start(away);
+        cluster.catches_up(away, leader, shard).await;
+
+        let sent = state_bytes(&cluster, away);
+        assert!(sent < 1_500_000, "{sent} of 2 MB were sent again");
+        assert_eq!(leftovers(&cluster, away, shard), [""; 0]);
+        check(&cluster, shard, (leader, away), 100).await;
+    });
+}
+
+#[test]
+fn what_no_transfer_continues_from_is_removed_after_ten_minutes() {
+    live(37, SLOW, |cluster| async move {
+        let (shard, leader, away) = interrupted(&cluster).await;
+        cluster.kill(leader);
+        cluster.kill(3 - leader - away);
+        cluster.start(away);
+
+        cluster.host.sleep(Duration::from_secs(590)).await;
+        assert_eq!(leftovers(&cluster, away, shard), ["incoming"]);
+        cluster.host.sleep(Duration::from_secs(20)).await;
+        assert_eq!(leftovers(&cluster, away, shard), [""; 0]);
+    });
 }
 
 #[test]
@@ -305,6 +383,8 @@ fn a_state_that_comes_late_takes_nothing_back() {
             cluster.catches_up(away, leader, shard).await;
             publish(&cluster, 40..60).await;
             cluster.catches_up(away, leader, shard).await;
+            // Or the request for an offer would only cause a checkpoint.
+            compact(&cluster, away, shard).await;
             let applied = cluster.applied(away, shard).await;
             let (id, from) = (cluster.id(away), cluster.id(leader));
             let states = cluster.net.state().states.clone();

@@ -14,6 +14,7 @@ use crate::{
 
 mod crashes;
 mod damage;
+mod kept;
 mod space;
 
 const FILE_BYTES: u64 = 128 << 10;

@@ -65,6 +65,25 @@ fn a_packed_batch_stays_whole_and_hides_what_is_discarded() {
 }
 
 #[test]
+fn a_snapshot_leaves_out_the_packed_batches_that_its_receiver_has() {
+    let steps = checkpointer();
+    let [from, to] = [3, 2].map(|batches: u64| {
+        let store = Store::open(&open_dir(&MemoryDisk::new()), SHARD, None).unwrap();
+        (0..batches).for_each(|batch| append_packed(&store, batch * 10..batch * 10 + 10));
+        checkpoint(&steps, &store, batches).unwrap();
+        store
+    });
+    let offer = to.offer().unwrap();
+    let export = from.export_without(Some(&offer.encoded()[..]));
+    let bytes = export.unwrap().unwrap().read(0, usize::MAX).unwrap();
+
+    assert_eq!(bytes.len() / BYTES, 1);
+    let mut import = Import::begin_after(Some(offer), &to, bytes.len() as u64, 0).unwrap();
+    import.write(bytes).unwrap();
+    assert_eq!(live(import.finish().unwrap().store(), 0), live(&from, 0));
+}
+
+#[test]
 fn the_rest_of_a_packed_batch_is_rewritten_once() {
     let (disk, steps) = (MemoryDisk::new(), checkpointer());
     let store = Store::open(&open_dir(&disk), SHARD, None).unwrap();

@@ -5,22 +5,24 @@
 //! same sender or from the leader, or if no chunk has arrived for long. The caller has checked that
 //! the members allow the sender to send one. Only one task at a time uses the files of a shard's
 //! next state.
+//!
+//! A partial snapshot begins with a request for this replica's offer. If such a transfer is
+//! interrupted, what has arrived stays for the next offer.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use millrace_replica::{
     Body, CHUNK_BYTES_MAX, Lane, Message, Next, Payload, ShardMessage, SnapshotAck, SnapshotChunk,
 };
-use millrace_storage::{DiskFailure, Import, ImportError, Store};
+use millrace_storage::{DiskFailure, Import, ImportError, Offer, Store};
 use millrace_types::{FRAMES_LEVEL, NodeId, ReplicaId, ShardId};
 use parking_lot::MutexGuard;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::prepared::Unfit;
-use super::{Prepared, Snapshots, Transfers};
+use super::{Prepared, Snapshots, Transfers, expire_later};
 use crate::shards::core::Core;
 use crate::view::leaders::Led;
 
@@ -36,10 +38,11 @@ const QUIET_MIN: Duration = Duration::from_secs(10);
 /// A snapshot that is arriving, or has arrived.
 pub(super) struct Incoming {
     peer: TransferIdentity,
-    chunks: mpsc::Sender<Chunk>,
+    chunks: mpsc::Sender<SnapshotChunk>,
     stop: CancellationToken,
     /// When the last chunk arrived.
     heard: Instant,
+    /// 0 until the sender has answered the offer.
     total: u64,
     stage: InstallStage,
 }
@@ -72,17 +75,11 @@ impl InstallStage {
     }
 }
 
-/// A part of a snapshot.
-struct Chunk {
-    offset: u64,
-    data: Bytes,
-}
-
 /// Takes a chunk of a snapshot for a replica of this node, from a node that may send it.
 pub(crate) fn receive(core: &Arc<Core>, from: NodeId, shard: ShardId, chunk: SnapshotChunk) {
     let bytes = chunk.data.len() as u64;
     let end = chunk.offset.checked_add(bytes);
-    let is_sound = bytes > 0
+    let is_sound = (bytes > 0 || chunk.asks_for_offer())
         && chunk.data.len() <= CHUNK_BYTES_MAX
         && end.is_some_and(|end| end <= chunk.total);
     let peer = TransferIdentity {
@@ -102,16 +99,18 @@ pub(crate) fn receive(core: &Arc<Core>, from: NodeId, shard: ShardId, chunk: Sna
     let leads = core.peers.leaders.get(shard) == Led::There(from);
     let mut transfers = core.peers.snapshots.lock();
     if let Some(incoming) = transfers.incoming.get_mut(&shard) {
-        if incoming.peer == peer && incoming.total == chunk.total {
-            incoming.heard = now;
+        if incoming.peer == peer && chunk.asks_for_offer() && incoming.total > 0 {
+            return;
+        }
+        if incoming.peer == peer && [0, chunk.total].contains(&incoming.total) {
+            (incoming.heard, incoming.total) = (now, chunk.total);
             let InstallStage::Arriving = incoming.stage else {
                 let total = incoming.total;
                 drop(transfers);
                 return answer(core, shard, peer, Next::From(total));
             };
-            let (offset, data) = (chunk.offset, chunk.data);
             // A chunk that finds no room is sent again.
-            incoming.chunks.try_send(Chunk { offset, data }).ok();
+            incoming.chunks.try_send(chunk).ok();
             return;
         }
         let quiet = now.saturating_duration_since(incoming.heard) >= QUIET_MIN;
@@ -120,6 +119,11 @@ pub(crate) fn receive(core: &Arc<Core>, from: NodeId, shard: ShardId, chunk: Sna
             drop(transfers);
             return answer(core, shard, peer, Next::Refused);
         }
+    }
+    if chunk.is_partial && !chunk.asks_for_offer() {
+        drop(transfers);
+        // The offer is gone, perhaps with a restart. The sender's next attempt asks for a new one.
+        return answer(core, shard, peer, Next::Refused);
     }
     if chunk.offset > 0 {
         drop(transfers);
@@ -138,17 +142,18 @@ fn begin(
     chunk: SnapshotChunk,
 ) {
     let (chunks, arrived) = mpsc::channel(CHUNKS_MAX);
-    let (offset, data) = (chunk.offset, chunk.data);
-    chunks.try_send(Chunk { offset, data }).ok();
+    let (total, is_partial) = (chunk.total, chunk.is_partial);
+    chunks.try_send(chunk).ok();
     let stop = core.peers.snapshots.stop.child_token();
     let incoming = Incoming {
         peer,
         chunks,
         stop: stop.clone(),
         heard: core.host.now(),
-        total: chunk.total,
+        total,
         stage: InstallStage::Arriving,
     };
+    transfers.cancel_expiry(shard);
     let before = transfers.incoming.insert(shard, incoming);
     let files = Arc::clone(transfers.files.entry(shard).or_default());
     drop(transfers);
@@ -160,7 +165,8 @@ fn begin(
         core: Arc::clone(core),
         shard,
         peer,
-        total: chunk.total,
+        total,
+        is_partial,
         arrived,
     };
     let run = core.peers.snapshots.tracker.track_future(async move {
@@ -230,7 +236,8 @@ impl Snapshots {
 
     /// Cancels the transfer of a snapshot, whether or not it is complete.
     pub(crate) fn decline(&self, shard: ShardId) {
-        let transfers = self.lock();
+        let mut transfers = self.lock();
+        transfers.cancel_expiry(shard);
         let incoming = transfers.incoming.get(&shard);
         // An installation cannot be cancelled; it ends by itself.
         let is_free = |incoming: &&Incoming| !matches!(incoming.stage, InstallStage::Installing);
@@ -266,7 +273,8 @@ struct Receiver {
     shard: ShardId,
     peer: TransferIdentity,
     total: u64,
-    arrived: mpsc::Receiver<Chunk>,
+    is_partial: bool,
+    arrived: mpsc::Receiver<SnapshotChunk>,
 }
 
 /// Why a snapshot was not installed.
@@ -296,6 +304,11 @@ impl From<DiskFailure> for InstallFailure {
 impl Receiver {
     async fn run(mut self, stop: &CancellationToken) {
         let (shard, core) = (self.shard, Arc::clone(&self.core));
+        if stop.is_cancelled() {
+            // A later transfer may have had the files first.
+            self.remove();
+            return;
+        }
         let taken = match self.take_all(stop).await {
             Ok(prepared) => self.wait_for_replica(prepared, stop).await,
             Err(ended) => Err(ended),
@@ -303,7 +316,13 @@ impl Receiver {
         let Err(ended) = taken else {
             return;
         };
+        if let Some(store) = self.store().filter(|_| self.is_partial) {
+            self.on_pool(move || store.suspend_import()).await.ok();
+        }
         let is_ours = self.remove();
+        if self.is_partial && !stop.is_cancelled() {
+            expire_later(&core, shard);
+        }
         let why = match ended {
             InstallFailure::CalledOff | InstallFailure::Host => return,
             InstallFailure::Import(ImportError::Disk(failure)) => {
@@ -339,18 +358,28 @@ impl Receiver {
         stop: &CancellationToken,
     ) -> Result<Box<Prepared>, InstallFailure> {
         let store = self.store().ok_or(InstallFailure::CalledOff)?;
+        let (offer, mut chunks) = match self.is_partial {
+            true => self.offer(Arc::clone(&store), stop).await?,
+            false => (None, Vec::new()),
+        };
         let (total, reserve) = (self.total, self.core.disk_reserve_bytes());
         if self.core.has_level(FRAMES_LEVEL) {
             store.allow_gaps();
         }
-        let begun = self.on_pool(move || Import::begin(&store, total, reserve));
+        let begun = self.on_pool(move || Import::begin_after(offer, &store, total, reserve));
         let mut import = begun.await?.map_err(InstallFailure::Import)?;
         while !import.is_complete() {
-            let chunks = self.next_chunks(stop).await;
             if chunks.is_empty() {
-                self.on_pool(move || import.discard()).await??;
+                chunks = self.next_chunks(stop).await;
+            }
+            if chunks.is_empty() {
+                match self.is_partial {
+                    true => let_go(&self.core, import),
+                    false => self.on_pool(move || import.discard()).await??,
+                }
                 return Err(InstallFailure::CalledOff);
             }
+            let chunks = std::mem::take(&mut chunks);
             let written = self.on_pool(move || {
                 let written = write(&mut import, chunks);
                 (import, written)
@@ -373,8 +402,30 @@ impl Receiver {
         Ok(Box::new(prepared.await??))
     }
 
+    /// Sends the offer each time it is asked for. Returns it with the first chunks of the snapshot.
+    async fn offer(
+        &mut self,
+        store: Arc<Store>,
+        stop: &CancellationToken,
+    ) -> Result<(Option<Offer>, Vec<SnapshotChunk>), InstallFailure> {
+        let offer = self.on_pool(move || store.offer()).await?;
+        let offer = offer.map_err(|error| InstallFailure::Unusable(error.to_string()))?;
+        loop {
+            let mut chunks = self.next_chunks(stop).await;
+            if chunks.is_empty() {
+                return Err(InstallFailure::CalledOff);
+            }
+            chunks.retain(|chunk| !chunk.asks_for_offer());
+            if let Some(first) = chunks.first() {
+                self.total = first.total;
+                return Ok((Some(offer), chunks));
+            }
+            self.answer(Next::Offer(offer.encoded().clone()));
+        }
+    }
+
     /// Waits for chunks. Returns an empty list if the transfer has to end.
-    async fn next_chunks(&mut self, stop: &CancellationToken) -> Vec<Chunk> {
+    async fn next_chunks(&mut self, stop: &CancellationToken) -> Vec<SnapshotChunk> {
         let mut chunks = Vec::new();
         let silence = self.core.host.sleep(SILENCE_MAX);
         tokio::select! {
@@ -417,7 +468,11 @@ impl Receiver {
             });
             is_left.then(|| transfers.incoming.remove(&shard)).flatten()
         };
-        if let Some(InstallStage::Staged(prepared)) = left.map(|incoming| incoming.stage) {
+        // The next start decides about the files, and may keep the bodies.
+        let is_stopping = self.is_partial && self.core.peers.snapshots.stop.is_cancelled();
+        if let Some(InstallStage::Staged(prepared)) = left.map(|incoming| incoming.stage)
+            && !is_stopping
+        {
             self.on_pool(move || prepared.staged.discard()).await??;
         }
         Ok(())
@@ -441,7 +496,7 @@ impl Receiver {
 }
 
 /// Writes the chunks that continue the snapshot. The others are sent again.
-fn write(import: &mut Import, chunks: Vec<Chunk>) -> Result<(), ImportError> {
+fn write(import: &mut Import, chunks: Vec<SnapshotChunk>) -> Result<(), ImportError> {
     for chunk in chunks {
         if chunk.offset == import.received() {
             import.write(chunk.data)?;

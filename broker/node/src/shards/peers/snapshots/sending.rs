@@ -15,7 +15,7 @@ use millrace_replica::{
     Body, Lane, Mark, Members, Message, Next, Payload, Point, ShardMessage, SnapshotChunk,
 };
 use millrace_storage::{Export, OpenError, ReadError};
-use millrace_types::{NodeId, ShardId};
+use millrace_types::{NodeId, PARTIAL_SNAPSHOTS_LEVEL, ShardId};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -32,6 +32,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Time without progress after which the transfer fails. It is long, because a receiver is silent
 /// while it checks a complete snapshot.
 const STALL_MAX: Duration = Duration::from_secs(60);
+/// Silence after which the receiver is asked for its offer again. It first makes a checkpoint, and
+/// drops requests meanwhile.
+const ASK_AFTER: Duration = Duration::from_millis(100);
 /// Silence after which Raft's message is sent again.
 const CONFIRM_AFTER: Duration = Duration::from_secs(1);
 /// Number of times that Raft's message is sent. If none arrives, the leader's replica notices by
@@ -113,6 +116,7 @@ pub(crate) fn send(core: &Arc<Core>, order: Order) {
         core: Arc::clone(core),
         order,
         id,
+        is_partial: shard != ShardId::METADATA && core.has_level(PARTIAL_SNAPSHOTS_LEVEL),
         heard,
     };
     let run = core.peers.snapshots.tracker.track_future(sender.run(stop));
@@ -123,6 +127,8 @@ struct Sender {
     core: Arc<Core>,
     order: Order,
     id: u64,
+    /// The bodies that the receiver has are left out. The metadata shard has none.
+    is_partial: bool,
     heard: mpsc::Receiver<Event>,
 }
 
@@ -185,7 +191,11 @@ impl Sender {
         let Ok(_place) = core.peers.snapshots.places.acquire().await else {
             return Err(Failed::Ended);
         };
-        let mut export = self.export().await?;
+        let offer = match self.is_partial {
+            true => Some(self.ask_for_offer().await?),
+            false => None,
+        };
+        let mut export = self.export(offer).await?;
         let covered = export.covered();
         let members = Members::decode(&covered.members).map_err(|_| Failed::NoCheckpoint)?;
         let mark = Mark {
@@ -216,15 +226,31 @@ impl Sender {
         self.confirm(Point { mark, members }, window.total()).await
     }
 
+    /// Asks the receiver which bodies it has.
+    async fn ask_for_offer(&mut self) -> Result<Bytes, Failed> {
+        let since = self.core.host.now();
+        while self.core.host.now().saturating_duration_since(since) < STALL_MAX {
+            self.say_chunk(0, 0, Bytes::new());
+            match self.next_event(ASK_AFTER).await {
+                Some(Event::Ack(Next::Offer(offer))) => return Ok(offer),
+                Some(Event::Ack(Next::Refused)) => return Err(Failed::Refused),
+                Some(_) => self.core.host.sleep(ASK_AFTER).await,
+                None => {}
+            }
+        }
+        Err(Failed::Silent)
+    }
+
     /// Opens the last checkpoint of the shard.
-    async fn export(&self) -> Result<OnPool, Failed> {
+    async fn export(&self, offer: Option<Bytes>) -> Result<OnPool, Failed> {
         let shard = self.order.shard;
         let Some(store) = self.core.slots.owned(shard).store() else {
             return Err(Failed::NoCheckpoint);
         };
         let host = &self.core.host;
         let of = Arc::clone(&store);
-        let opened = millrace_host::blocking(host, move || of.export()).await;
+        let open = move || of.export_without(offer.as_deref());
+        let opened = millrace_host::blocking(host, open).await;
         match opened.ok_or(Failed::Ended)? {
             Ok(Some(export)) => Ok(OnPool {
                 host: Arc::clone(host),
@@ -284,15 +310,20 @@ impl Sender {
                 meter.note_chunk(bytes, window.total() - stretch.end, core.host.now());
             }
         });
+        self.say_chunk(stretch.start, window.total(), data);
+        Ok(())
+    }
+
+    fn say_chunk(&self, offset: u64, total: u64, data: Bytes) {
         self.say(Body::Chunk(SnapshotChunk {
             from: self.order.message.from,
             to: self.order.message.to,
             id: self.id,
-            offset: stretch.start,
-            total: window.total(),
+            offset,
+            total,
             data,
+            is_partial: self.is_partial,
         }));
-        Ok(())
     }
 
     async fn note(
@@ -308,6 +339,8 @@ impl Sender {
                     *progress = self.core.host.now();
                 }
             }
+            // A late answer to a repeated request.
+            Event::Ack(Next::Offer(_)) => {}
             Event::Lost => {
                 // The connection is lost. Chunks would be lost, too, until there is a new one.
                 self.core.host.sleep(CONFIRM_AFTER).await;
