@@ -34,8 +34,8 @@ pub const NEEDS: Needs = Needs {
 };
 /// Upper bound of the messages of one commit, and so of the copies that one target gets.
 pub const COMMIT_COPIES_MAX: usize = 10_000;
-/// Upper bound of the queues and partitions that get these copies.
-pub const COMMIT_TARGETS_MAX: usize = 1_024;
+/// Upper bound of the queues and partitions that get these copies: as many as a topic may feed.
+pub const COMMIT_TARGETS_MAX: usize = 10_000;
 /// Number of aborted attempts that a home knows singly. All that began before them are refused too.
 const ABORTED_MAX: usize = 4_096;
 /// The commits for one namespace may fill the outbox up to its limits divided by this number.

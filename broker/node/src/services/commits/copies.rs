@@ -17,6 +17,9 @@ pub(crate) const COMMITTED: u8 = 0;
 const FORMS_MAX: usize = 4;
 /// Upper bound of the copies: as many as the commits of a namespace may have waiting in an outbox.
 const COPIES_MAX: usize = 250_000;
+/// Upper bound of the names of all targets, with which the largest commit still fits into one
+/// record of the journal.
+const NAMES_BYTES_MAX: usize = 1 << 20;
 
 /// The copies of a commit, within its limits.
 #[derive(Clone, Debug, Default)]
@@ -26,6 +29,7 @@ pub struct CommitCopies {
     pub(super) shares: BTreeMap<LogId, (Address, LaneShare)>,
     pub(super) exchanges: Vec<ExchangeCopy>,
     count: usize,
+    names_bytes: usize,
     /// The latest messages, each with the position of its record.
     recent: VecDeque<(Bytes, u16)>,
 }
@@ -52,6 +56,14 @@ impl CommitCopies {
                 position
             }
         };
+        if !self.shares.contains_key(&target.log) {
+            self.names_bytes += address.namespace().len() + address.name().len();
+            within(
+                self.names_bytes,
+                NAMES_BYTES_MAX,
+                "bytes in its targets' names",
+            )?;
+        }
         let positions = Vec::new();
         let share = || (address.clone(), LaneShare { target, positions });
         let (_, share) = self.shares.entry(target.log).or_insert_with(share);
@@ -117,4 +129,32 @@ pub fn within(actual: usize, limit: usize, what: &str) -> Result<(), Refusal> {
     }
     let text = format!("a commit has at most {limit} {what}; nothing was applied");
     Err(Refusal::new(ErrorCode::LimitReached, text).with("limit", limit.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_engine::outbox::TargetKind;
+    use millrace_types::ShardId;
+
+    use super::*;
+
+    /// Number of queues with names of this length that one message can reach.
+    fn reach(name_bytes: usize) -> usize {
+        let (mut copies, message) = (CommitCopies::default(), Bytes::from_static(b"m"));
+        let added = (1..20_000_u64).map_while(|number| {
+            let address: Address = format!("queue/n/{number:0name_bytes$}").parse().unwrap();
+            let target = LaneTarget {
+                log: LogId::new(number),
+                home: ShardId::new(1),
+                kind: TargetKind::Queue,
+            };
+            copies.add(&address, target, message.clone()).ok()
+        });
+        added.count()
+    }
+
+    #[test]
+    fn a_commit_reaches_all_queues_of_a_topic_unless_their_names_are_long() {
+        assert_eq!([100, 255].map(reach), [10_000, 4_096]);
+    }
 }
