@@ -27,13 +27,15 @@ def told(condition: Any) -> tuple[str, str]:
 class Peer:
     """A connection with one session. Nothing is sent before the first wait."""
 
-    def __init__(self, port: int, namespace: str = "default", password: str = "guest") -> None:
+    def __init__(
+        self, port: int, namespace: str = "default", password: str = "guest", user: str = "guest"
+    ) -> None:
         self.socket = socket.create_connection(("127.0.0.1", port))
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.connection, self.transport = Connection(), Transport()
         self.connection.container = str(uuid.uuid4())
         self.connection.hostname = f"vhost:{namespace}"
-        self.connection.user, self.connection.password = "guest", password
+        self.connection.user, self.connection.password = user, password
         self.transport.sasl().allow_insecure_mechs = True
         self.transport.sasl().allowed_mechs("PLAIN")
         self.transport.bind(self.connection)

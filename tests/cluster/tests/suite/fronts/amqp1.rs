@@ -91,6 +91,20 @@ async fn a_topic_from_before_level_six_is_a_jms_topic_only_if_it_says_so() -> Re
     program::succeed(cases).await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_jms_topic_needs_the_permission_for_its_resource() -> Result<()> {
+    let (address, mut node) = (ports::free()?, Node::new(JMS_TOPOLOGY)?);
+    let cases = proton("python/amqp1_rights.py", &[address]).await?;
+    let access = node.file("access.yaml");
+    std::fs::write(&access, include_str!("../../../python/amqp1_rights.yaml"))?;
+    Amqp1::listen(&mut node, address);
+    node.set(["--auth", &access.to_string_lossy()]);
+    node.set(["--client-objects", "100"]);
+    let broker = node.start().await?;
+    program::succeed(cases).await?;
+    broker.stop().await
+}
+
 async fn passes_on_three_nodes(script: &str, topology: &str) -> Result<()> {
     let addresses = [ports::free()?, ports::free()?, ports::free()?];
     let cases = proton(script, &addresses).await?;
