@@ -151,16 +151,10 @@ def a_batch_is_filled_after_two_crashes(peer: Peer, queue: str) -> None:
 
 
 @case
-def a_message_that_expires_in_the_buffer_is_no_dead_letter(
-    peer: Peer, queue: str
-) -> None:
+def a_message_that_expires_in_the_buffer_is_no_dead_letter(peer: Peer, queue: str) -> None:
     # The sender's clock is behind, so the first has expired only for the client.
     ends = {"a": time.time(), "b": time.time() + 3600}
-    fill(
-        peer,
-        queue,
-        [Message(it, ttl=3600, expiry_time=end) for it, end in ends.items()],
-    )
+    fill(peer, queue, [Message(it, ttl=3600, expiry_time=end) for it, end in ends.items()])
     link = consumer(peer, queue)
     for delivery, _ in take(peer, link, 2):
         settle(delivery, Delivery.MODIFIED, failed=True, undeliverable=True)
@@ -181,14 +175,15 @@ def a_group_stays_with_its_consumer(peer: Peer, queue: str) -> None:
 
 
 @case
-def a_late_reply_does_not_fail_its_transaction(peer: Peer, _: str) -> None:
+def a_late_reply_fails_neither_its_transaction_nor_its_send(peer: Peer, _: str) -> None:
     inbox = peer.receiver(None)
     inbox.source.dynamic = True
     name = peer.attach(inbox).remote_source.address
     peer.close(inbox)
     link = peer.attach(of_kind(peer.sender(name), "temporary-queue"))
     same(commit_sends(peer, link, texts("x")), "")
-    same(peer.send(link, Message("x")).remote_state, Delivery.REJECTED)
+    for priority in (4, 7):
+        same(peer.send(link, Message("x", priority=priority)).remote_state, Delivery.ACCEPTED)
 
 
 @case
@@ -220,11 +215,7 @@ def a_commit_counts_messages_and_not_their_copies(peer: Peer, topic: str) -> Non
 @case
 def a_selector_can_name_a_thousand_requests(peer: Peer, queue: str) -> None:
     ids = [f"Camel-0123456789ABCDE-{it:016X}" for it in range(1001)]
-    fill(
-        peer,
-        queue,
-        [Message("a", correlation_id=ids[0]), Message("b", correlation_id=ids[-1])],
-    )
+    fill(peer, queue, [Message("a", correlation_id=ids[0]), Message("b", correlation_id=ids[-1])])
     selector = " OR ".join(f"JMSCorrelationID='{it}'" for it in ids[1:])
     for port in PORTS:
         waiting = Peer(port)
@@ -249,11 +240,7 @@ def a_topic_is_the_resource_of_its_name(peer: Peer, _: str) -> None:
         )
         fill(peer, named, texts("a"), "topic")
         txn, commit = declare(peer)
-        send_in(
-            peer,
-            txn,
-            Message("b", address=named, annotations={symbol("x-opt-jms-dest"): 1}),
-        )
+        send_in(peer, txn, Message("b", address=named, annotations={symbol("x-opt-jms-dest"): 1}))
         same(commit(), "")
         fill(peer, f"/exchanges/{topic}/eu", texts("c"))
         fill(peer, keyed, texts("d"))

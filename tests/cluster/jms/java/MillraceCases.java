@@ -105,10 +105,12 @@ final class MillraceCases extends Cases {
     only(consumer, "a");
   }
 
-  public void deletedTemporaryQueuesRefuseMessages() throws Exception {
+  public void deletedTemporaryQueuesDropMessages() throws Exception {
     var inbox = connect().createTemporaryQueue();
     var known = new JmsTemporaryQueue(inbox.getQueueName());
     inbox.delete();
-    refused(JMSRuntimeException.class, () -> send(connect(), known, "a"));
+    send(connect(), known, "a");
+    var path = new JmsQueue("/queues/" + known.getQueueName());
+    refused(InvalidDestinationRuntimeException.class, () -> connect().createConsumer(path));
   }
 }

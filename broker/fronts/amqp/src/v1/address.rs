@@ -116,7 +116,7 @@ impl Node {
         }
     }
 
-    /// True for a temporary queue. Its end must not fail the transaction of a worker that replies.
+    /// True for a temporary queue. Its end must not fail a worker that replies.
     pub(super) fn is_temporary(&self) -> bool {
         matches!(self, Self::Queue(it) if it.name().starts_with(TEMPORARY_PREFIX))
     }

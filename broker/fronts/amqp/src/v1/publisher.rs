@@ -28,7 +28,7 @@ use super::link::is_fatal;
 use super::receiving::{Arrived, ReceivingEnd};
 use super::session::Parting;
 use super::transaction::{Enlistment, StagedSend};
-use crate::client::{general_fault, served_elsewhere};
+use crate::client::{general_fault, is_missing, served_elsewhere};
 use crate::fault::{Code, Fault};
 use target::LinkTarget;
 
@@ -282,6 +282,12 @@ impl Publisher<'_> {
             }
             Ok(_) => {
                 self.link.end.client().link.count_published(1, one.since);
+                self.accepted.extend(id);
+            }
+            // The requester is gone. After an error, a JMS listener would handle its request again.
+            Err(short) if node.is_temporary() && is_missing(&short.refusal) => {
+                let client = self.link.end.client();
+                client.link.count_refusals(short.refusal.code, 1);
                 self.accepted.extend(id);
             }
             Err(short) if self.ending.is_none() && is_repeated(node, id, &short.refusal) => {

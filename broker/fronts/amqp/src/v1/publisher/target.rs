@@ -133,7 +133,7 @@ impl LinkTarget {
             match self.is_ordered(&node, queue).await {
                 Ok(true) => message.priority = None,
                 Ok(false) => {}
-                Err(fault) if is_staged && node.is_temporary() && fault.code == Code::NotFound => {}
+                Err(fault) if node.is_temporary() && fault.code == Code::NotFound => {}
                 Err(fault) => return Err(fault),
             }
         }
