@@ -66,7 +66,9 @@ pub use limits::{
 pub use partition::{CompactionWork, Milestones, Partition, Pass, ProducedSpan, Uncounted};
 pub use partitioner::Partitioner;
 pub use policy::{FailurePolicy, Gone};
-pub use queue::{DeletedQueue, OutboxTarget, Queue, QueueWork, ScanStep, SelectorScan, Way, Withheld};
+pub use queue::{
+    DeletedQueue, OutboxTarget, Queue, QueueWork, ScanStep, SelectorScan, Way, Withheld,
+};
 pub use refusal::{QUEUE_FULL_RETRY_MS, abandoned, priority_in_order};
 pub use removed::{Exit, ExitCounts};
 pub use restored::{Expired, HoldStage, RENUMBER_LEVEL, Restored};

@@ -11516,7 +11516,7 @@ pub mod cluster_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// At most 10000 tags, and 10000 messages with 16 MiB, which make at most 250000 copies for 1024
+/// At most 10000 tags, and 10000 messages with 16 MiB, which make at most 250000 copies for 10000
 /// queues and partitions.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CommitRequest {

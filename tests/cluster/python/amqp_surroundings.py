@@ -11,33 +11,19 @@ from typing import Any
 from urllib.parse import quote
 
 import pika
-from amqp_cases import (
-    Channel,
-    case,
-    consume,
-    main,
-    publish,
-    queue,
-    ready,
-    refused,
-    until,
-)
+from amqp_cases import Channel, case, consume, main, publish, queue, ready, refused, until
 from amqp_streams import STREAM, read, text
 
 AMQP, HTTP = map(int, sys.argv[1].split(","))
 
 
 def connect(host: str = "/") -> Channel:
-    channel = pika.BlockingConnection(
-        pika.ConnectionParameters("127.0.0.1", AMQP, host)
-    ).channel()
+    channel = pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", AMQP, host)).channel()
     channel.confirm_delivery()
     return channel
 
 
-def get(
-    path: str, status: int = 200, method: str = "GET", sent: str | None = None
-) -> Any:
+def get(path: str, status: int = 200, method: str = "GET", sent: str | None = None) -> Any:
     connection = HTTPConnection("127.0.0.1", HTTP)
     connection.request(method, f"/api/{path}?disable_stats=true", sent)
     reply = connection.getresponse()
@@ -50,16 +36,7 @@ def get(
 def hosts_of_similar_names_stay_apart() -> None:
     # Only YAML can claim a host.
     connect("my-app").exchange_declare("vhost:my_app")
-    hosts = [
-        "my-app",
-        "my_app",
-        "my/app",
-        "/my_app",
-        "Billing",
-        "BILLING",
-        "Old Shop",
-        "注文",
-    ]
+    hosts = ["my-app", "my_app", "my/app", "/my_app", "Billing", "BILLING", "Old Shop", "注文"]
     for host in [*hosts, "x" * 254, "x" * 255]:
         channel = connect(host)
         channel.queue_declare("q", durable=True)
@@ -67,11 +44,7 @@ def hosts_of_similar_names_stay_apart() -> None:
         found = get(f"queues/{quote(host, safe='')}/q")
         assert (found["vhost"], found["messages"]) == (host, 1)
     listed = {it["name"]: it["namespace"] for it in get("vhosts")}
-    assert (listed["Billing"], listed["Old Shop"], listed["/"]) == (
-        "billing",
-        "shop",
-        "default",
-    )
+    assert (listed["Billing"], listed["Old Shop"], listed["/"]) == ("billing", "shop", "default")
     get("vhosts/new_host", 204, "PUT")
     # Stored queues depend on this value.
     assert get("vhosts/my_app")["namespace"] == "my-app-3fe582255b84"
@@ -92,9 +65,7 @@ def a_topic_is_no_queue_unless_it_is_a_stream() -> None:
     channel = connect()
     with refused(channel, 404, "no queue 'plain'") as other:
         ready(other, "plain")
-    with refused(
-        channel, 406, "queue 'plain' in vhost '/' is a topic without"
-    ) as other:
+    with refused(channel, 406, "queue 'plain' in vhost '/' is a topic without") as other:
         other.queue_declare("plain", durable=True, arguments=STREAM)
     with refused(channel, 406, "exchange 'plain' in vhost '/' has several") as other:
         read(other, "plain", 5)
@@ -125,9 +96,7 @@ def a_declared_queue_fills_a_prefetch_above_its_default_limit_in_flight() -> Non
 def nservicebus_finds_the_fields_that_it_requires() -> None:
     overview = get("overview")
     assert (overview["rabbitmq_version"], overview["disable_stats"]) == ("4.0.0", False)
-    assert {it["name"]: it["state"] for it in get("feature-flags")}[
-        "stream_queue"
-    ] == "enabled"
+    assert {it["name"]: it["state"] for it in get("feature-flags")}["stream_queue"] == "enabled"
     made = queue(connect(), queue_type="quorum", message_ttl=1 << 33)
     shown = get(f"queues/%2F/{made}")
     assert shown["arguments"] == {"x-queue-type": "quorum", "x-message-ttl": 1 << 33}

@@ -462,7 +462,8 @@ impl Queue {
         if self.sessions.get(id).is_none() {
             return Outcome::Refused(refusal::session_expired(id));
         }
-        self.sessions.change(id, |it| (it.window, it.allowance) = (window, 0));
+        self.sessions
+            .change(id, |it| (it.window, it.allowance) = (window, 0));
         Outcome::Done
     }
 

@@ -24,7 +24,10 @@ const CONSUMERS_PARTS: u64 = 4;
 impl Queue {
     /// Records what the end of some leases means; they belong to a session or a `Receive` call.
     pub(crate) fn judge(&mut self, sent: &SentLeases) {
-        let collects = self.sessions.get(sent.session).is_some_and(|it| it.collects);
+        let collects = self
+            .sessions
+            .get(sent.session)
+            .is_some_and(|it| it.collects);
         let mut blames_suspect = true;
         for held in &sent.held {
             let exception = self.ledger.exception(held.offset).copied();
@@ -116,10 +119,14 @@ impl Queue {
     /// The next message if it is a suspect, and a session that takes it like any message.
     pub(super) fn tolerant_taker(&self) -> Option<Taker> {
         self.ledger.front_suspect()?;
-        let offset = self.choose_of_all().filter(|it| self.ledger.is_suspect(*it))?;
+        let offset = self
+            .choose_of_all()
+            .filter(|it| self.ledger.is_suspect(*it))?;
         let (weight, free) = (self.ledger.spans().weight(offset), self.free_places());
         let picked = match self.heeds_groups().then(|| self.ledger.claim_on(offset)) {
-            None | Some(GroupClaim::Free | GroupClaim::BehindSuspect) => self.sessions.pick_tolerant(weight, free),
+            None | Some(GroupClaim::Free | GroupClaim::BehindSuspect) => {
+                self.sessions.pick_tolerant(weight, free)
+            }
             Some(GroupClaim::Held(owner)) => {
                 let holder = self.sessions.pick_only(owner, free);
                 holder.filter(|(_, session)| !session.isolates())

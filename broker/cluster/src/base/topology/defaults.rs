@@ -4,7 +4,9 @@
 use bytes::Bytes;
 use millrace_proto::v1::topology_object::Spec;
 use millrace_proto::v1::{self, queue_spec};
-use millrace_types::{Address, DEDUP_MS_DEFAULT, ErrorCode, IN_FLIGHT_DEFAULT, MESSAGE_BYTES_DEFAULT, Refusal};
+use millrace_types::{
+    Address, DEDUP_MS_DEFAULT, ErrorCode, IN_FLIGHT_DEFAULT, MESSAGE_BYTES_DEFAULT, Refusal,
+};
 use prost::Message as _;
 
 use super::overlay::{Difference, overlay};

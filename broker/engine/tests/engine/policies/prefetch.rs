@@ -1,7 +1,9 @@
 //! Sessions of clients that prefetch, and message groups.
 
 use millrace_engine::FailurePolicy::Suspect;
-use millrace_engine::command::{BatchHeader, Blame, Change, Command, LEASE_UNTIMED, Settle, Sharing};
+use millrace_engine::command::{
+    BatchHeader, Blame, Change, Command, LEASE_UNTIMED, Settle, Sharing,
+};
 use millrace_engine::marks::OrderKey;
 use millrace_engine::outcome::{Applied, Effect, MessageState, Outcome};
 use millrace_engine::spec::QueueSpec;

@@ -8,7 +8,9 @@ use std::time::Instant;
 use millrace_engine::command::{Blame, Command, LeaseId, SentLeases, Settle, Settlement, Window};
 use millrace_engine::outcome::DueLease;
 use millrace_engine::{Gone, Semantics};
-use millrace_types::{ErrorCode, JMS_LEVEL, LogId, RULES_LEVEL, Refusal, SUSPECTS_LEVEL, SessionId};
+use millrace_types::{
+    ErrorCode, JMS_LEVEL, LogId, RULES_LEVEL, Refusal, SUSPECTS_LEVEL, SessionId,
+};
 
 use super::DataShard;
 use crate::shards::consumer::connection::{Connection, Health, Notice};

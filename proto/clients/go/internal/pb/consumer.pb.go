@@ -215,7 +215,7 @@ func (PeekedMessage_State) EnumDescriptor() ([]byte, []int) {
 	return file_millrace_go_client_v1_consumer_proto_rawDescGZIP(), []int{28, 0}
 }
 
-// At most 10000 tags, and 10000 messages with 16 MiB, which make at most 250000 copies for 1024
+// At most 10000 tags, and 10000 messages with 16 MiB, which make at most 250000 copies for 10000
 // queues and partitions.
 type CommitRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
