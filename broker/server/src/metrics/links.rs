@@ -10,7 +10,7 @@ use prometheus_client::encoding::DescriptorEncoder;
 use super::family;
 use super::tables::{Metric, count, counter, gauge};
 
-const LINK: [Metric<LinkStatus>; 7] = [
+const LINK: [Metric<LinkStatus>; 9] = [
     gauge(
         "link_lag_seconds",
         "A forced promotion would lose the messages of this span; grows while the source is silent",
@@ -30,6 +30,23 @@ const LINK: [Metric<LinkStatus>; 7] = [
         "link_stopped_objects",
         "Queues and topics that cannot follow their source",
         |it| count(it.stopped().count() as u64),
+    ),
+    gauge(
+        "link_uncopied_items",
+        "Sessions, policies and other state that a promotion would leave at the source",
+        |it| {
+            count(
+                it.uncopied
+                    .iter()
+                    .filter_map(|it| it.count)
+                    .fold(0, u64::saturating_add),
+            )
+        },
+    ),
+    gauge(
+        "link_unchecked_kinds",
+        "Kinds of state for which the link cannot tell whether a promotion would leave some",
+        |it| count(it.uncopied.iter().filter(|it| it.count.is_none()).count() as u64),
     ),
     counter(
         "link_missed_messages",
