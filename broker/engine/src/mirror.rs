@@ -7,6 +7,7 @@ mod change;
 mod copied;
 mod delayed;
 mod facts;
+mod lanes;
 mod role;
 mod state;
 
@@ -23,6 +24,8 @@ pub use copied::{
 };
 pub use delayed::{DelayChange, DelayFacts, DelayKey, DelaySource, DelayStep, ExchangeStage};
 pub use facts::{FormerSource, MirrorFacts, MirrorFault, SourceMark};
+pub(crate) use lanes::LaneCopies;
+pub use lanes::{LaneFacts, LaneKey, LaneStep};
 pub use role::{Demoted, Demotion, LinkRole, MirrorSource, Promotion};
 pub(crate) use state::{LogLink, ShardLinks};
 

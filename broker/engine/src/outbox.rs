@@ -387,6 +387,24 @@ impl Outbox {
         }
     }
 
+    /// Adds a link's copy to a lane, and takes over one reference to its body.
+    pub(crate) fn adopt(
+        &mut self,
+        target: LaneTarget,
+        owner: &Address,
+        message: (Offset, u32),
+        wall: Wall,
+        changes: &mut Changes,
+    ) {
+        changes.enter_lane(target.lane(), owner, Intake::Forwarded);
+        self.lanes.push(target, message, number_at(wall), changes);
+    }
+
+    /// The messages of a lane from a number on.
+    pub fn lane_from(&self, lane: LogId, from: u64) -> impl Iterator<Item = LaneMessage> {
+        self.lanes.since(lane, from)
+    }
+
     /// Notes whose will the latest message is.
     pub(crate) fn note_will_origin(&mut self, client_id: &str, epoch: u64) {
         if let Some((_, will)) = self.unrouted.last_mut() {

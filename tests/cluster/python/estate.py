@@ -19,7 +19,7 @@ FATES = {
     "A": "again",  # the same, but a message may arrive twice
     "F": "freed",  # the same as kept, but leases have ended
     "U": "undone",  # the open transaction is aborted
-    "C": "counted",  # what waits for a full queue is lost, as the dry run has said
+    "C": "counted",  # the letters of a deleted queue do not arrive, as the dry run has said
     "0": "empty",  # only what is sent afterwards arrives
     "T": "aged",  # what is sent afterwards expires
 }
@@ -31,7 +31,7 @@ delayed           =     =        =       =       =        =        =        =
 expiring          =     =        =       =       =        =        =        A
 leased            =     =        =       =       =        F        F        F
 dead-letters      =     =        =       =       =        =        =        =
-outbox            =     =        =       =       =        =        =        C
+outbox            =     =        =       =       =        =        =        =
 deleted           =     =        =       =       =        =        =        C
 topic             =     =        =       =       =        =        =        =
 compacted         =     =        =       =       =        =        =        =
@@ -57,7 +57,7 @@ delayed           =        0       T       =     =      =        =         =
 expiring          =        0       T       =     =      =        =         A
 leased            =        0       =       =     =      =        F         F
 dead-letters      =        0       =       =     =      =        =         =
-outbox            =        =       =       =     =      =        =         C
+outbox            =        =       =       =     =      =        =         =
 deleted           =        =       =       =     =      =        =         C
 topic             =        0       =       =     =      =        =         =
 compacted         =        0       =       =     =      =        =         =

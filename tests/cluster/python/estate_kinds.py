@@ -211,7 +211,6 @@ class Outbox(Amqp, name="outbox"):
 
     # A queue that is declared again may overtake the letters of the deleted one.
     is_ordered = False
-    waits_for = "queue/default/outbox.full"
 
     def declare(self, at: Clients) -> None:
         one = {"x-max-length": 1, "x-overflow": "reject-publish"}

@@ -214,14 +214,23 @@ impl ClientTable {
         result
     }
 
-    /// Makes ordinary sessions of the copies whose link is promoted or deleted.
-    pub(crate) fn release_copies(&mut self, epochs: &BTreeSet<u64>, work: Work<'_>) {
+    /// Makes ordinary sessions of the copies whose link is promoted or deleted. Those of the
+    /// `abandoned` epochs lose their wills.
+    pub(crate) fn release_copies(
+        &mut self,
+        epochs: &BTreeSet<u64>,
+        abandoned: &BTreeSet<u64>,
+        mut work: Work<'_>,
+    ) {
         let marks = self.copies.sessions.iter();
         let ended = marks.filter(|(_, mark)| !epochs.contains(&mark.epoch));
         let now = work.stamp.elapsed;
-        for number in Vec::from_iter(ended.map(|it| *it.0)) {
+        for (number, epoch) in Vec::from_iter(ended.map(|it| (*it.0, it.1.epoch))) {
             self.copies.remove(number);
             self.edit(number, |session| {
+                if abandoned.contains(&epoch) {
+                    session.cancel_will(&mut work);
+                }
                 session.restart_times(now);
                 session.inbox.resume_sweeps(now);
             });

@@ -2,7 +2,7 @@
 //! and client sessions. The receiver compares it with its own in passes, and each step of a pass
 //! can be repeated.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -11,7 +11,7 @@ use core::ops::Range;
 use millrace_types::{DedupKey, LogId, Offset};
 use serde::{Deserialize, Serialize};
 
-use super::SourceMark;
+use super::{LaneCopies, LaneStep, SourceMark};
 use crate::chunks::Chunks;
 use crate::client_sessions::CopiedSessions;
 use crate::codec::fields::Needs;
@@ -61,6 +61,11 @@ pub enum CopyStep {
     Sessions(CopiedSessions),
     /// Removes those of these cursors that are unchanged, and the group with its last one.
     RemoveCursors(GroupName, GroupCursors),
+    /// Copies what waits at the source for a mirror of this shard. It belongs to no pass.
+    Lane(LaneStep),
+    /// Says that the link is about to be deleted. Its sessions then lose their wills, because their
+    /// clients are still at the source. It belongs to no pass.
+    Abandon,
 }
 
 /// The ids and sequences of a log that are still to be read.
@@ -93,6 +98,9 @@ pub(crate) struct ShardCopies {
     pub(crate) passes: BTreeMap<u64, u64>,
     /// The groups whose cursors the link with an epoch has set.
     pub(crate) groups: Chunks<(u64, GroupName), ()>,
+    /// The epochs of the links that are being deleted.
+    pub(crate) abandoned: BTreeSet<u64>,
+    pub(crate) lanes: LaneCopies,
 }
 
 /// A key and its version, which changes with all that is copied of it.
@@ -111,7 +119,8 @@ impl CopyChange {
         match &self.step {
             CopyStep::Values { values, .. } => values.iter().filter_map(|it| it.size).collect(),
             CopyStep::Sessions(sessions) => sessions.bodies.iter().map(|it| it.1).collect(),
-            CopyStep::Ids(_) | CopyStep::RemoveCursors(..) => Vec::new(),
+            CopyStep::Lane(step) => step.messages.iter().map(|it| it.1).collect(),
+            CopyStep::Ids(_) | CopyStep::RemoveCursors(..) | CopyStep::Abandon => Vec::new(),
         }
     }
 }

@@ -185,7 +185,11 @@ impl Lanes {
     }
 
     pub(super) fn of(&self, log: LogId) -> impl Iterator<Item = LaneMessage> {
-        let later = self.messages.from((log, 0));
+        self.since(log, 0)
+    }
+
+    pub(super) fn since(&self, log: LogId, from: u64) -> impl Iterator<Item = LaneMessage> {
+        let later = self.messages.from((log, from));
         let own = later.take_while(move |((of, _), _)| *of == log);
         own.map(|(&(_, number), &(body, bytes))| LaneMessage {
             number,

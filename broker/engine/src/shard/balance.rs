@@ -194,7 +194,8 @@ impl Shard {
     pub(super) fn loose_messages(&self) -> u64 {
         let of_deleted: u64 = self.deleted.values().map(DeletedQueue::messages).sum();
         let passing = self.outbox.messages() + self.delays.messages() + of_deleted;
-        passing + self.clients.inbox_messages()
+        let copied: u64 = self.copies.lanes.messages().map(|it| it.1).sum();
+        passing + copied + self.clients.inbox_messages()
     }
 
     fn opening_book(&self, targets: &BTreeMap<LogId, Address>) -> Book {
@@ -232,6 +233,7 @@ impl Shard {
             .map(|it| (it.address(), it.messages()));
         let unrouted = self.outbox.unrouted_exchanges().map(|it| (it, 1));
         let passing = in_lanes.chain(of_deleted).chain(unrouted);
+        let passing = passing.chain(self.copies.lanes.messages());
         let delayed = self.delays.messages_by_exchange();
         let inboxes = self.clients.inbox_messages_by_namespace();
         (self.queues().map(of_queue))

@@ -12,8 +12,10 @@ use crate::last_values::ValueContext;
 use crate::limits::DEDUP_IDS_OF_SHARD_MAX;
 use crate::log::Log;
 use crate::mirror::{
-    CopyChange, CopyStep, Demotion, IdCursor, IdPage, LinkRole, Promotion, ShardCopies,
+    CopyChange, CopyStep, Demotion, IdCursor, IdPage, LaneFacts, LaneKey, LaneStep, LinkRole,
+    Promotion,
 };
+use crate::outbox::LaneTarget;
 use crate::outcome::Outcome;
 use crate::refusal;
 
@@ -60,6 +62,29 @@ impl Shard {
             .map(|it| &it.0.1)
     }
 
+    /// What waits in this shard's outbox for a target.
+    #[must_use]
+    pub fn lane_facts(&self, target: LaneTarget) -> LaneFacts {
+        let (lane, shard, life) = (target.lane(), self.id, self.life());
+        let end = self.outbox.lane_end(lane);
+        let end = end.unwrap_or_else(|| self.outbox.next_numbers().1);
+        let first = self.outbox.lane_from(lane, 0).next();
+        LaneFacts {
+            key: LaneKey {
+                target,
+                shard,
+                life,
+            },
+            numbers: first.map_or(end, |it| it.number)..end,
+            messages: self.outbox.lane_load(lane).0,
+        }
+    }
+
+    /// What links have copied of their sources' lanes.
+    pub fn copied_lanes(&self) -> impl Iterator<Item = LaneFacts> {
+        self.copies.lanes.facts()
+    }
+
     /// Applies `MirrorChange::Copy`.
     pub(super) fn copy(
         &mut self,
@@ -71,8 +96,10 @@ impl Shard {
             return Err(outdated(epoch));
         }
         let latest = self.copies.passes.entry(epoch).or_default();
-        check_round(epoch, change.pass, *latest)?;
-        *latest = change.pass;
+        if !matches!(change.step, CopyStep::Lane(_) | CopyStep::Abandon) {
+            check_round(epoch, change.pass, *latest)?;
+            *latest = change.pass;
+        }
         match &change.step {
             CopyStep::Ids(pages) => pages.iter().try_for_each(|it| self.copy_ids(epoch, it))?,
             CopyStep::Values {
@@ -93,6 +120,10 @@ impl Shard {
                 self.on_clients(changes, |clients, work| clients.import(epoch, new, work))?;
             }
             CopyStep::RemoveCursors(name, seen) => self.remove_cursors(epoch, name, seen),
+            CopyStep::Lane(step) => return self.copy_lane(epoch, step, changes),
+            CopyStep::Abandon => {
+                self.copies.abandoned.insert(epoch);
+            }
         }
         Ok(Outcome::Done)
     }
@@ -103,17 +134,47 @@ impl Shard {
             return;
         };
         let epochs = &links.fence.epochs;
-        let ShardCopies { passes, groups } = &mut self.copies;
+        let (passes, groups) = (&mut self.copies.passes, &mut self.copies.groups);
         if groups.keys().any(|it| !epochs.contains(&it.0)) {
             let kept = groups.keys().filter(|it| epochs.contains(&it.0));
             *groups = kept.map(|it| (it.clone(), ())).collect();
         }
         if passes.keys().any(|it| !epochs.contains(it)) {
             passes.retain(|epoch, _| epochs.contains(epoch));
+            let abandoned = self.copies.abandoned.clone();
+            self.copies.abandoned.retain(|it| epochs.contains(it));
             self.on_clients(changes, |clients, work| {
-                clients.release_copies(epochs, work)
+                clients.release_copies(epochs, &abandoned, work);
             });
         }
+    }
+
+    /// Passes the copies of lanes on whose targets are promoted or removed.
+    pub(super) fn release_lanes(&mut self, changes: &mut Changes) {
+        let is_mirror = |log| {
+            self.link_of(log)
+                .is_some_and(|it| it.role.mirror().is_some())
+        };
+        let ended = Vec::from_iter(self.copies.lanes.targets().filter(|it| !is_mirror(*it)));
+        for log in ended {
+            let (lanes, wall) = (&mut self.copies.lanes, self.stamp.wall);
+            lanes.release(log, &mut self.outbox, wall, changes);
+        }
+    }
+
+    fn copy_lane(
+        &mut self,
+        epoch: u64,
+        step: &LaneStep,
+        changes: &mut Changes,
+    ) -> Result<Outcome, Refusal> {
+        let log = step.key.target.log;
+        let source = self.link_of(log).and_then(|it| it.role.mirror());
+        let is_copied = source.is_some_and(|it| it.epoch == epoch);
+        let target = self.log(log).filter(|_| is_copied);
+        let owner = target.ok_or_else(|| outdated(epoch))?.seen().0.clone();
+        let lanes = &mut self.copies.lanes;
+        Ok(lanes.follow(step, &owner, &mut self.held, changes))
     }
 
     /// Records that a link has set cursors of a group, so that its deletion can follow.

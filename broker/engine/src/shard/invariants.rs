@@ -43,6 +43,7 @@ impl Shard {
         for body in bodies
             .chain(self.outbox.bodies())
             .chain(self.delays.bodies())
+            .chain(self.copies.lanes.bodies())
         {
             *references.entry(body).or_insert(0) += 1;
         }

@@ -58,6 +58,7 @@ impl Shard {
             }
             _ => {}
         }
+        self.release_lanes(changes);
         Outcome::Done
     }
 

@@ -3,6 +3,7 @@
 
 mod bounds;
 mod connections;
+mod copies;
 mod format;
 mod hold;
 mod inboxes;

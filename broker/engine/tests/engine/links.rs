@@ -1,5 +1,6 @@
 //! Two clusters of one shard each, and a link between them that the tests drive by hand.
 
+mod copies;
 mod ids;
 mod kinds;
 mod objects;

@@ -10,6 +10,7 @@ mod flushing;
 mod following;
 mod handover;
 mod keys;
+mod lanes;
 mod orders;
 mod promoting;
 mod pulling;

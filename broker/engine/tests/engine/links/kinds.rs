@@ -19,7 +19,7 @@ const OF_SHARDS: [Treatment; 6] = [
     ),
     ("counted as not copied", "transactions"),
     (
-        "on its way: a round waits for it, and the status counts what does not arrive",
+        "on its way: a round waits for it, copies a stuck lane, and counts what is left",
         "outbox deleted departed participations later_runs",
     ),
     ("ends with the leases that it has settled", "commits"),

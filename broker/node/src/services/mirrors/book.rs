@@ -53,6 +53,10 @@ pub(super) struct LinkBook {
     pub(super) skips: u64,
     /// The messages in the source's outboxes that are late, by their targets.
     pub(super) waiting: BTreeMap<Address, (u64, Stall)>,
+    /// How many of them this cluster has copied.
+    pub(super) waiting_copied: BTreeMap<Address, u64>,
+    /// True once it is known that this cluster has no such copies.
+    pub(super) has_no_lanes: bool,
     /// The exchanges whose delayed messages this cluster refuses, each with the reason.
     pub(super) refused_delays: BTreeMap<Address, (String, Stall)>,
     /// The highest number of a round that the driver has given, or has found in a shard.

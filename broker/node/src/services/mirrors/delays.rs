@@ -21,7 +21,7 @@ use crate::base::partition::shard_of;
 use crate::base::refusals::not_yet;
 use crate::services::live::message::LiveMessage;
 
-const PAGE_MESSAGES_MAX: usize = 4_000;
+pub(super) const PAGE_MESSAGES_MAX: usize = 4_000;
 
 impl LinkDriver {
     /// Waits for the source's outboxes, follows its topology, and copies new delayed messages.

@@ -3,8 +3,11 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use millrace_engine::catalogue::{ClusterLink, LinkCommand, LinkStage, Topology, no_such_link};
-use millrace_engine::mirror::{Demotion, MirrorFault, Promotion};
+use millrace_engine::mirror::{
+    COPIES_LEVEL, CopyChange, CopyStep, Demotion, MirrorChange, MirrorFault, Promotion,
+};
 use millrace_proto::v1;
 use millrace_proto::v1::promote_link_request::Mode;
 use millrace_types::{Address, ErrorCode, Refusal, Wall};
@@ -98,8 +101,29 @@ impl Mirrors {
                 "the source of a deleted link may stay read-only; run `link reclaim` there"
             );
         }
+        if !source.link.is_promoted() {
+            self.abandon_sessions(source.link.epoch).await?;
+        }
         let delete = LinkCommand::Delete(name.to_owned());
         self.order_link(delete).await.map(|_| true)
+    }
+
+    /// Keeps the sessions that a link has copied from sending their wills when it is deleted.
+    async fn abandon_sessions(&self, epoch: u64) -> Result<(), Refusal> {
+        if !self.has_level(COPIES_LEVEL) {
+            return Ok(());
+        }
+        let (pass, step) = (0, CopyStep::Abandon);
+        let change = MirrorChange::Copy(CopyChange { epoch, pass, step });
+        for shard in self.home_shards() {
+            let order = || self.order(shard, change.clone().into(), Bytes::new());
+            match self.soon(shard, self.awaiting_leader(order)).await {
+                // A shard that has not heard of the link has no copies.
+                Err(refusal) if refusal.code != ErrorCode::RevisionConflict => return Err(refusal),
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     pub(crate) async fn promote_link(

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::future::{join_all, try_join, try_join_all};
 use millrace_engine::group::{CURSOR_TEXT_BYTES_MAX, GroupCursor, GroupName};
 use millrace_engine::mirror::{
-    DelayChange, GroupProgress, MirrorChange, MirrorFacts, ProgressPage, QueueProgress,
+    DelayChange, GroupProgress, LaneStep, MirrorChange, MirrorFacts, ProgressPage, QueueProgress,
 };
 use millrace_engine::outcome::Outcome;
 use millrace_types::{Address, ErrorCode, LogId, Offset, Refusal, ShardId, Wall, mutant};
@@ -51,6 +51,8 @@ struct Passes {
     pairs: Vec<LogPair>,
     /// The delayed messages that had left the source before the first pass.
     removals: Vec<DelayChange>,
+    /// The same for the messages of stuck lanes.
+    arrived: Vec<LaneStep>,
     /// True if the last pass still found a hole.
     is_at_limit: bool,
 }
@@ -112,6 +114,7 @@ impl LinkDriver {
         let Passes {
             pairs,
             removals,
+            arrived,
             is_at_limit,
         } = self.passes().await?;
         if has_passed(applied.refreshed, REFRESH_EVERY) {
@@ -120,6 +123,7 @@ impl LinkDriver {
         let steps = self.translate(&pairs, pages, groups)?;
         self.apply_all(steps, round, applied).await?;
         self.remove_delayed(removals, &mut applied.returned).await?;
+        self.remove_arrived(arrived, &pairs).await?;
         self.book.send_modify(|book| {
             book.progressed = Some(start);
             book.rounds += 1;
@@ -192,8 +196,9 @@ impl LinkDriver {
             let skips = self.book.borrow().skips;
             let start = Some(self.mirrors.host.now());
             let removals = self.flush_source().await?;
+            let arrived = Box::pin(self.copy_lanes()).await?;
             if number == 0 {
-                found.removals = removals;
+                (found.removals, found.arrived) = (removals, arrived);
             }
             found.pairs = self.pass(|it| it.end).await?;
             self.book.send_modify(|book| {

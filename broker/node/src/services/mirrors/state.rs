@@ -130,7 +130,7 @@ impl LinkDriver {
         problem.map_or(Ok(()), |it| Err(not_yet(it)))
     }
 
-    fn is_promoting(&self) -> bool {
+    pub(super) fn is_promoting(&self) -> bool {
         let view = self.mirrors.view();
         let link = view.topology().ok();
         let link = link.and_then(|it| it.link(&self.source.link.name));

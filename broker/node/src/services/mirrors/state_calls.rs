@@ -7,7 +7,8 @@ use bytes::Bytes;
 use millrace_engine::catalogue::link_matches;
 use millrace_engine::client_sessions::{CopiedSessions, PacketIds};
 use millrace_engine::group::GroupName;
-use millrace_engine::mirror::{IdCursor, version_of};
+use millrace_engine::mirror::{IdCursor, LaneKey, version_of};
+use millrace_engine::outbox::LaneTarget;
 use millrace_types::{Address, LogId, Offset, ShardId};
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +31,10 @@ pub(super) enum StateCall {
     Read(ShardId, Address, KeyRead),
     /// Reply: `Vec<(u64, CursorNames)>`, those that do not exist, with the life of their shard.
     Gone(Vec<CursorNames>),
+    /// Reply: a `LaneFacts` for each lane that these logs can have in a shard, also an empty one.
+    Lanes(NamedLogs),
+    /// The messages from a number on, in a lane of the named log. Reply: `LanePage`.
+    LaneMessages(NamedLogs, LaneKey, u64),
 }
 
 /// A call to the leader of a shard, in either cluster.
@@ -47,6 +52,10 @@ pub(crate) enum StateQuery {
     Lacking(CopiedSessions),
     /// Of the link with this epoch, after a name. Reply: `Vec<(GroupName, GroupCursors)>`.
     CopiedGroups(u64, Option<GroupName>),
+    Lanes(Vec<LaneTarget>),
+    LaneMessages(LaneKey, u64),
+    /// Reply: `Vec<LaneFacts>`.
+    CopiedLanes,
 }
 
 /// A group, a topic, and some of its partitions.

@@ -86,6 +86,10 @@ impl Mirrors {
                 self.encoded_mirror_call(shard, call).await?
             }
             StateCall::Gone(names) => encode(&self.offer_gone(names, rights).await?),
+            StateCall::Lanes(named) => encode(&self.offer_lanes(&named, rights).await?),
+            StateCall::LaneMessages(named, key, from) => {
+                self.offer_lane(&named, key, from, rights).await?
+            }
         })
     }
 
@@ -156,6 +160,16 @@ impl Mirrors {
             StateQuery::Inventory(patterns) => {
                 self.ask_encoded(shard, move |it| inventory(it, &patterns))
                     .await
+            }
+            StateQuery::Lanes(targets) => {
+                let look =
+                    move |it: &Shard| Vec::from_iter(targets.iter().map(|to| it.lane_facts(*to)));
+                self.ask_encoded(shard, look).await
+            }
+            StateQuery::LaneMessages(key, from) => Ok(encode(&self.read_lane(key, from).await?)),
+            StateQuery::CopiedLanes => {
+                let look = |it: &Shard| Vec::from_iter(it.copied_lanes());
+                self.ask_encoded(shard, look).await
             }
             StateQuery::Ids(logs) => self.ask_current(shard, |it| id_pages(it, logs)).await,
             StateQuery::Versions(range, origin, max) => {

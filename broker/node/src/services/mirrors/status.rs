@@ -287,7 +287,9 @@ fn awaits_source(topology: &Topology, address: &Address) -> bool {
 fn add_stuck(all: &mut BTreeMap<Address, v1::LinkedObject>, book: &LinkBook) {
     for (target, (messages, _)) in &book.waiting {
         if let Some(object) = all.get_mut(target) {
-            object.lag_messages = object.lag_messages.saturating_add(*messages);
+            let copied = book.waiting_copied.get(target).copied().unwrap_or(0);
+            let missing = messages.saturating_sub(copied);
+            object.lag_messages = object.lag_messages.saturating_add(missing);
         }
     }
     let stuck = book.stuck();

@@ -40,7 +40,7 @@ fn a_queue_that_takes_nothing_is_named_holds_up_no_other_and_refuses_a_planned_p
         let status = west.synced().await;
 
         let due = shown(&status, DUE);
-        assert_eq!((due.stuck, due.lag_messages), (true, 2));
+        assert_eq!((due.stuck, due.lag_messages), (true, 0));
         assert!(status.problem.contains(DUE), "{status:?}");
         assert!(status.lag.unwrap().seconds >= 20, "{status:?}");
         west.promote(Mode::Planned).await.unwrap_err();
@@ -51,10 +51,41 @@ fn a_queue_that_takes_nothing_is_named_holds_up_no_other_and_refuses_a_planned_p
         let driver = west.0.leader(ShardId::METADATA, &[0, 1, 2]).await;
         west.0.kill(driver);
         let status = west.shows(|it| it.problem.contains("is cut")).await;
-        assert_eq!((status.rounds, status.lag_messages), (0, 2));
+        assert_eq!((status.rounds, status.lag_messages), (0, 0));
         assert!(shown(&status, DUE).problem.contains("wait at the source"));
         west.promote(Mode::Forced).await.unwrap();
         assert_eq!(west.take(JOBS).await, ["2"]);
+        west.pause_due(Paused::Nothing).await;
+        west.pass_seconds(5).await;
+        assert_eq!(west.take(DUE).await, ["100", "100"]);
+        west.sound_bodies().await;
+    });
+}
+
+#[test]
+fn what_has_waited_for_a_stuck_queue_is_counted_until_it_is_copied_and_arrives_once() {
+    sites(37, |east, west| async move {
+        east.declare_delayed().await;
+        west.follows().await;
+        east.pause_due(Paused::Publishing).await;
+        east.delay(&[100]).await.unwrap();
+        west.shows(|it| shown(it, DUE).stuck).await;
+        assert_eq!(west.synced().await.lag_messages, 0);
+        east.set(Fault::QuotaOf(DUE));
+        east.delay(&[200]).await.unwrap();
+        east.pass_seconds(1).await;
+        assert!(west.synced().await.lag_messages > 0);
+        east.set(Fault::None);
+        assert_eq!(west.synced().await.lag_messages, 0);
+        assert_eq!(west.sound_bodies().await, 2);
+
+        east.pause_due(Paused::Nothing).await;
+        west.shows(|it| !shown(it, DUE).stuck).await;
+        west.takes_over().await;
+
+        west.pass_seconds(5).await;
+        assert_eq!(west.take(DUE).await, ["100", "200"]);
+        assert_eq!(west.sound_bodies().await, 0);
     });
 }
 

@@ -6,7 +6,7 @@ use millrace_types::{Qos, SubjectFilter, SubjectSubscription};
 
 use super::*;
 use crate::model::requests::Taken;
-use crate::services::client_sessions::api::{ClientEvent, ConnectClient, Want};
+use crate::services::client_sessions::api::{ClientEvent, ClientWill, ConnectClient, Want};
 use crate::services::client_sessions::session::ClientSession;
 use crate::services::live::message::LiveMessage;
 use crate::tests::cluster::last_values::plant;
@@ -49,12 +49,21 @@ impl Site {
     }
 
     async fn connect(&self, client_id: &str, expiry: Duration) -> Result<ClientSession, Refusal> {
+        self.connect_with(client_id, expiry, None).await
+    }
+
+    async fn connect_with(
+        &self,
+        client_id: &str,
+        expiry: Duration,
+        will: Option<ClientWill>,
+    ) -> Result<ClientSession, Refusal> {
         let connect = ConnectClient {
             exchange: address(DEVICES),
             client_id: client_id.into(),
             start: SessionStart::Resume,
             expiry,
-            will: None,
+            will,
             receive_max: 20,
             limits: Default::default(),
         };
@@ -103,7 +112,7 @@ impl Site {
     }
 
     /// Checks every data shard, and returns the number of held bodies.
-    async fn sound_bodies(&self) -> usize {
+    pub(super) async fn sound_bodies(&self) -> usize {
         let mut bodies = 0;
         for shard in (1..=SHARDS).map(ShardId::new) {
             let broker = self.0.broker(self.0.leader(shard, &self.0.alive()).await);
@@ -262,6 +271,27 @@ fn the_time_of_a_copied_session_begins_with_the_promotion() {
         assert_eq!(west.fetch("a", 9).await, ["1"]);
         west.0.host.sleep(expiry).await;
         assert_eq!(west.fetch("b", 9).await, [""; 0]);
+    });
+}
+
+#[test]
+fn deleting_a_link_sends_no_will_of_a_client_that_is_at_the_source() {
+    sites(49, |east, west| async move {
+        east.0.has_exchanges().await;
+        let (will, now) = (message("gone", "will"), east.broker().live_time());
+        let will = ClientWill {
+            message: LiveMessage::new(&will, Qos::AtLeastOnce, false, None, now),
+            delay: Duration::ZERO,
+        };
+        let _device = east.connect_with("a", HOUR, Some(will)).await.unwrap();
+        let _watcher = east.enrol("b", HOUR).await;
+        east.command("1").await;
+        west.follows_all_topics().await;
+
+        assert_eq!(west.broker().delete_link("dr").await, Ok(true));
+
+        west.pass_seconds(90).await;
+        assert_eq!(west.fetch("b", 9).await, ["1"]);
     });
 }
 

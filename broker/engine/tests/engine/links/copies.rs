@@ -1,0 +1,118 @@
+//! What a link stores from feature level 6 on: copies of lanes, options, policies and deletions.
+
+use millrace_engine::balance::BalanceChange;
+use millrace_engine::catalogue::{
+    CopyCommand, CopyOptions, Handover, HandoverCommand, HandoverStage, Renamed, RosterCommand,
+};
+use millrace_engine::command::Entry;
+use millrace_engine::mirror::{CopyChange, CopyStep, LaneKey, LaneStep};
+use millrace_engine::outbox::{LaneTarget, TargetKind};
+use millrace_engine::{CatalogueCommand, CatalogueEntry};
+use millrace_types::Stamp;
+
+use super::*;
+use crate::catalogue::{deleted, queue, removed};
+use crate::formats::{framed, golden};
+use crate::roster::{founded, registration};
+
+impl Site {
+    /// Each message has its number as its size.
+    fn lane_step(&self, first: u64, numbers: Range<u32>) -> Command {
+        let (log, home, kind) = (QUEUE, SHARD, TargetKind::Queue);
+        let step = CopyStep::Lane(LaneStep {
+            key: LaneKey {
+                target: LaneTarget { log, home, kind },
+                shard: ShardId::new(2),
+                life: 0,
+            },
+            first,
+            messages: numbers.map(|it| (it.into(), it)).collect(),
+        });
+        let (epoch, pass) = (self.epoch(), 0);
+        MirrorChange::Copy(CopyChange { epoch, pass, step }).into()
+    }
+}
+
+#[test]
+fn copies_of_a_lane_come_once_leave_with_their_source_and_join_the_outbox_at_the_promotion() {
+    let (_, mut west) = pair(usual());
+    west.apply(BalanceChange::Open([].into()));
+    let steps = [(0, 1..4), (0, 2..6), (3, 0..0)].map(|(first, new)| west.lane_step(first, new));
+    for step in steps.clone() {
+        assert_eq!(west.apply(step), Outcome::Done);
+    }
+    let entries = steps
+        .clone()
+        .map(|it| Entry::new(Stamp::default(), it).encode().to_vec());
+    let frames = entries.into_iter().chain([west.bench.shard.snapshot()]);
+    golden("fields/copied_lanes", &framed(frames));
+    assert_eq!(west.bench.shard.outbox().messages(), 0);
+
+    west.promote(Promotion::Forced);
+
+    let shard = &west.bench.shard;
+    let sizes = shard.outbox().lane_from(QUEUE, 0).map(|it| it.bytes);
+    assert_eq!(Vec::from_iter(sizes), [3, 4, 5]);
+    assert_eq!((shard.copied_lanes().count(), shard.held().len()), (0, 3));
+    let [late, ..] = steps;
+    assert!(matches!(west.apply(late), Outcome::Refused(_)));
+}
+
+#[test]
+fn the_format_of_options_deletions_and_handovers_stays_what_it_is() {
+    let (_, mut west) = pair(usual());
+    let founding = RosterCommand::Found(founded());
+    let nodes = founded().nodes.into_iter();
+    let registrations = nodes.map(|(node, at)| registration(node, &at, 6));
+    for command in [founding].into_iter().chain(registrations) {
+        west.desk.apply(command.into()).outcome.unwrap();
+    }
+    let (own, epoch) = ("queue/own/gone", west.epoch());
+    let desk = &mut west.desk;
+    desk.change(vec![deleted(queue(own))], Vec::new()).unwrap();
+    desk.change(Vec::new(), vec![removed(own)]).unwrap();
+    let options = CopyOptions {
+        follows_deletions: true,
+        copies_policies: true,
+        keep_deleted_ms: Some(60_000),
+    };
+    let policies = CopyCommand::Policies {
+        epoch,
+        namespace: "test".into(),
+        by_name: [("all".into(), b"policy".to_vec().into())].into(),
+    };
+    let retire = CopyCommand::Retire {
+        epoch,
+        address: address(JOBS),
+        log: Some(QUEUE),
+        aside: Some(Renamed {
+            address: address("queue/test/jobs.deleted-1"),
+            wire: b"aside".to_vec().into(),
+        }),
+    };
+    let attempt = Handover::new("north", 1, &["queue/own/*".into()], HandoverStage::Closed);
+    let commands = [
+        CopyCommand::Configure("dr".into(), options),
+        policies,
+        retire,
+    ];
+    let step = LinkCommand::Handover(HandoverCommand::Step(attempt, Vec::new()));
+
+    let mut frames = Vec::new();
+    for command in commands.map(LinkCommand::Copies).into_iter().chain([step]) {
+        let (stamp, command) = (Stamp::default(), CatalogueCommand::from(command));
+        assert_eq!(command.needs().unwrap().level, 6);
+        desk.apply(command.clone()).outcome.unwrap();
+        frames.push(CatalogueEntry { stamp, command }.encode().to_vec());
+    }
+
+    let topology = desk.catalogue.topology();
+    assert!(topology.deletion(&address(own)).is_some());
+    let counts = [topology.set_aside().count(), topology.handovers().count()];
+    assert_eq!(
+        (counts, topology.copied_policies("test").len()),
+        ([1, 1], 1)
+    );
+    frames.push(desk.catalogue.snapshot());
+    golden("fields/copies", &framed(frames));
+}
