@@ -300,6 +300,12 @@ impl Queue {
         }
         self.address = configuration.address.clone();
         self.revision = configuration.revision;
+        let rules = &configuration.spec.rules;
+        if let (true, Some(old), Some(new)) = (rules.prolongs, self.spec.rules.ttl_ms, rules.ttl_ms)
+            && new > old
+        {
+            self.ledger.postpone_expiries(new - old);
+        }
         self.spec = Arc::clone(&configuration.spec);
         self.dead_letters = configuration.dead_letters;
         self.bind(now.wall);

@@ -75,6 +75,8 @@ pub struct QueueRules {
     pub takes_policies: bool,
     /// Whether expired messages become dead letters also while the clock is not proven.
     pub buries_overdue: bool,
+    /// Whether a change to a longer `ttl_ms` also holds for the messages in the queue.
+    pub prolongs: bool,
 }
 
 /// Changes when a queue gets a verdict.
@@ -137,6 +139,7 @@ numbered! { struct QueueRules {
     854: buries_overdue since RABBITMQ_LEVEL,
     860: drops_if_missing since DELETED_OUTBOX_LEVEL,
     861: sheds_dead since DELETED_OUTBOX_LEVEL,
+    930: prolongs since JMS_LEVEL,
 } }
 
 /// What is paused in a queue.

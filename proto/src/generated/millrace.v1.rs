@@ -3387,6 +3387,10 @@ pub struct QueueRules {
     /// The priority of messages without one, 0 to 31. Any but 0 needs feature level 6.
     #[prost(uint32, tag = "830")]
     pub default_priority: u32,
+    /// A change to a longer `ttl` postpones the expiry of all messages in the queue by the difference,
+    /// as in Amazon SQS. Needs feature level 6.
+    #[prost(bool, tag = "930")]
+    pub prolongs: bool,
 }
 /// Nested message and enum types in `QueueRules`.
 pub mod queue_rules {

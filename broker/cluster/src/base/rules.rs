@@ -236,6 +236,7 @@ fn queue_rules(field: &str, rules: Option<&v1::QueueRules>) -> Result<QueueRules
             Some(ttl) if ttl == prost_types::Duration::default() => Some(1),
             ttl => millis(&part("ttl"), ttl.as_ref())?,
         },
+        prolongs: rules.prolongs,
         buries_expired: rules.bury_expired,
         overflow,
         oldest_percent: rules.oldest_percent,
@@ -305,6 +306,7 @@ mod tests {
             exclude_in_flight: false,
             priorities: Some(31),
             default_priority: 4,
+            prolongs: true,
         };
         let rules = QueueRules {
             paused: Paused::Delivery,
@@ -317,6 +319,7 @@ mod tests {
             ordering: Ordering::None,
             priorities: Some(31),
             default_priority: 4,
+            prolongs: true,
             ..QueueRules::default()
         };
         assert_eq!(queue_rules("rules", Some(&wire)), Ok(rules));

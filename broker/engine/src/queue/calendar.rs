@@ -119,6 +119,16 @@ impl Calendar {
         self.put(first, run);
     }
 
+    /// Moves all appointments to a later time. Looks at all entries.
+    pub(crate) fn postpone(&mut self, millis: u64) {
+        let before = core::mem::take(self);
+        for (first, run) in before.by_first.iter() {
+            let run = Appointment::from(*run);
+            let at = run.at.plus_millis(millis).min(Wall::from_millis(AT_MAX));
+            self.add_run(*first, Appointment { at, ..run });
+        }
+    }
+
     /// Removes the appointment of one message and returns it.
     pub(crate) fn take(&mut self, offset: Offset) -> Option<Appointment> {
         let (first, run) = self.run_of(offset)?;

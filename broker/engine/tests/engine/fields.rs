@@ -438,6 +438,9 @@ fn the_fields_for_jms_stay_what_they_are() {
     spec.rules.default_priority = 4;
     let configured = configure(QUEUE, "queue/test/jobs", 2, spec);
     check("default_priority", 6, &configured);
+    let mut spec = queue_spec();
+    spec.rules.prolongs = true;
+    check("prolongs", 6, &configure(QUEUE, "queue/test/jobs", 2, spec));
 
     // The state has a message that may be seen, one beyond the window, and room for two more.
     let (mut bench, session) = (Bench::new(queue_spec()), SessionId::new(11));

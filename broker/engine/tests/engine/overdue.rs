@@ -8,7 +8,7 @@ use millrace_engine::{ClockGuard, Semantics, Shard, Skip};
 use millrace_types::{Elapsed, SessionId, Stamp, Wall};
 
 use crate::formats::{framed, golden};
-use crate::support::{Bench, EPOCH, PARTITION, QUEUE, batch, held, queue_spec};
+use crate::support::{Bench, EPOCH, PARTITION, QUEUE, batch, configure, held, queue_spec};
 
 const HOUR: u64 = 3_600_000;
 const DAY: u64 = 24 * HOUR;
@@ -157,6 +157,34 @@ fn due(millis: u64) -> Mark {
     Mark {
         due: Some(wall(millis)),
         ..Mark::default()
+    }
+}
+
+#[test]
+fn a_longer_time_to_live_saves_the_backlog_of_a_queue_that_asks_for_it() {
+    for (prolongs, left) in [(false, [0, 0]), (true, [2, 0])] {
+        let lasting = |ttl_ms, prolongs| QueueRules {
+            ttl_ms: Some(ttl_ms),
+            prolongs,
+            ..QueueRules::default()
+        };
+        let mut machine = Machine::with(lasting(HOUR, false));
+        for _ in 0..2 {
+            machine.publish(Mark::default());
+            machine.pass(60_000);
+        }
+        for _repetition in 0..2 {
+            let spec = QueueSpec {
+                rules: lasting(3 * HOUR, prolongs),
+                ..queue_spec()
+            };
+            machine.apply(configure(QUEUE, "queue/test/jobs", 2, spec));
+        }
+        let after = |millis| {
+            machine.pass(millis);
+            machine.shard.queue(QUEUE).unwrap().stats().ready
+        };
+        assert_eq!([2 * HOUR, HOUR].map(after), left);
     }
 }
 

@@ -129,6 +129,21 @@ async fn a_dead_letter_keeps_its_times_and_its_count() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_longer_retention_period_also_holds_for_the_messages_that_wait() {
+    let node = node().await;
+    let brief = json!({"MessageRetentionPeriod": "600", "VisibilityTimeout": "1"});
+    let url = create(&node, "jobs", brief).await;
+    send(&node, &url, "job").await;
+    let longer = json!({"QueueUrl": url, "Attributes": {"MessageRetentionPeriod": "86400"}});
+    done(&node, "SetQueueAttributes", longer).await;
+    eventually("the message has a day left", || async {
+        let got = node.receive("queue/test/jobs", 1).await;
+        (got.iter().filter_map(|it| it.time_left)).any(|it| it.seconds > 86_000)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_dead_letter_queue_allows_only_the_sources_in_its_policy() {
     let node = node().await;
     let allowed = json!({"redrivePermission": "byQueue", "sourceQueueArns": [arn("jobs")]});

@@ -138,6 +138,13 @@ impl Ledger {
         self.expiry(offset).is_some_and(|expiry| expiry <= now)
     }
 
+    /// Lets each message that has an expiry live this much longer.
+    pub(crate) fn postpone_expiries(&mut self, millis: u64) {
+        if let Some(aside) = &mut self.aside {
+            aside.expiries.postpone(millis);
+        }
+    }
+
     /// Removes the expiry of a message.
     pub(crate) fn cancel_expiry(&mut self, offset: Offset) {
         if let Some(aside) = &mut self.aside {

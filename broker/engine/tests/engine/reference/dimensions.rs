@@ -166,6 +166,7 @@ impl Row {
                 displaces_newest: false,
                 buries_overdue: false,
                 default_priority: 0,
+                prolongs: false,
             },
         }
     }

@@ -3,7 +3,7 @@
 use millrace_cluster::{Deletion, QueueDeclaration};
 use millrace_proto::v1;
 use millrace_proto::v1::queue_spec;
-use millrace_types::Address;
+use millrace_types::{Address, JMS_LEVEL};
 use serde_json::Value;
 
 use super::attributes::{MESSAGE_BYTES_MAX, changes, no_limit, seconds};
@@ -138,8 +138,13 @@ pub(super) async fn set(call: &Call, request: SetAttributes) -> Result<Value, Fa
         name: name_of(&queue),
     };
     let changes = changes(call, &own_name, &wanted, is_fifo(&queue)).await?;
+    let prolongs = wanted.contains_key("MessageRetentionPeriod")
+        && call.front.cluster.has_level(JMS_LEVEL).await;
     let now = extras::now();
     change(call, &queue, |spec| {
+        if prolongs {
+            spec.rules.get_or_insert_default().prolongs = true;
+        }
         changes.iter().for_each(|change| change.apply(spec));
         extras::set(spec, extras::MODIFIED, &now);
     })

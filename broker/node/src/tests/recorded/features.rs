@@ -314,7 +314,7 @@ fn queue_spec(kinds: &mut Kinds, spec: &QueueSpec) {
         drops_dead, priorities, auto_delete, unused_ttl_ms, owner, excludes_in_flight, alerts,
         observability,
     ], 6: [default_priority, drops_if_missing, sheds_dead, counts_bodies, requeues_last,
-        displaces_newest, takes_policies, buries_overdue]);
+        displaces_newest, takes_policies, prolongs, buries_overdue]);
     variants!(kinds, paused, 3: [
         Paused::Nothing, Paused::Publishing, Paused::Delivery, Paused::Everything,
     ]);

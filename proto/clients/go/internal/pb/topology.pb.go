@@ -1108,8 +1108,11 @@ type QueueRules struct {
 	ExcludeInFlight bool `protobuf:"varint,11,opt,name=exclude_in_flight,json=excludeInFlight,proto3" json:"exclude_in_flight,omitempty"`
 	// The priority of messages without one, 0 to 31. Any but 0 needs feature level 6.
 	DefaultPriority uint32 `protobuf:"varint,830,opt,name=default_priority,json=defaultPriority,proto3" json:"default_priority,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// A change to a longer `ttl` postpones the expiry of all messages in the queue by the difference,
+	// as in Amazon SQS. Needs feature level 6.
+	Prolongs      bool `protobuf:"varint,930,opt,name=prolongs,proto3" json:"prolongs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueueRules) Reset() {
@@ -1224,6 +1227,13 @@ func (x *QueueRules) GetDefaultPriority() uint32 {
 		return x.DefaultPriority
 	}
 	return 0
+}
+
+func (x *QueueRules) GetProlongs() bool {
+	if x != nil {
+		return x.Prolongs
+	}
+	return false
 }
 
 type QueueLimits struct {
@@ -2374,7 +2384,7 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	"connection\"1\n" +
 	"\x05Label\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value\"\xc3\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\"\xe0\x05\n" +
 	"\n" +
 	"QueueRules\x125\n" +
 	"\x06paused\x18\x01 \x01(\x0e2\x1d.millrace_go_client.v1.PausedR\x06paused\x12/\n" +
@@ -2392,7 +2402,8 @@ const file_millrace_go_client_v1_topology_proto_rawDesc = "" +
 	" \x01(\rH\x00R\n" +
 	"priorities\x88\x01\x01\x12*\n" +
 	"\x11exclude_in_flight\x18\v \x01(\bR\x0fexcludeInFlight\x12*\n" +
-	"\x10default_priority\x18\xbe\x06 \x01(\rR\x0fdefaultPriority\"Q\n" +
+	"\x10default_priority\x18\xbe\x06 \x01(\rR\x0fdefaultPriority\x12\x1b\n" +
+	"\bprolongs\x18\xa2\a \x01(\bR\bprolongs\"Q\n" +
 	"\bOverflow\x12\n" +
 	"\n" +
 	"\x06REJECT\x10\x00\x12\x0f\n" +
