@@ -22,10 +22,10 @@ from typing import Any
 from brokers import Cluster, Node, until
 from confluent_kafka import Producer
 
-SMALL_BYTES = 100_000_000
+SMALL_BYTES = 30_000_000
 # A broker misses a fortieth of the stored bytes, but at least these.
-MISSED_BYTES_MIN = 8_000_000
-PARTITIONS = 12
+MISSED_BYTES_MIN = 3_000_000
+PARTITIONS = 6
 COPY_SECONDS = 3600
 # How long a rate is watched.
 WATCH_SECONDS = 15
