@@ -327,9 +327,11 @@ impl<'a> Fetch<'a> {
                 let block = self.store.block(self.log.id, run, which)?;
                 // A replay must not push out the blocks that readers of the end share.
                 if far_behind(self.log, at).is_some()
-                    && let Some(passed) = cache.block(run, block.offsets().start.saturating_sub(1))
+                    && let Some(earlier) = self.run_before(block.offsets().start)
+                    && let last = block.offsets().start.min(earlier.end) - 1
+                    && let Some(passed) = cache.block(&earlier, last)
                 {
-                    cache.forget_block(run, passed.offsets().start);
+                    cache.forget_block(&earlier, passed.offsets().start);
                 }
                 self.store.keep(run, &block, None);
                 block
@@ -337,6 +339,13 @@ impl<'a> Fetch<'a> {
         };
         self.block = Some((run.place(), block.clone()));
         Ok(block)
+    }
+
+    /// The last run that begins below an offset. A large batch is a run of its own.
+    fn run_before(&self, offset: u64) -> Option<Run> {
+        let state = self.log.lock();
+        let later = state.runs.partition_point(|run| run.first < offset);
+        later.checked_sub(1).map(|place| state.runs[place])
     }
 
     /// True if the log no longer lists the run.

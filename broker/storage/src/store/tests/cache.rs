@@ -139,6 +139,28 @@ fn a_replay_leaves_the_cache_to_the_readers_of_the_end() {
 }
 
 #[test]
+fn a_replay_of_many_runs_keeps_one_block() {
+    let store = backlog(&cached_dir(&MemoryDisk::new()), 1_000);
+    for number in 1..240 {
+        append(&store, LOG, number * 1_000..(number + 1) * 1_000);
+        if number < 10 || number == 239 {
+            checkpoint(&checkpointer(), &store, number + 1).unwrap();
+        }
+    }
+    let limits = Limits {
+        messages_max: 250,
+        ..EVERYTHING
+    };
+
+    for first in (0..10_000).step_by(250) {
+        store.read(LOG, Offset::new(first), limits).unwrap();
+    }
+
+    assert_eq!(first_run(&store).end, 1_000);
+    assert!(store.pinned_bytes() < 70 << 10, "{}", store.pinned_bytes());
+}
+
+#[test]
 fn damage_in_a_piece_is_found_although_its_block_was_sound_before() {
     let disk = MemoryDisk::new();
     let store = backlog(&cached_dir(&disk), 10_000);
