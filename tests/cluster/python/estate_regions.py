@@ -17,6 +17,7 @@ from confluent_kafka import Consumer, Producer
 from estate_clients import Clients, password
 from estate_events import catch_up, empty_outboxes, event, force
 from estate_fixture import Estate
+from estate_kinds import WAITING
 
 PATTERNS = "--topics default/* --queues default/* --topics travel/* --queues travel/*"
 
@@ -199,6 +200,14 @@ def disaster(estate: Estate) -> None:
     """The source is lost, returns as a standby, and takes over again as planned."""
     east, west = regions(estate, 45)
     force(estate, east, west)
+    # Letters that wait for a full queue would refuse the way back.
+    outbox, there = estate.row("outbox"), Clients(west.first, estate.folder)
+
+    def is_emptied() -> bool:
+        outbox.taken += outbox.kind.take(there)
+        return len(outbox.taken) >= len(WAITING)
+
+    until("the copied outbox is empty", is_emptied)
     east.start()
     link(east, "west", west)
     until("the old side has diverged", lambda: "Diverged" in east.first.run("link show west"))
