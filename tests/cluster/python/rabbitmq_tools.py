@@ -279,6 +279,7 @@ def each_form_of_address_leads_somewhere_or_is_refused() -> None:
 @case
 def what_a_tool_has_put_reads_back_and_can_be_deleted() -> None:
     classic = {"x-queue-type": "classic", "x-queue-mode": "lazy", "x-message-ttl": 60_000}
+    classic["team"] = "shop"
     stream = STREAM | {"x-max-age": "24h", "x-stream-max-segment-size-bytes": 5000}
     objects: dict[str, dict[str, object]] = {
         "queues/tool/q": {"durable": False, "auto_delete": False, "arguments": classic},
@@ -290,6 +291,7 @@ def what_a_tool_has_put_reads_back_and_can_be_deleted() -> None:
         api(f"PUT {path}", 204, fields)
         shown = api(f"GET {path}")
         assert {name: shown[name] for name in fields} == fields
+    assert "not be kept" in api("PUT exchanges/tool/y", 400, {"arguments": {"a": 1}})["reason"]
     assert "inequivalent arg 'durable'" in api("PUT queues/tool/q", 400, {})["reason"]
     connect("tool").queue_declare("q", arguments={"x-message-ttl": 60_000})
     keys = []

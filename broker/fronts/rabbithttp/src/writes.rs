@@ -68,6 +68,7 @@ async fn put(call: &Call<'_>, path: &[&str], body: &Value) -> Result<Answer, Htt
         }
         ["vhosts", host] => hosts::put(call, host, body).await.map(|()| true)?,
         ["queues", host, name] => {
+            check_arguments(path[0], body)?;
             let existed = queues::find(call, host, name).await.is_ok();
             call.management(host)
                 .await?
@@ -76,6 +77,7 @@ async fn put(call: &Call<'_>, path: &[&str], body: &Value) -> Result<Answer, Htt
             existed
         }
         ["exchanges", host, name] => {
+            check_arguments(path[0], body)?;
             let existed = exchanges::find(call, host, name).await.is_ok();
             call.management(host)
                 .await?
@@ -93,6 +95,32 @@ async fn put(call: &Call<'_>, path: &[&str], body: &Value) -> Result<Answer, Htt
             false => StatusCode::CREATED,
         })
     })
+}
+
+/// Refuses an argument that would not read back: Terraform would replace the object at each run.
+fn check_arguments(kind: &str, body: &Value) -> Result<(), HttpFault> {
+    const OF_STREAMS: [&str; 7] = [
+        "x-initial-cluster-size",
+        "x-max-age",
+        "x-max-length-bytes",
+        "x-queue-leader-locator",
+        "x-queue-type",
+        "x-stream-filter-size-bytes",
+        "x-stream-max-segment-size-bytes",
+    ];
+    let arguments = &body["arguments"];
+    for (name, value) in arguments.as_object().into_iter().flatten() {
+        let is_kept = match kind {
+            "exchanges" => ["alternate-exchange", "x-delayed-type"].contains(&name.as_str()),
+            _ if arguments["x-queue-type"] == "stream" => OF_STREAMS.contains(&name.as_str()),
+            _ => value.is_string() || value.is_i64() || value.is_boolean(),
+        };
+        if !is_kept {
+            let text = format!("argument {name:?} would have no effect and not be kept: remove it");
+            return Err(HttpFault::bad(text));
+        }
+    }
+    Ok(())
 }
 
 async fn post(call: &Call<'_>, path: &[&str], mut body: Value) -> Result<Answer, HttpFault> {

@@ -120,8 +120,7 @@ impl QueueSettings {
         let mut all = self.kept.clone();
         for (name, value) in &arguments.0 {
             let is_plain = value.integer().is_some() || value.text().is_some();
-            if std::str::from_utf8(name)
-                .is_ok_and(|it| it.starts_with("x-") && self.kept.get(it).is_none())
+            if std::str::from_utf8(name).is_ok_and(|it| self.kept.get(it).is_none())
                 && (is_plain || matches!(value, Value::Bool(_)))
             {
                 all.0.push((name.clone(), value.clone()));
