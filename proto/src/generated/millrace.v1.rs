@@ -4077,6 +4077,10 @@ pub struct QueuePolicy {
     /// The type of new durable queues that a client of RabbitMQ declares without one. Not `EXCHANGE`.
     #[prost(enumeration = "AmqpType", tag = "851")]
     pub default_queue_type: i32,
+    /// With `amqp_types`, the subject for dead letters is also for queues that name another exchange,
+    /// unless this is true. The broker sets it if the caller may not publish at all topics.
+    #[prost(bool, tag = "940")]
+    pub keeps_subject_to_target: bool,
 }
 /// Nested message and enum types in `QueuePolicy`.
 pub mod queue_policy {

@@ -128,8 +128,8 @@ def a_policy_adds_its_routing_key_and_makes_a_quorum_queue_refuse() -> None:
     api("PUT", "policies/%2F/keyed", 201, {"pattern": "^keyed", "definition": definition})
     own = {"x-max-length": 1, "x-overflow": "drop-head"}
     channel.queue_declare("bin", durable=True)
-    for exchange, key in [("amq.direct", "dead"), ("amq.topic", "keyed.amq.topic")]:
-        channel.queue_bind("bin", exchange, key)
+    for exchange in ["amq.direct", "amq.topic"]:
+        channel.queue_bind("bin", exchange, "dead")
         arguments = own | {"x-dead-letter-exchange": exchange}
         channel.queue_declare(f"keyed.{exchange}", durable=True, arguments=arguments)
         publish(channel, f"keyed.{exchange}", "ab")

@@ -51,10 +51,10 @@ pub(super) fn add(
         if definition.contains_key("expires") {
             settings.lose("a policy's expires deletes no resource; let a client declare the queue");
         }
-        // A QueuePolicy gives its routing key only to queues with the same exchange.
+        // A QueuePolicy cannot have a routing key without an exchange.
         if let Some(key) = definition.get("dead-letter-routing-key")
-            && let Some(own) = queue.arguments.get("x-dead-letter-exchange")
-            && definition.get("dead-letter-exchange") != Some(own)
+            && queue.arguments.contains_key("x-dead-letter-exchange")
+            && !definition.contains_key("dead-letter-exchange")
             && spec["deadLetter"].get("subject").is_none()
         {
             spec["deadLetter"]["subject"] = key.clone();

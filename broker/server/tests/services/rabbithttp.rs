@@ -140,6 +140,31 @@ async fn a_change_needs_the_permission_of_its_method() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_service_lifts_no_operator_policy_and_routes_only_where_it_may_publish() {
+    let node = node().await;
+    let rights = r#"verbs: [declare, consume, publish], queues: ["test/app.*"]"#;
+    let topics = "topics: [test/amq.direct]";
+    using(
+        &node,
+        &format!("{USERS}- {{users: [eve], {rights}, {topics}}}"),
+    );
+    let policy = |it: &str| format!(r#"{{"pattern": "^app\\.", "definition": {{{it}}}}}"#);
+    let limit = policy(r#""max-length": 9"#);
+    let keyed = policy(r#""dead-letter-exchange": "amq.direct", "dead-letter-routing-key": "k""#);
+
+    for (request, body, expected) in [
+        ("PUT /api/operator-policies/test/p", &limit, 403),
+        ("PUT /api/policies/test/p", &keyed, 201),
+    ] {
+        let (status, said) = send(&node, request, EVE, body).await;
+        assert_eq!(status, expected, "{request}: {said}");
+    }
+
+    let stored = node.running().cluster().policies(None, "test").await;
+    assert!(stored.unwrap()[0].keeps_subject_to_target);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_request_gets_its_reason() {
     let node = node().await;
     for (request, expected, words) in [

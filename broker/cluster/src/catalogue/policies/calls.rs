@@ -115,6 +115,12 @@ impl CatalogueLayer {
                 }
                 policy = narrow;
             }
+            if let Some(narrow) = self.with_own_target(caller, &policy).await? {
+                let text = "gives its routing key to no queue that names another dead-letter \
+                            exchange, because the caller lacks `publish` there";
+                skipped.push(text.to_owned());
+                policy = narrow;
+            }
             self.admit_policy(caller, &policy).await?;
             self.admit_targets(caller, &policy).await?;
             self.quota(&policy.given.namespace)?;
@@ -143,6 +149,36 @@ impl CatalogueLayer {
                     given.amqp_types.retain(|it| *it <= AmqpType::Quorum as i32);
                     return CheckedPolicy::new(given).map(Some);
                 }
+            }
+        }
+        Ok(None)
+    }
+
+    /// The policy whose routing key is only for its own exchange, if the caller may not publish
+    /// wherever the key could lead.
+    async fn with_own_target(
+        &self,
+        caller: &Caller,
+        policy: &CheckedPolicy,
+    ) -> Result<Option<CheckedPolicy>, Refusal> {
+        let mut given = policy.given.clone();
+        let dead = given
+            .defaults
+            .as_ref()
+            .and_then(|it| it.dead_letter.as_ref());
+        let subject = dead.and_then(|it| it.subject.clone());
+        let Some(name) = subject.filter(|_| !given.amqp_types.is_empty()) else {
+            return Ok(None);
+        };
+        let namespace = given.namespace.clone();
+        let topics = Address::Topic {
+            namespace: namespace.clone(),
+            name: "*".to_owned(),
+        };
+        for target in [topics, Address::Queue { namespace, name }] {
+            if !self.may_use(caller, &SENDING, &target).await? {
+                given.keeps_subject_to_target = true;
+                return CheckedPolicy::new(given).map(Some);
             }
         }
         Ok(None)
@@ -259,6 +295,10 @@ impl CatalogueLayer {
         let has_settings = given.defaults.is_some() || given.ceilings.is_some();
         if is_for_groups || has_settings || given.default_queue_type != 0 {
             self.admit_scope(caller, &TAKING, policy).await?;
+        }
+        // An operator policy of RabbitMQ lifts those with a lower priority.
+        if given.ceilings.is_some() && !given.amqp_types.is_empty() {
+            self.admit_scope(caller, &[Verb::Manage; 2], policy).await?;
         }
         Ok(())
     }

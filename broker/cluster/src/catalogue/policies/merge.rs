@@ -119,15 +119,12 @@ pub(super) fn apply_defaults(
     ) {
         spec.dead_letter = Some(dead.clone());
     }
-    // RabbitMQ takes the routing key by itself. The policy's author may publish only at its target.
-    if let (Some(dead), Some(offered)) = (&mut spec.dead_letter, &given.dead_letter)
-        && flavour.is_amqp()
-        && dead.subject.is_none()
+    // The policy's author may publish only at its target.
+    if let (Some(dead), Some(offered)) = (&spec.dead_letter, &given.dead_letter)
         && ((dead.topic == offered.topic && dead.by_subject == offered.by_subject)
             || is_only_subject(offered))
-        && (dead.by_subject || !dead.topic.is_empty())
     {
-        dead.subject.clone_from(&offered.subject);
+        add_subject(spec, flavour, given);
     }
     if let (Some(dead), Some(offered)) = (&mut spec.dead_letter, &given.dead_letter)
         && !dead.topic.is_empty()
@@ -152,6 +149,17 @@ pub(super) fn apply_defaults(
         }
     }
     apply_limits(spec, flavour, given);
+}
+
+/// RabbitMQ takes the routing key of dead letters by itself, apart from their exchange.
+pub(super) fn add_subject(spec: &mut QueueSpec, flavour: QueueFlavour, given: &PolicySettings) {
+    if let (Some(dead), Some(offered)) = (&mut spec.dead_letter, &given.dead_letter)
+        && flavour.is_amqp()
+        && dead.subject.is_none()
+        && (dead.by_subject || !dead.topic.is_empty())
+    {
+        dead.subject.clone_from(&offered.subject);
+    }
 }
 
 /// True if the setting names no place for dead letters, and so must not replace a queue's own.

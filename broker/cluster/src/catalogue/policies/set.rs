@@ -179,6 +179,9 @@ impl PolicySet {
         }
         if let Some((policy, given)) = all().find_map(|it| Some((it, it.defaults.as_ref()?))) {
             merge::apply_defaults(spec, address, flavour, given);
+            if !policy.amqp_types.is_empty() && !policy.keeps_subject_to_target {
+                merge::add_subject(spec, flavour, given);
+            }
             step(spec, Kind::Policy, policy);
         }
         for (policy, given) in ceilings(&matching) {

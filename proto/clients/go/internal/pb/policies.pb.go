@@ -159,8 +159,11 @@ type QueuePolicy struct {
 	AmqpTypes []AmqpType `protobuf:"varint,850,rep,packed,name=amqp_types,json=amqpTypes,proto3,enum=millrace_go_client.v1.AmqpType" json:"amqp_types,omitempty"`
 	// The type of new durable queues that a client of RabbitMQ declares without one. Not `EXCHANGE`.
 	DefaultQueueType AmqpType `protobuf:"varint,851,opt,name=default_queue_type,json=defaultQueueType,proto3,enum=millrace_go_client.v1.AmqpType" json:"default_queue_type,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// With `amqp_types`, the subject for dead letters is also for queues that name another exchange,
+	// unless this is true. The broker sets it if the caller may not publish at all topics.
+	KeepsSubjectToTarget bool `protobuf:"varint,940,opt,name=keeps_subject_to_target,json=keepsSubjectToTarget,proto3" json:"keeps_subject_to_target,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *QueuePolicy) Reset() {
@@ -275,6 +278,13 @@ func (x *QueuePolicy) GetDefaultQueueType() AmqpType {
 		return x.DefaultQueueType
 	}
 	return AmqpType_AMQP_TYPE_UNSPECIFIED
+}
+
+func (x *QueuePolicy) GetKeepsSubjectToTarget() bool {
+	if x != nil {
+		return x.KeepsSubjectToTarget
+	}
+	return false
 }
 
 // The fields mean the same as in `QueueSpec`. Unset or 0: the policy says nothing.
@@ -925,7 +935,7 @@ var File_millrace_go_client_v1_policies_proto protoreflect.FileDescriptor
 
 const file_millrace_go_client_v1_policies_proto_rawDesc = "" +
 	"\n" +
-	"$millrace_go_client/v1/policies.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a$millrace_go_client/v1/topology.proto\"\xcb\x05\n" +
+	"$millrace_go_client/v1/policies.proto\x12\x15millrace_go_client.v1\x1a\x1egoogle/protobuf/duration.proto\x1a$millrace_go_client/v1/topology.proto\"\x83\x06\n" +
 	"\vQueuePolicy\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -942,7 +952,8 @@ const file_millrace_go_client_v1_policies_proto_rawDesc = "" +
 	"clientData\x12?\n" +
 	"\n" +
 	"amqp_types\x18\xd2\x06 \x03(\x0e2\x1f.millrace_go_client.v1.AmqpTypeR\tamqpTypes\x12N\n" +
-	"\x12default_queue_type\x18\xd3\x06 \x01(\x0e2\x1f.millrace_go_client.v1.AmqpTypeR\x10defaultQueueType\"V\n" +
+	"\x12default_queue_type\x18\xd3\x06 \x01(\x0e2\x1f.millrace_go_client.v1.AmqpTypeR\x10defaultQueueType\x126\n" +
+	"\x17keeps_subject_to_target\x18\xac\a \x01(\bR\x14keepsSubjectToTarget\"V\n" +
 	"\x06Target\x12\n" +
 	"\n" +
 	"\x06QUEUES\x10\x00\x12\x12\n" +
