@@ -220,6 +220,8 @@ def a_quorum_queue_without_a_limit_counts_and_requeues_to_the_back() -> None:
         seen.append((got[2], (got[1].headers or {}).get("x-delivery-count", 0)))
         channel.basic_reject(got[0].delivery_tag, requeue=seen[-1] in [(b"p", 0), (b"p", 1)])
     assert seen == [(b"p", 0), (b"a", 0), (b"b", 0), (b"p", 1), (b"p", 2)]
+    high = queue(channel, queue_type="quorum", delivery_limit=5000)
+    assert api(f"GET queues/%2F/{high}")["delivery_limit"] == "unlimited"
 
 
 @case

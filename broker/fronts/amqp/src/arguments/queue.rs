@@ -234,13 +234,10 @@ fn delivery(arguments: Arguments<'_>) -> Result<Option<queue_spec::Delivery>, Fa
     const LIMIT_MAX: u32 = 999;
     let max_deliveries = match arguments.integer("x-delivery-limit")? {
         None => return Ok(None),
-        Some(..0) => DELIVERIES_UNLIMITED,
         Some(limit) => match u32::try_from(limit) {
             Ok(limit @ ..=LIMIT_MAX) => limit + 1,
-            _ => {
-                let why = format!("{limit} is above {LIMIT_MAX}; -1 stands for no limit");
-                return Err(arguments.invalid("x-delivery-limit", why));
-            }
+            // A lower limit would drop messages that RabbitMQ keeps.
+            _ => DELIVERIES_UNLIMITED,
         },
     };
     Ok(Some(queue_spec::Delivery {
