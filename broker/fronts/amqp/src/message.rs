@@ -78,7 +78,7 @@ pub(crate) fn stored(
             _ => String::new(),
         },
         // Many clients always send 0, which a queue with order by key would refuse.
-        priority: properties.priority.filter(|it| *it > 0).map(u32::from),
+        priority: properties.priority.map(u32::from),
         ttl: properties.expiration.as_deref().map(ttl).transpose()?,
         produced_at: properties.timestamp.and_then(headers::native_time),
         r#type: text(&properties.kind),
