@@ -142,6 +142,13 @@ def a_batch_gets_more_than_the_default_limit_in_flight(peer: Peer, _: str) -> No
 
 
 @case
+def a_fifth_consumer_gets_messages_beside_four_full_buffers(peer: Peer, _: str) -> None:
+    fill(peer, "crowded", texts("m" * 1100))
+    for count in (875, 110, 14, 1, 100):
+        take(peer, consumer(peer, "crowded"), count)
+
+
+@case
 def a_batch_is_filled_after_two_crashes(peer: Peer, queue: str) -> None:
     fill(peer, queue, texts("abcde"))
     for _ in range(3):

@@ -46,3 +46,7 @@ spec: {delivery: {maxInFlight: 3}}
 apiVersion: millrace.dev/v1alpha1
 kind: Queue
 metadata: {name: plain}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Queue
+metadata: {name: crowded}

@@ -5,7 +5,7 @@
 //! The messages that a session gets beyond the limit do not count towards it, so other consumers
 //! keep their places.
 
-use millrace_types::{Count, IN_FLIGHT_MAX, SessionId};
+use millrace_types::{Count, IN_FLIGHT_DEFAULT, IN_FLIGHT_MAX, SessionId};
 
 use super::Queue;
 use crate::command::LEASE_UNTIMED;
@@ -14,12 +14,12 @@ use crate::outcome::Outcome;
 use crate::policy::FailurePolicy;
 use crate::session::{Connection, Session};
 
-/// The reason for which a session gets no ready message before it settles one.
+/// The reason for which a session gets no ready message before some message is settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Withheld {
     /// It has a suspect, or has to hold nothing for the next one.
     BySuspect,
-    /// It has its share of the limit in flight, and its protocol cannot tell the client so.
+    /// The limit in flight leaves it no place, and its protocol cannot tell the client so.
     ByLimit,
 }
 
@@ -27,17 +27,19 @@ impl Queue {
     /// `None` unless `Command::Widen` may let the session get further messages.
     #[must_use]
     pub fn withheld(&self, id: SessionId) -> Option<Withheld> {
-        let is_busy = |it: &&Session| {
-            it.connection == Connection::Attached && it.window.messages > 0 && !it.leases.is_empty()
-        };
-        let session = self.sessions.get(id).filter(is_busy)?;
-        if session.allowance > 0 || !self.hands_out() || self.ledger.ready() == 0 {
+        let is_open =
+            |it: &&Session| it.connection == Connection::Attached && it.window.messages > 0;
+        let session = self.sessions.get(id).filter(is_open)?;
+        if !self.hands_out() || self.ledger.ready() == 0 {
             return None;
         }
         let is_chosen =
             self.sessions.is_reserved(id) || session.selector.is_some() || self.heeds_groups();
         let awaits_suspect = is_chosen && self.ledger.front_suspect().is_some();
-        if session.isolates() && (session.has_suspect || awaits_suspect) {
+        if session.isolates()
+            && !session.leases.is_empty()
+            && (session.has_suspect || awaits_suspect)
+        {
             return Some(Withheld::BySuspect);
         }
         let is_untold = session.lease_ms == Some(LEASE_UNTIMED)
@@ -45,15 +47,19 @@ impl Queue {
         let next = self.choose_of_all();
         let weight = next.map_or(0, |offset| self.ledger.spans().weight(offset));
         let fits = session.has_room(weight) && session.is_within_share(self.free_places());
-        (is_untold && !fits).then_some(Withheld::ByLimit)
+        (is_untold && !fits && session.allowance == 0).then_some(Withheld::ByLimit)
     }
 
-    /// Applies `Command::Widen`. Does nothing if the session has settled all its messages since.
+    /// Applies `Command::Widen`. A session that holds nothing exceeds only the default limit. At
+    /// another one, it has settled its batch since the leader looked.
     pub(crate) fn widen(&mut self, id: SessionId, messages: Count) -> Outcome {
+        let is_default = self.spec.in_flight_max == IN_FLIGHT_DEFAULT;
         self.sessions.change(id, |session| {
-            if !session.leases.is_empty() {
+            let held = Count::try_from(session.leases.len()).unwrap_or(Count::MAX);
+            if held > 0 {
                 (session.collects, session.has_suspect) = (true, false);
-                let held = Count::try_from(session.leases.len()).unwrap_or(Count::MAX);
+            }
+            if held > 0 || is_default {
                 session.allowance = messages.saturating_sub(held);
             }
         });

@@ -309,3 +309,18 @@ fn a_session_with_half_a_batch_is_not_kept_free_for_a_suspect() {
     story.widen(3, 0);
     assert_eq!(story.holds(3), [0, 1, 2]);
 }
+
+#[test]
+fn a_session_for_which_the_default_limit_has_no_place_can_be_widened() {
+    let mut story = Story::new(QueueSpec {
+        in_flight_max: 1_000,
+        ..queue_spec()
+    });
+    story.0.publish(1_100);
+    let first = [1, 2, 3, 4, 5].map(|it| delivered(&story.prefetch(it, 1_000), it).len());
+    assert_eq!(first, [875, 110, 14, 1, 0]);
+    assert_eq!(story.withheld(5), Some(Withheld::ByLimit));
+
+    story.widen(5, 3);
+    assert_eq!(story.holds(5), [1_000, 1_001, 1_002]);
+}

@@ -52,7 +52,10 @@ impl Connection {
         let yields = matches!(state.queue_max, IN_FLIGHT_DEFAULT | IN_FLIGHT_MAX)
             && state.window.bytes >= CONSUMER_BYTES_MAX;
         let may_guess = yields || withheld == Withheld::BySuspect;
-        let waits = self.has_begun_all(&state) || (may_guess && state.stands_still(now));
+        let waits = match held {
+            0 => yields && state.queue_max == IN_FLIGHT_DEFAULT,
+            _ => self.has_begun_all(&state) || (may_guess && state.stands_still(now)),
+        };
         waits.then_some(match withheld {
             Withheld::BySuspect => 0,
             Withheld::ByLimit => held + room.min(held.max(state.queue_max)),

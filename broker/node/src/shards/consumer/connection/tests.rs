@@ -542,3 +542,10 @@ fn a_client_that_settles_does_not_wait_and_one_that_has_begun_everything_does() 
     transacted.begin(first_leases(9));
     assert_eq!(transacted.awaited(withheld, start), Some(19));
 }
+
+#[test]
+fn a_client_without_messages_waits_only_at_the_default_limit() {
+    let (now, withheld) = (Instant::now(), millrace_engine::Withheld::ByLimit);
+    let awaited = |queue_max| holding(0, 50, queue_max, now).awaited(withheld, now);
+    assert_eq!([1_000, 999, 100_000].map(awaited), [Some(50), None, None]);
+}
