@@ -358,10 +358,11 @@ spec:
                 - name
                 type: object
               defaultQueueType:
-                description: The type of a queue for RabbitMQ's clients.
+                description: The type of a queue or stream for RabbitMQ's clients.
                 enum:
                 - Classic
                 - Quorum
+                - Stream
                 type: string
               defaults:
                 description: >-

@@ -36,6 +36,9 @@ spec:
     - jsonPath: .status.version
       name: Version
       type: string
+    - jsonPath: .status.copying
+      name: Copying
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -336,6 +339,13 @@ spec:
                   log: info
                 description: Settings of the broker itself.
                 properties:
+                  copyMiBPerSecond:
+                    description: |-
+                      Mebibytes per second at which each broker copies replicas to others. Copying gives way to
+                      clients at any rate. The brokers restart when it changes. Default: no limit.
+                    maximum: 100000.0
+                    minimum: 1.0
+                    type: integer
                   log:
                     default: info
                     description: |-
@@ -4743,6 +4753,11 @@ spec:
                         x-kubernetes-list-map-keys:
                         - name
                         x-kubernetes-list-type: map
+                      pauseBindings:
+                        description: |-
+                          Whether queues stop copying from topics of other namespaces while their own namespace is at
+                          its limit of `bytes`. The messages wait in the topic, as for a full queue. Default: false.
+                        type: boolean
                     type: object
                 type: object
               tls:
@@ -4974,6 +4989,12 @@ spec:
               controlSecret:
                 description: Name of the Secret with the token for the control port.
                 maxLength: 253
+                type: string
+              copying:
+                description: |-
+                  What is left to copy to replicas that are new or far behind, and about how long that takes,
+                  such as `120Gi, 14m left`. Absent when nothing is copied.
+                maxLength: 64
                 type: string
               defaultImage:
                 description: The image to which the brokers return when `spec.image` is removed.
