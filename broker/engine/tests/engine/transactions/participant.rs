@@ -78,7 +78,7 @@ fn an_abort_removes_the_bodies_and_refuses_even_a_repeated_batch() {
 #[test]
 fn joined_spans_cover_old_aborts_and_leave_an_open_transaction_exact() {
     let mut bench = joining();
-    publish_mixed(&mut bench, 100);
+    publish_mixed(&mut bench, 101);
     let before = partition(&bench).bytes();
     bench.apply(write(PARTITION, ticket(2, 1), 0, 6));
     for number in 1..=3_000 {
@@ -94,8 +94,8 @@ fn joined_spans_cover_old_aborts_and_leave_an_open_transaction_exact() {
     checked(&mut bench, Finish(ticket(2, 1), Abort));
 
     let left = (partition(&bench).messages(), partition(&bench).bytes());
-    assert_eq!(left, (3_100, before + 300_000));
-    assert_eq!(partition(&bench).count(at(100)..at(106)), 0);
+    assert_eq!(left, (3_101, before + 300_000));
+    assert_eq!(partition(&bench).count(at(101)..at(107)), 0);
     let bytes = bench.shard.snapshot().len();
     assert!(bytes < 20_000, "{bytes} bytes");
 }

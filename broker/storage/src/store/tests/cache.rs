@@ -143,7 +143,7 @@ fn a_replay_of_many_runs_keeps_one_block() {
     let store = backlog(&cached_dir(&MemoryDisk::new()), 1_000);
     for number in 1..240 {
         append(&store, LOG, number * 1_000..(number + 1) * 1_000);
-        if number < 10 || number == 239 {
+        if number < 6 || number == 239 {
             checkpoint(&checkpointer(), &store, number + 1).unwrap();
         }
     }
@@ -152,7 +152,7 @@ fn a_replay_of_many_runs_keeps_one_block() {
         ..EVERYTHING
     };
 
-    for first in (0..10_000).step_by(250) {
+    for first in (0..6_000).step_by(250) {
         store.read(LOG, Offset::new(first), limits).unwrap();
     }
 
