@@ -15,8 +15,8 @@ use super::state::StateBook;
 use super::stuck::Stall;
 use super::wire::LogSize;
 
-const REGOVERNED: &str = "the policies here would change its settings after a promotion; let the \
-                          link copy policies, or apply the source's policies here";
+const REGOVERNED: &str = "the policies here would change its settings after a promotion; delete \
+                          those that the source lacks, and let the link copy the source's";
 
 pub(super) type SharedBook = watch::Sender<LinkBook>;
 /// The source's objects, each with the reason if it is not copied.
@@ -32,6 +32,8 @@ pub(super) struct LinkBook {
     pub(super) delayed: BTreeSet<Address>,
     /// The delayed exchanges that this cluster has handed to the source in a planned promotion.
     pub(super) returning: BTreeSet<Address>,
+    /// The same for topics, each with the time of that promotion.
+    pub(super) returning_topics: BTreeMap<Address, Wall>,
     pub(super) cautions: Cautions,
     pub(super) state: StateBook,
     /// The source's topology revision that `objects` includes.

@@ -287,20 +287,23 @@ impl LinkDriver {
             .told
             .retain(|address, _| halts.get(address) == Some(&None));
         let (mut delayed, mut returning) = (BTreeSet::new(), BTreeSet::new());
+        let (mut topics, own) = (BTreeMap::new(), self.mirrors.cluster_id());
         for (address, (object, _)) in &followed.told {
             pairs.extend(LogPair::all_of(object, view.topology()?));
+            let former = object.role.source.as_ref();
+            let former =
+                former.filter(|it| it.promoted == Some(Promotion::Planned) && it.cluster == own);
             if self.delays_here(address) {
-                let is_returning = object.role.source.as_ref().is_some_and(|it| {
-                    it.promoted == Some(Promotion::Planned)
-                        && it.cluster == self.mirrors.cluster_id()
-                });
-                returning.extend(is_returning.then(|| address.clone()));
+                returning.extend(former.map(|_| address.clone()));
                 delayed.insert(address.clone());
+            } else if !address.is_queue() && !object.logs.is_empty() {
+                topics.extend(former.map(|it| (address.clone(), it.since)));
             }
         }
         let slices = sliced(&pairs, |it| it.there.0);
         self.book.send_modify(|book| {
             book.set_pairs(pairs);
+            book.returning_topics = topics;
             (book.delayed, book.returning, book.cautions) = (delayed, returning, cautions);
             (book.objects, book.revision) = (Some(halts), Some(offer.revision));
         });

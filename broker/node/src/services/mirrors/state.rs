@@ -13,7 +13,7 @@ use millrace_engine::mirror::{
     COPIES_LEVEL, CopyChange, CopyStep, IdCursor, IdPage, MirrorChange, MirrorFault, version_of,
 };
 use millrace_proto::v1::UncopiedState;
-use millrace_types::{Address, DedupKey, LogId, Offset, Refusal, ShardId};
+use millrace_types::{Address, DedupKey, LogId, Offset, Refusal, ShardId, Wall};
 use serde::de::DeserializeOwned;
 
 use super::book::LogPair;
@@ -332,23 +332,36 @@ impl StatePass<'_> {
         Ok(())
     }
 
-    /// Removes the copied cursors of which the source says that it has them no more.
+    /// Removes the copied cursors of which the source says that it has them no more. On the way
+    /// back from a planned promotion, the same holds for those that this cluster has handed over.
     async fn follow_groups(&self) -> Result<(), Refusal> {
         let (mirrors, source) = (&self.driver.mirrors, &self.driver.source);
         if !source.options().follows_deletions {
             return Ok(());
         }
+        let returning = self.driver.book.borrow().returning_topics.clone();
         let mut following = Vec::new();
         for shard in (1..=mirrors.ordinary_shards()?).map(ShardId::new) {
-            following.push(self.follow_groups_of(shard));
+            following.push(self.follow_groups_of(shard, None));
+            if !returning.is_empty() {
+                following.push(self.follow_groups_of(shard, Some(&returning)));
+            }
         }
         try_join_all(following).await.map(drop)
     }
 
-    async fn follow_groups_of(&self, shard: ShardId) -> Result<(), Refusal> {
+    /// Checks the copied cursors, or with `handed` the old ones in these topics.
+    async fn follow_groups_of(
+        &self,
+        shard: ShardId,
+        handed: Option<&BTreeMap<Address, Wall>>,
+    ) -> Result<(), Refusal> {
         let (source, mut after) = (&self.driver.source, None);
         loop {
-            let query = StateQuery::CopiedGroups(source.link.epoch, after);
+            let query = match handed {
+                Some(topics) => StateQuery::HandedGroups(topics.clone(), after),
+                None => StateQuery::CopiedGroups(source.link.epoch, after),
+            };
             let groups: Vec<(GroupName, GroupCursors)> =
                 source.mirrors.state_query(shard, query).await?;
             let Some((last, _)) = groups.last() else {

@@ -9,7 +9,7 @@ use millrace_engine::client_sessions::{CopiedSessions, PacketIds};
 use millrace_engine::group::GroupName;
 use millrace_engine::mirror::{IdCursor, LaneKey, version_of};
 use millrace_engine::outbox::LaneTarget;
-use millrace_types::{Address, LogId, Offset, ShardId};
+use millrace_types::{Address, LogId, Offset, ShardId, Wall};
 use serde::{Deserialize, Serialize};
 
 use super::wire::NamedLogs;
@@ -56,6 +56,8 @@ pub(crate) enum StateQuery {
     LaneMessages(LaneKey, u64),
     /// Reply: `Vec<LaneFacts>`.
     CopiedLanes,
+    /// As `CopiedGroups`, for the cursors in these topics that were committed before their times.
+    HandedGroups(BTreeMap<Address, Wall>, Option<GroupName>),
 }
 
 /// A group, a topic, and some of its partitions.

@@ -9,10 +9,10 @@ use futures::future::try_join_all;
 use millrace_engine::Shard;
 use millrace_engine::catalogue::{NamespacePolicies, Topology, link_matches};
 use millrace_engine::client_sessions::PacketIds;
-use millrace_engine::group::GroupName;
+use millrace_engine::group::{GroupCursors, GroupName};
 use millrace_engine::last_values::ExchangeLife;
 use millrace_engine::mirror::{COPIES_LEVEL, IdCursor, Versioned};
-use millrace_types::{Address, ErrorCode, LogId, Offset, Refusal, ShardId};
+use millrace_types::{Address, ErrorCode, LogId, Offset, Refusal, ShardId, Wall};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -193,6 +193,10 @@ impl Mirrors {
             StateQuery::Gone(names) => self.ask_encoded(shard, |it| gone(it, names)).await,
             StateQuery::Lacking(new) => {
                 let look = move |it: &Shard| it.clients().lacking(&new, it.held());
+                self.ask_encoded(shard, look).await
+            }
+            StateQuery::HandedGroups(topics, after) => {
+                let look = move |it: &Shard| handed_groups(it, &topics, after.as_ref());
                 self.ask_encoded(shard, look).await
             }
             StateQuery::CopiedGroups(epoch, after) => {
@@ -418,6 +422,30 @@ fn sessions(shard: &Shard, exchange: &Address, clients: &[String], ids: PacketId
     let found = within_page(clients.iter().map(export), encoded_bytes);
     let read = found.len() as u64;
     encode(&(read, Vec::from_iter(found.into_iter().flatten())))
+}
+
+fn handed_groups(
+    shard: &Shard,
+    topics: &BTreeMap<Address, Wall>,
+    after: Option<&GroupName>,
+) -> Vec<(GroupName, GroupCursors)> {
+    let found = shard
+        .groups()
+        .after(None, after)
+        .filter_map(|(name, group)| {
+            let mut handed = GroupCursors::new();
+            for (topic, cursors) in group.cursors() {
+                let since = topics.get(topic).copied();
+                for (partition, cursor) in cursors {
+                    if since.is_some_and(|it| cursor.committed <= it) {
+                        let of_topic = handed.entry(topic.clone()).or_default();
+                        of_topic.insert(*partition, cursor.clone());
+                    }
+                }
+            }
+            (!handed.is_empty()).then(|| (name.clone(), handed))
+        });
+    within_page(found.take(PAGE_GROUPS_MAX), encoded_bytes)
 }
 
 fn gone(shard: &Shard, mut names: Vec<CursorNames>) -> Vec<(u64, CursorNames)> {

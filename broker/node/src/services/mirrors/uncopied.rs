@@ -51,7 +51,7 @@ pub(super) fn of_objects(
         counted(
             "objects whose settings a promotion would change",
             &cautions.regoverned,
-            "copy the source's policies",
+            "delete the policies that the source lacks, and copy the source's",
         ),
     ];
     kinds.into_iter().flatten().collect()

@@ -105,6 +105,17 @@ impl Site {
         texts
     }
 
+    async fn commit_first(&self, group: &GroupName) {
+        let cursors = vec![NewCursor {
+            topic: address(TOPIC),
+            partition: 0,
+            offset: Some(Offset::new(1)),
+            text: String::new(),
+        }];
+        let broker = self.broker();
+        broker.commit_cursors(group, None, cursors).await.unwrap();
+    }
+
     async fn find_group(&self, group: &GroupName) -> Result<(), ErrorCode> {
         let leader = self.0.leader(group.shard(SHARDS), &[0, 1, 2]).await;
         let found = self.0.broker(leader).group(group).await;
@@ -329,16 +340,8 @@ fn a_group_goes_with_its_source_and_one_of_the_standby_stays() {
     sites(48, |east, west| async move {
         west.follows().await;
         let [copied, own] = ["copied", "own"].map(|it| GroupName::new("shop", it).unwrap());
-        for (site, group) in [(&east, &copied), (&west, &own)] {
-            let cursors = vec![NewCursor {
-                topic: address(TOPIC),
-                partition: 0,
-                offset: Some(Offset::new(1)),
-                text: String::new(),
-            }];
-            let broker = site.broker();
-            broker.commit_cursors(group, None, cursors).await.unwrap();
-        }
+        east.commit_first(&copied).await;
+        west.commit_first(&own).await;
         west.synced().await;
         assert_eq!(west.find_group(&copied).await, Ok(()));
 
@@ -347,5 +350,26 @@ fn a_group_goes_with_its_source_and_one_of_the_standby_stays() {
 
         assert_eq!(west.find_group(&copied).await, Err(ErrorCode::NoSuchGroup));
         assert_eq!(west.find_group(&own).await, Ok(()));
+    });
+}
+
+#[test]
+fn a_group_that_was_handed_over_and_deleted_there_does_not_come_back() {
+    sites(50, |east, west| async move {
+        let [gone, kept, own] =
+            ["gone", "kept", "own"].map(|it| GroupName::new("shop", it).unwrap());
+        east.commit_first(&gone).await;
+        east.commit_first(&kept).await;
+        west.follows().await;
+        west.takes_over().await;
+        west.broker().delete_group(&gone).await.unwrap();
+        east.follows().await;
+        east.commit_first(&own).await;
+
+        east.takes_over().await;
+
+        assert_eq!(east.find_group(&gone).await, Err(ErrorCode::NoSuchGroup));
+        assert_eq!(east.find_group(&kept).await, Ok(()));
+        assert_eq!(east.find_group(&own).await, Ok(()));
     });
 }
