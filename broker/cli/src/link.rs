@@ -231,6 +231,9 @@ pub(crate) async fn run(mut args: Args) -> Result<(), Failure> {
             let LinkPatterns { topics, queues } = patterns;
             let reply = control.reclaim(v1::ReclaimRequest { topics, queues }).await;
             let reply = reply.map_err(|error| port.failed("cannot reclaim", &error))?;
+            if reply.objects > 0 {
+                tell::line("if the standby was promoted and runs, both clusters take messages now");
+            }
             let text = format!("queues and topics that serve again: {}", reply.objects);
             format.print(&json!({"objects": reply.objects}), &text)
         }
@@ -303,7 +306,8 @@ async fn promote(args: PromoteArgs, control: &Control) -> Result<(), Failure> {
     let request = v1::PromoteLinkRequest {
         name: before.name().to_owned(),
         mode: mode.into(),
-        dry_run: args.dry_run,
+        // For a promoted link, only a dry run checks that its objects are still served here.
+        dry_run: args.dry_run || before.stage() == Stage::Promoted,
     };
     let status = control.promote_link(request).await;
     let mut status = status.map_err(|it| args.link.failed(&it))?;

@@ -366,12 +366,14 @@ impl Catalogue {
         now: Wall,
     ) -> bool {
         let (epoch, incomplete) = (self.next_epoch(), BTreeSet::from_iter(incomplete));
+        // The source still serves what the patterns have left out since it was copied.
+        let takes_all =
+            promotion == Promotion::Forced || self.roster.feature_level() < HANDOVER_LEVEL;
         let promoted = self.topology.objects.iter().filter_map(|placed| {
-            let old = placed
-                .role
-                .as_ref()?
-                .mirror()
-                .filter(|it| it.link == link.name)?;
+            let old = placed.role.as_ref()?.mirror();
+            let old = old.filter(|it| {
+                it.link == link.name && (takes_all || link.matches(&placed.address))
+            })?;
             let is_complete = old.epoch == link.epoch
                 && link.matches(&placed.address)
                 && !incomplete.contains(&*placed.address);

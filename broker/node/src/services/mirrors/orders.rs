@@ -134,6 +134,10 @@ impl Mirrors {
         let link = self.find_link(name).await?;
         let source = self.source_of(link.ok_or_else(|| no_such_link(name))?);
         let (stage, before) = (source.link.stage, self.one_link_status(name).await?);
+        // The operator repeats a forced promotion for as long as its resource asks for one.
+        if asked.dry_run || asked.mode() == Mode::Planned {
+            check_still_served(self.view().topology()?, &source.link)?;
+        }
         let next = match (asked.mode(), stage) {
             (Mode::Unspecified, _) => return Err(invalid("mode is not set").with("field", "mode")),
             (Mode::Cancel, LinkStage::Promoted(_)) => {
@@ -370,6 +374,24 @@ fn check_exchanges(offer: &ObjectPage, link: &ClusterLink, here: &Topology) -> R
         }
     }
     Ok(())
+}
+
+/// Refuses to confirm a promotion whose objects have gone back to the link's source.
+fn check_still_served(topology: &Topology, link: &ClusterLink) -> Result<(), Refusal> {
+    let mut roles = topology
+        .roles()
+        .filter(|it| link.is_promoted() && link.matches(it.0));
+    let gone = roles.find(|(_, role)| {
+        let is_copy = role.mirror().is_some_and(|it| !it.link.is_empty());
+        is_copy || role.demoted.is_some()
+    });
+    gone.map_or(Ok(()), |(address, _)| {
+        Err(invalid(format!(
+            "link {} was promoted, but {address} is read-only here again; delete the link, and \
+             create it anew",
+            link.name
+        )))
+    })
 }
 
 /// Refuses if a planned promotion would wait for a person.

@@ -197,5 +197,30 @@ fn a_cluster_below_the_level_of_attempts_is_promoted_and_hands_over() {
 
         assert_eq!(west.publish(JOBS, "no").await, Err(ErrorCode::NotAllowed));
         assert_eq!(east.take(JOBS).await, ["2", "3"]);
+        let again = west.promote(Mode::Planned).await.unwrap_err();
+        assert!(again.message.contains("read-only here again"), "{again}");
+    });
+}
+
+#[test]
+fn a_copy_that_the_patterns_leave_out_stays_read_only_after_a_planned_promotion() {
+    sites(38, |east, west| async move {
+        west.follows().await;
+        let narrow = v1::LinkSpec {
+            queues: vec!["shop/billing".into()],
+            ..spec("dr", "shop/*")
+        };
+        let asked = v1::CreateLinkRequest {
+            spec: Some(narrow),
+            ..Default::default()
+        };
+        west.broker().create_link(asked).await.unwrap();
+        west.pass_seconds(5).await;
+
+        west.takes_over().await;
+
+        assert_eq!(west.publish(JOBS, "no").await, Err(ErrorCode::NotAllowed));
+        assert_eq!(east.take(JOBS).await, ["1", "2"]);
+        assert_eq!(west.take(BOUND).await, ["1", "2"]);
     });
 }
