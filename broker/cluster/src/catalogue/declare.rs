@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_access::Verb;
-use millrace_engine::catalogue::{Declared, QueueBinding, Reference};
+use millrace_engine::catalogue::{Declared, Object, Origin, QueueBinding, Reference};
 use millrace_node::{Deletion, MESSAGES_MAX, Replay, Wanted, Warning};
 use millrace_proto::v1;
 use millrace_proto::v1::topology_object::Spec;
@@ -178,9 +178,11 @@ impl CatalogueLayer {
             }
             self.admit_owner(caller, address).await?;
             self.check_owner(caller, address)?;
-            // Managers remove what a namespace has left behind, and what a restore has.
-            let is_waiting = self.broker().catalogue().borrow().is_waiting(address);
-            if !is_waiting && !self.access().is_closed(address) {
+            // Managers remove what a namespace has left behind, and what a restore has. The
+            // refusal for an orphan says how to delete it, which a quota would not allow either.
+            let view = self.broker().catalogue().borrow().clone();
+            let is_kept = |it: Object<'_>| it.orphaned && *it.origin != Origin::Client;
+            if !view.lookup(address).is_some_and(is_kept) && !self.access().is_closed(address) {
                 self.quota(address.namespace())?;
             }
         }

@@ -285,7 +285,7 @@ async fn only_a_manager_who_asks_for_it_deletes_an_orphan() {
 
     // Programs delete their queues at each start, and may do so by force.
     let cluster = node.running().cluster();
-    cluster.allow_clients(ClientQuotas::everywhere(10));
+    cluster.allow_clients(ClientQuotas::default());
     using(
         &node,
         &RIGHTS.replace("[publish], queues", "[manage], queues"),
@@ -297,7 +297,6 @@ async fn only_a_manager_who_asks_for_it_deletes_an_orphan() {
     let refused = cluster.delete(&maker, &addresses, Deletion::Orphans).await;
     assert_eq!(missing(refused), "manage");
 
-    cluster.allow_clients(ClientQuotas::everywhere(0));
     let deleted = admin.delete(by("of-sender", orphans(&[YAML]))).await;
     assert_eq!(deleted.unwrap().into_inner().deleted, [YAML]);
     using(&node, "mode: Open");
