@@ -20,6 +20,7 @@ FATES = {
     "F": "freed",  # the same as kept, but leases have ended
     "U": "undone",  # the open transaction is aborted
     "C": "counted",  # the letters of a deleted queue do not arrive, as the dry run has said
+    "R": "returned",  # the same, but they arrive when the first cluster serves again
     "0": "empty",  # only what is sent afterwards arrives
     "T": "aged",  # what is sent afterwards expires
 }
@@ -58,7 +59,7 @@ expiring          =        0       T       =     =      =        =         A
 leased            =        0       =       =     =      =        F         F
 dead-letters      =        0       =       =     =      =        =         =
 outbox            =        =       =       =     =      =        =         =
-deleted           =        =       =       =     =      =        =         C
+deleted           =        =       =       =     =      =        =         R
 topic             =        0       =       =     =      =        =         =
 compacted         =        0       =       =     =      =        =         =
 transaction       =        0       =       =     =      =        U         U

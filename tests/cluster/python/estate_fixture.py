@@ -53,11 +53,13 @@ class Row:
 
     def missed(self) -> list[str]:
         """The messages that have waited at a cluster when it was given up."""
-        return {"undone": WAITING, "counted": WAITING[1:]}.get(self.fate, [])
+        missed = {"undone": WAITING, "counted": WAITING[1:], "returned": WAITING[1:]}
+        return missed.get(self.fate, [])
 
     def wanted(self) -> list[str]:
         first = ["first"] if self.kind.keeps and self.fate != "empty" else []
-        waiting = [] if self.fate == "empty" else [it for it in WAITING if it not in self.missed()]
+        lost = {"empty": WAITING, "returned": []}.get(self.fate, self.missed())
+        waiting = [it for it in WAITING if it not in lost]
         return first + waiting + ([] if self.fate == "aged" else ["last"])
 
     def take(self, at: Clients) -> list[str]:
