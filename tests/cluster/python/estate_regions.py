@@ -212,6 +212,8 @@ def disaster(estate: Estate) -> None:
     link(east, "west", west)
     until("the old side has diverged", lambda: "Diverged" in east.first.run("link show west"))
     east.first.run("link discard west --save", str(estate.folder / "saved"))
+    # The originals of the copied letters have waited for a queue that is discarded now.
+    outbox.count({"target_deleted": 1}, len(WAITING) - 1)
     catch_up(east, "west")
     promote(east, "west")
     west.kill()
