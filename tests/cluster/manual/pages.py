@@ -1,4 +1,4 @@
-"""Reads the `console` blocks of a page with their marks: see docs/internals/testing.md."""
+"""Reads the `console` blocks of a page with their marks: see docs/internals/test-tools.md."""
 
 import re
 from dataclasses import dataclass, field
