@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use millrace_engine::command::Settle;
 use millrace_node::{
     ConsumerEvent, Credit, OpenConsumer, Pipeline, Resume, SettleResults, SettleTag,
 };
@@ -170,6 +171,17 @@ impl Following {
     }
 
     pub(super) async fn close(self) -> Result<(), Refusal> {
+        // An extension marks a message as seen. One that was lost with a leader has to come before
+        // the close, which the next leader would take.
+        for sequence in self.ledger.unsettled() {
+            let mut tags = self.ledger.undecided(sequence);
+            tags.retain(|it| it.settle == Settle::Extend);
+            if !tags.is_empty() {
+                let (cluster, queue) = (&self.cluster, &self.open.address);
+                let marked = settle(cluster, &self.caller, queue, tags, self.search_max);
+                drop(Box::pin(marked).await);
+            }
+        }
         match self.attached {
             Some(attached) => attached.close().await,
             None if self.attaching.is_some() => {
