@@ -125,7 +125,7 @@ pub enum DefaultQueueType {
     Classic,
     /// A quorum queue.
     Quorum,
-    /// A stream.
+    /// A log that each consumer reads from its own offset.
     Stream,
 }
 

@@ -148,10 +148,7 @@ pub(crate) fn converged(desired: &Desired) -> Observed {
         now: Timestamp::UNIX_EPOCH,
         objects: objects.collect(),
         token: TokenState::Present,
-        pods: ordinals
-            .clone()
-            .map(|ordinal| pod_of(ordinal, &hash))
-            .collect(),
+        pods: ordinals.clone().map(|it| pod_of(it, &hash)).collect(),
         claims: ordinals
             .map(|ordinal| Claim {
                 volume: volume(desired.disk.bytes >> 30),

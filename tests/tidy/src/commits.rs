@@ -5,9 +5,8 @@
 const SUBJECT_CHARS_MAX: usize = 72;
 
 /// Verbs in the imperative that end like another form.
-const IMPERATIVES: [&str; 17] = [
-    "address", "bring", "compress", "discuss", "embed", "exceed", "express", "feed", "focus",
-    "need", "pass", "ping", "press", "proceed", "process", "seed", "speed",
+const IMPERATIVES: [&str; 10] = [
+    "bring", "embed", "exceed", "feed", "focus", "need", "ping", "proceed", "seed", "speed",
 ];
 
 /// Subjects that are too long.
@@ -39,7 +38,7 @@ fn is_imperative(subject: &str) -> bool {
         .iter()
         .any(|ending| verb.ends_with(ending));
     let is_word = !verb.is_empty() && verb.chars().all(|c| c.is_alphabetic() || c == '-');
-    is_word && (!is_other_form || IMPERATIVES.contains(&verb.as_str()))
+    is_word && (!is_other_form || verb.ends_with("ss") || IMPERATIVES.contains(&verb.as_str()))
 }
 
 #[cfg(test)]

@@ -174,7 +174,7 @@ impl Sink {
         Ok(())
     }
 
-    /// Writes and syncs everything, and then writes the trailer. The file's name is not durable yet.
+    /// Writes and syncs everything, then writes the trailer. The file's name is not durable yet.
     pub(super) fn finish(mut self, trailer: Option<Vec<u8>>) -> Result<(), DiskFailure> {
         self.flush()?;
         self.sync()?;

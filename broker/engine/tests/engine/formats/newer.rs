@@ -6,6 +6,8 @@ use millrace_types::Wall;
 
 use crate::support::{PARTITION, QUEUE};
 
+const AT: Wall = Wall::from_millis(0);
+
 /// One command of each kind, in the order of the kinds.
 pub(super) fn commands() -> Vec<Command> {
     vec![
@@ -13,9 +15,7 @@ pub(super) fn commands() -> Vec<Command> {
             queue: QUEUE,
             change: None,
         },
-        Command::BeginAnew {
-            at: Wall::default(),
-        },
+        Command::BeginAnew { at: AT },
         Command::Upgrade {
             semantics: Default::default(),
         },
@@ -62,7 +62,7 @@ pub(super) fn commands() -> Vec<Command> {
             stage: Default::default(),
         },
         Command::Renumber {
-            at: Wall::default(),
+            at: AT,
             expired: Default::default(),
         },
         Command::ExpireRestored,

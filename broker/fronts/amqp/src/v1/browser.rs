@@ -63,7 +63,8 @@ impl Browser {
                         look_at = Instant::now();
                     }
                     ToSender::Part(parting) => return Ok(parting),
-                    ToSender::Settle(..) | ToSender::Enlisted(_) | ToSender::Committed(_) | ToSender::Reply(..) => {}
+                    ToSender::Settle(..) | ToSender::Enlisted(_) => {}
+                    ToSender::Committed(_) | ToSender::Reply(..) => {}
                 },
                 () = link.end.session.window_open(), if needs_window => {}
                 () = due, if wants_more => if self.read_page(link).await? && link.is_flushed() {
