@@ -3,7 +3,7 @@
 
 use millrace_crds::listeners::ListenerKind;
 use millrace_front::TlsMode;
-use millrace_server::config::{Config, ListenerConfig};
+use millrace_server::config::{ClientQuotas, Config, ListenerConfig};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -141,7 +141,12 @@ async fn a_change_needs_the_permission_of_its_method() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_lifts_no_operator_policy_and_routes_only_where_it_may_publish() {
-    let node = node().await;
+    let node = Node::with(|config| {
+        with_http(config);
+        config.client_quotas = ClientQuotas::everywhere(10);
+    })
+    .await;
+    node.has_every_feature().await;
     let rights = r#"verbs: [declare, consume, publish], queues: ["test/app.*"]"#;
     let topics = "topics: [test/amq.direct]";
     using(
