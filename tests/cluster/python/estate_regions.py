@@ -186,6 +186,9 @@ def failback(estate: Estate) -> None:
     travellers = Travellers(sides)
     with travellers.working():
         travellers.arrive(sides[0])
+        # A worker that has found the standby would wait there for good.
+        with suppress(pika.exceptions.AMQPConnectionError), sides[1].channel():
+            raise AssertionError("the standby admits a client of AMQP")
         promote(west, "east")
         travellers.arrive(sides[1])
         link(east, "west", west)

@@ -43,10 +43,13 @@ impl AuthLayer {
     /// Notes that a connection works with the queues of one namespace.
     ///
     /// # Errors
-    /// `DRAINING` if another cluster has taken over all of them.
+    /// `DRAINING` if another cluster has taken over all of them, or a link copies them all.
     pub fn enter_namespace(&self, caller: &Caller, namespace: &str) -> Result<(), Refusal> {
         let (namespace, name) = (namespace.to_owned(), "*".to_owned());
-        self.depend_on(caller, Address::Queue { namespace, name })
+        let (all, view) = (Address::Queue { namespace, name }, self.present_view());
+        self.depend_on(caller, all.clone())?;
+        view.topology()
+            .map_or(Ok(()), |it| it.check_not_standby(&all))
     }
 
     /// Notes the address without which a connection is useless.
@@ -59,7 +62,7 @@ impl AuthLayer {
         eviction(&self.present_view(), &home).map_or(Ok(()), Err)
     }
 
-    /// False while no handover keeps clients from anything.
+    /// False while no handover or link keeps clients from anything.
     pub(crate) fn has_handovers(&self) -> bool {
         let table = self.connection_table();
         table.has_handovers.load(Ordering::Relaxed)
@@ -95,6 +98,9 @@ impl AuthLayer {
             Resource::Groups => return Ok(()),
         };
         let is_consumer = address.is_queue() && verbs == [Verb::Consume];
+        if is_consumer {
+            self.check_not_copy(caller, &address)?;
+        }
         match self.check_handover(
             &self.present_view(),
             caller,
@@ -104,6 +110,25 @@ impl AuthLayer {
             Err(refusal) if is_consumer || refusal.code == ErrorCode::Draining => Err(refusal),
             _ => Ok(()),
         }
+    }
+
+    /// Closes the connection of a consumer of a link's copy, if its protocol's clients can have
+    /// several addresses. It would wait here for good, also when the source is back.
+    fn check_not_copy(&self, caller: &Caller, queue: &Address) -> Result<(), Refusal> {
+        let view = self.present_view();
+        let Ok(topology) = view.topology() else {
+            return Ok(());
+        };
+        let source = topology.role(queue).and_then(|it| it.mirror());
+        if source.is_some_and(|it| !it.link.is_empty())
+            && let Err(refusal) = topology.check_not_standby(queue)
+            && let Some(row) = self.row_of(caller)
+            && matches!(row.arrival.when_cut_off, WhenCutOff::Refuse)
+        {
+            row.close(CloseRequest::HandedOver(refusal.message.clone()));
+            return Err(refusal);
+        }
+        Ok(())
     }
 
     /// Refuses an address whose handover has reached a stage. The refusal is `DRAINING` if the
@@ -176,12 +201,15 @@ impl AuthLayer {
             return;
         };
         let in_force = || topology.handovers().filter(|it| it.is_in_force());
+        let is_standby = topology.links().any(|it| !it.is_promoted());
+        let (table, has_any) = (self.connection_table(), in_force().next().is_some());
+        table
+            .has_handovers
+            .store(has_any || is_standby, Ordering::Relaxed);
         if in_force().eq(known.iter()) {
             return;
         }
         *known = in_force().cloned().collect();
-        let (table, has_any) = (self.connection_table(), !known.is_empty());
-        table.has_handovers.store(has_any, Ordering::Relaxed);
         let rows = Vec::from_iter(lock(&table.rows).by_number.values().cloned());
         for row in rows {
             if let Some(refusal) = row.home.get().and_then(|home| eviction(view, home)) {
