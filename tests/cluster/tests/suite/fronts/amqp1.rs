@@ -105,6 +105,20 @@ async fn a_jms_topic_needs_the_permission_for_its_resource() -> Result<()> {
     broker.stop().await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_client_holds_when_its_broker_stops_is_a_redelivery() -> Result<()> {
+    let addresses = [ports::free()?, ports::free()?];
+    let mut cases = proton("python/amqp1_stop.py", &addresses).await?;
+    let mut nodes = Nodes::new(3, TOPOLOGY, &[["--client-objects", "100"]]).await?;
+    for (node, address) in addresses.into_iter().enumerate() {
+        Amqp1::listen(nodes.disk(node), address);
+    }
+    nodes.start_all().await?;
+    nodes.whole().await?;
+    cases.arg(nodes.broker(0)?.pid().to_string());
+    program::succeed(cases).await
+}
+
 async fn passes_on_three_nodes(script: &str, topology: &str) -> Result<()> {
     let addresses = [ports::free()?, ports::free()?, ports::free()?];
     let cases = proton(script, &addresses).await?;
