@@ -22,10 +22,10 @@ from typing import Any
 from brokers import Cluster, Node, until
 from confluent_kafka import Producer
 
-SMALL_BYTES = 30_000_000
+SMALL_BYTES = 24_000_000
 # A broker misses a fortieth of the stored bytes, but at least these.
 MISSED_BYTES_MIN = 3_000_000
-PARTITIONS = 6
+PARTITIONS = 4
 COPY_SECONDS = 3600
 # How long a rate is watched.
 WATCH_SECONDS = 15
@@ -112,7 +112,8 @@ def at_rest(cluster: Cluster) -> dict[str, float]:
         node.stop()
         starts.append(seconds(lambda: start(node)))
         whole(cluster.first)
-    memory = metric(node, "memory_used_bytes")
+    # The messages since the last checkpoint are in memory, however much is stored.
+    memory = metric(node, "memory_used_bytes") - metric(node, "shard_resident_bytes")
     node.stop()
     state = sum(it.stat().st_size for it in node.data.glob("shards/*/checkpoint-*"))
     start(node)
@@ -124,13 +125,15 @@ def sent_after_missing(cluster: Cluster, size: int) -> float:
     *others, away = cluster.nodes
     away.stop()
     fill(others, size)
-    # After a restart they have no entries to send, as if the broker had been away for long.
+    # A restart drops the entries that they keep for it, as if the broker had been away for long.
     for node in others:
         node.stop()
     cluster.start()
     whole(cluster.first)
     assert metric(away, "snapshots_received_total") > 0, "the broker has needed no snapshot"
-    return sum(metric(node, "snapshot_sent_bytes_total") for node in others)
+    entries = metric(away, "journal_bytes_total")
+    assert entries > 0
+    return entries + sum(metric(node, "snapshot_sent_bytes_total") for node in others)
 
 
 def rolling_restart(cluster: Cluster) -> float:
@@ -213,8 +216,9 @@ def main(binary: str, gigabytes: str = "") -> None:
     with tempfile.TemporaryDirectory() as folder:
         assert shutil.disk_usage(folder).free > 4.5 * size, "the disk is too small"
         cluster = Cluster(binary, Path(folder), 3)
-        for node in cluster.nodes if gigabytes else []:
-            node.options[node.options.index("--journal-file-size") + 1] = "64Mi"
+        for node in cluster.nodes:
+            journal = node.options.index("--journal-file-size") + 1
+            node.options[journal] = "64Mi" if gigabytes else "1Mi"
         try:
             missed = measure(cluster, size, with_speed=bool(gigabytes))
         finally:
