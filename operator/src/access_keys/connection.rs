@@ -19,7 +19,7 @@ use crate::labels::{ROTATE, ROTATED};
 use crate::names::{AUTHORITIES_KEY, NEXT_PASSWORD_KEY, PASSWORD_KEY, PREVIOUS_PASSWORD_KEY};
 
 /// The keys that follow from the password and the cluster. The cache has only their digests.
-pub(crate) const DERIVED_KEYS: [&str; 15] = [
+pub(crate) const DERIVED_KEYS: [&str; 14] = [
     "type",
     "provider",
     "host",
@@ -34,7 +34,6 @@ pub(crate) const DERIVED_KEYS: [&str; 15] = [
     "AWS_ACCESS_KEY_ID",
     "AWS_SECRET_ACCESS_KEY",
     "AWS_ENDPOINT_URL_SQS",
-    "AWS_ENDPOINT_URL_SNS",
 ];
 
 /// All that a client needs to connect, except for its password.
@@ -111,7 +110,6 @@ impl ConnectionDetails<'_> {
                 set("AWS_ACCESS_KEY_ID", user);
                 set("AWS_SECRET_ACCESS_KEY", password);
                 set("AWS_ENDPOINT_URL_SQS", &uri);
-                set("AWS_ENDPOINT_URL_SNS", &uri);
                 ("sqs", uri)
             }
             "grpc" => ("grpc", format!("http{secure}://{address}")),

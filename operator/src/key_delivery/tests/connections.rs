@@ -91,7 +91,6 @@ async fn a_secret_gets_what_the_clients_of_its_protocol_need() {
         ("mqtt", "uri", "mqtts://shop.app:*@main:1"),
         ("kafka", "security.protocol", "SASL_SSL"),
         ("sqs", "AWS_SECRET_ACCESS_KEY", "*"),
-        ("sqs", "AWS_ENDPOINT_URL_SNS", "https://main:1"),
     ] {
         let mut it = Request::new(listener);
 
