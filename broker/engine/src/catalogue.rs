@@ -73,7 +73,9 @@ pub use declared::{
     DeclaredQueue, DeclaredSpec, DeclaredTopic, DeletionPolicy, Removed,
 };
 pub use exchanges::{EXCHANGE_BINDINGS_MAX, ExchangeCommand, NAMESPACE_BINDINGS_MAX, not_stored};
-pub use exchanges::{EXCHANGE_LISTENERS_MAX, ExchangeListener, ListenerChange};
+pub use exchanges::{
+    EXCHANGE_LISTENERS_MAX, ExchangeListener, HomeStep, ListenerChange, SessionHomes,
+};
 pub use former::{FORMER_LAYOUTS_LEVEL, FormerLayout};
 pub use history::REMOVED_BINDINGS_MAX;
 pub use links::*;
@@ -285,6 +287,9 @@ impl CatalogueCommand {
             Self::Exchange {
                 exchange: Some(ExchangeCommand::Replace { .. }),
             } => Some(exchanges::REPLACING),
+            Self::Exchange {
+                exchange: Some(ExchangeCommand::Listen(ListenerChange::Home { .. })),
+            } => Some(exchanges::HOMES_NEEDS),
             Self::BeginEmpty { .. } => Some(Needs {
                 level: EMPTY_SHARD_LEVEL,
                 field: "beginning a lost shard empty",
@@ -446,6 +451,7 @@ impl Catalogue {
         self.last_log = self.last_log.max(LogId::new(next));
         self.configure_all(revision);
         self.topology.links.pause(revision);
+        self.topology.list_all_homes();
         Arc::make_mut(&mut self.roster).begin_anew(next);
         Arc::make_mut(&mut self.backups).begin_anew(at);
         if self.roster.feature_level() >= crate::RENUMBER_LEVEL {

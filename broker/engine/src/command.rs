@@ -577,6 +577,9 @@ impl Command {
                 level: JMS_LEVEL,
                 field: "a selector above 4096 bytes",
             }),
+            Self::Clients {
+                client_command: Some(it),
+            } => needs.max(it.needs()),
             Self::Pick { .. } => Some(Needs::SELECTOR),
             Self::Widen { .. } => Some(consumers::WIDEN_NEEDS),
             Self::Mirror { mirror: Some(it) } if matches!(**it, MirrorChange::Copy(_)) => {

@@ -89,6 +89,9 @@ pub const LONG_TRANSACTIONS_LEVEL: u32 = 6;
 pub const JMS_LEVEL: u32 = 6;
 /// Feature level from which on a persistent session stores which retained messages it still lacks.
 pub const RETAINED_LEVEL: u32 = 6;
+/// Feature level from which on the catalogue knows which shards have the sessions of an exchange,
+/// and subscribers recognise a repeated dead letter.
+pub const SESSION_HOMES_LEVEL: u32 = 6;
 /// Feature level from which on a partition joins its old spans.
 pub const JOINED_SPANS_LEVEL: u32 = 6;
 /// The feature level from which a snapshot leaves out the bodies that its receiver has.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::filter::SubjectFilter;
-use crate::id::{NodeId, ShardId};
+use crate::id::{LogId, NodeId, ShardId};
 
 /// The limits of a persistent session, which it gets from the listener at each connect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,4 +118,6 @@ pub enum LiveSource {
     },
     /// The outbox of a shard, whichever replica leads it.
     Outbox(ShardId),
+    /// The dead letters of a queue, whichever replica leads it. Needs `SESSION_HOMES_LEVEL`.
+    DeadLetters(LogId),
 }

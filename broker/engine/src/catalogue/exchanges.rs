@@ -6,6 +6,7 @@
 //! destination. Only a subscription of SNS stays without its queue.
 
 mod commands;
+mod homes;
 mod listeners;
 mod problems;
 mod routing;
@@ -27,6 +28,8 @@ use crate::exchange::{BindingIndex, DeclaredExchange, ExchangeBinding};
 pub(super) use commands::REPLACING;
 pub use commands::{EXCHANGE_BINDINGS_MAX, ExchangeCommand, NAMESPACE_BINDINGS_MAX, not_stored};
 pub(super) use commands::{check_declared, check_kind, check_name};
+pub(super) use homes::HOMES_NEEDS;
+pub use homes::{HomeStep, SessionHomes};
 pub(super) use listeners::ListenerEntry;
 pub use listeners::{EXCHANGE_LISTENERS_MAX, ExchangeListener, ListenerChange};
 pub(super) use problems::{unmatchable, unused_settings};

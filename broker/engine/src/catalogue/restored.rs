@@ -12,7 +12,6 @@ use millrace_types::{Address, Wall};
 
 use super::Catalogue;
 use super::clients::Origin;
-use super::exchanges::ExchangeListener;
 use super::placed::{Placed, PlacedState};
 use super::topology::Topology;
 use crate::command::Command;
@@ -36,8 +35,9 @@ impl Catalogue {
         // Any file may take the waiting objects, also one that the old cluster had replaced.
         topology.files.clear();
         topology.release_policies();
+        topology.list_all_homes();
         let listeners = topology.listeners.iter();
-        let of_nodes = listeners.filter(|(_, it)| *it != ExchangeListener::Sessions);
+        let of_nodes = listeners.filter(|(_, it)| it.homes().is_none());
         for listener in of_nodes.cloned().collect::<Vec<_>>() {
             topology.listeners.remove(&listener);
         }

@@ -5,11 +5,13 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    Address, LiveSource, NodeId, Qos, SessionLimits, SubjectFilter, SubjectSubscription, Wall,
+    Address, LiveSource, NodeId, Qos, SESSION_HOMES_LEVEL, SessionLimits, SubjectFilter,
+    SubjectSubscription, Wall,
 };
 use serde::{Deserialize, Serialize};
 
 use super::limits::SESSION_WORK;
+use crate::codec::fields::Needs;
 use crate::command::Command;
 
 /// One start of a node that has connections of clients.
@@ -248,6 +250,19 @@ pub struct Offer {
 }
 
 impl ClientCommand {
+    pub(crate) const fn needs(&self) -> Option<Needs> {
+        match self {
+            Self::Deliver {
+                source: LiveSource::DeadLetters(_),
+                ..
+            } => Some(Needs {
+                level: SESSION_HOMES_LEVEL,
+                field: "numbered dead letters for inboxes",
+            }),
+            _ => None,
+        }
+    }
+
     /// The sizes of the records that belong to the command, in their order.
     pub fn sizes(&self) -> impl Iterator<Item = u32> {
         let (changes, offers): (&[ClientChange], &[Offer]) = match self {

@@ -135,8 +135,12 @@ impl ClientTable {
         let passed = &mut Arc::make_mut(exchange).passed;
         if !passed.contains_key(&source) {
             let all = passed.iter().map(|(source, it)| (it.at, *source));
-            let nodes = all.filter(|(_, source)| matches!(source, LiveSource::Node { .. }));
-            for idle in forgettable(nodes.collect(), at) {
+            // Many queues must not displace the nodes.
+            let alike = all.filter(|(_, other)| match source {
+                LiveSource::DeadLetters(_) => matches!(other, LiveSource::DeadLetters(_)),
+                _ => matches!(other, LiveSource::Node { .. }),
+            });
+            for idle in forgettable(alike.collect(), at) {
                 passed.remove(&idle);
             }
         }

@@ -39,6 +39,8 @@ pub(super) struct ExchangeIndex {
     pub(super) filters: FilterIndex<Subscriber>,
     /// Messages that the inboxes of its present sessions have dropped: when full, and by expiry.
     pub(super) lost: [u64; 2],
+    /// Number of the sessions that can store subscriptions.
+    pub(super) lasting: usize,
 }
 
 /// A subscription without its filter, so that matching looks at no session.
@@ -79,6 +81,7 @@ pub(super) struct Footprint {
     link: Option<ClientLink>,
     deadline: Option<Elapsed>,
     usage: ClientUsage,
+    is_lasting: bool,
     lost: [u64; 2],
 }
 
@@ -123,6 +126,7 @@ impl Footprint {
         Self {
             link: session.link(),
             deadline: session.deadline(),
+            is_lasting: session.is_lasting(),
             lost: [session.dropped(), session.expired()],
             usage: ClientUsage {
                 sessions: 1,
@@ -151,6 +155,7 @@ impl Index {
             clients: BTreeMap::new(),
             filters: FilterIndex::new(),
             lost: [0; 2],
+            lasting: 0,
         };
         self.exchanges.insert(key, index);
     }
@@ -233,6 +238,11 @@ impl Index {
                     .wrapping_add(new.lost[at])
                     .wrapping_sub(old.lost[at])
             });
+        }
+        if old.is_lasting != new.is_lasting
+            && let Some(it) = self.exchanges.get_mut(&session.exchange)
+        {
+            it.lasting = it.lasting + usize::from(new.is_lasting) - usize::from(old.is_lasting);
         }
         self.total.replace(&old.usage, &new.usage);
         let exchange = self.exchanges.get(&session.exchange);

@@ -5,7 +5,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    Address, Elapsed, ErrorCode, LiveSource, NodeId, Offset, Qos, Refusal, ShardId, Stamp,
+    Address, Elapsed, ErrorCode, LiveSource, LogId, NodeId, Offset, Qos, Refusal, ShardId, Stamp,
     SubjectFilter, SubjectSubscription,
 };
 
@@ -225,4 +225,7 @@ fn idle_nodes_are_forgotten_but_no_outbox_and_no_node_with_connections() {
     assert_eq!(most, Some((SENDERS_MAX + 1, SENDERS_MAX + 1)));
     parts.stamp.elapsed = Elapsed::from_millis(SENDER_IDLE_MS_MAX + 1);
     assert_eq!(send(&mut parts, 400), (2, 2));
+    // Queues have a bound of their own.
+    (1..400).for_each(|it| parts.deliver(LiveSource::DeadLetters(LogId::new(it))));
+    assert_eq!(send(&mut parts, 400), (2, 2 + SENDERS_MAX));
 }

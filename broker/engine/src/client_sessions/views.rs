@@ -30,6 +30,12 @@ impl ClientTable {
         self.stored.sessions.is_empty()
     }
 
+    /// True if an exchange has a session that can store subscriptions.
+    #[must_use]
+    pub fn has_lasting(&self, exchange: &Address) -> bool {
+        (self.index.exchange(exchange)).is_some_and(|it| it.lasting > 0)
+    }
+
     /// The session of a connection; `None` if the connection is over.
     #[must_use]
     pub fn connection(&self, epoch: u64) -> Option<&StoredSession> {

@@ -1,9 +1,11 @@
 //! The listeners of exchanges in the catalogue.
 
-use millrace_engine::CatalogueCommand;
-use millrace_engine::catalogue::{DeclaredSpec, ExchangeCommand, ExchangeListener, ListenerChange};
+use millrace_engine::catalogue::{
+    DeclaredSpec, ExchangeCommand, ExchangeListener, HomeStep, ListenerChange,
+};
 use millrace_engine::exchange::{DeclaredExchange, ExchangeType};
-use millrace_types::{ErrorCode, NodeId};
+use millrace_engine::{CatalogueCommand, Restored};
+use millrace_types::{ErrorCode, NodeId, ShardId};
 
 use crate::catalogue::{Desk, declared, queue, removed, topic};
 use crate::support::address;
@@ -44,6 +46,27 @@ impl Desk {
             seen,
         })
         .unwrap();
+    }
+
+    fn step(&mut self, shard: u32, step: HomeStep) -> u64 {
+        let (exchange, shard) = (address(X), ShardId::new(shard));
+        self.listen(ListenerChange::Home {
+            exchange,
+            shard,
+            step,
+        })
+        .unwrap()
+    }
+
+    fn homes(&self) -> Vec<u32> {
+        let homes = self
+            .catalogue
+            .topology()
+            .session_homes(&address(X))
+            .unwrap();
+        (1..=16)
+            .filter(|it| homes.lists(ShardId::new(*it)))
+            .collect()
     }
 
     fn since(&self, exchange: &str, node: NodeId) -> Option<u64> {
@@ -115,4 +138,57 @@ fn the_nodes_go_with_their_exchange_and_the_record_of_sessions_stays() {
     desk.change(Vec::new(), vec![removed(X)]).unwrap();
     let left: Vec<_> = desk.catalogue.topology().listeners(&address(X)).collect();
     assert_eq!(left, [ExchangeListener::Sessions]);
+}
+
+#[test]
+fn a_shard_is_removed_only_if_it_has_been_marked_since_it_was_found_empty() {
+    let mut desk = desk();
+    desk.step(1, HomeStep::Enter);
+    let seen = desk.step(16, HomeStep::Enter);
+    desk.step(16, HomeStep::Remove { seen });
+    assert_eq!(desk.homes(), [1, 16]);
+
+    let outdated = desk.step(16, HomeStep::Mark);
+    assert_eq!(desk.step(16, HomeStep::Mark), outdated);
+    desk.step(16, HomeStep::Enter);
+    let seen = desk.step(16, HomeStep::Mark);
+    desk.step(16, HomeStep::Remove { seen: outdated });
+    assert_eq!(desk.homes(), [1, 16]);
+
+    desk.step(16, HomeStep::Remove { seen });
+    assert_eq!(desk.homes(), [1]);
+}
+
+#[test]
+fn a_link_a_restore_and_a_recovery_list_all_shards_again() {
+    let at = millrace_types::Wall::from_millis(1);
+    let events: [&dyn Fn(&mut Desk); 3] = [
+        &|desk| {
+            assert!(
+                desk.listen(ListenerChange::Sessions {
+                    exchange: address(X)
+                })
+                .is_ok()
+            )
+        },
+        &|desk| desk.catalogue.mark_restored(&Restored::default()),
+        &|desk| {
+            assert!(
+                desk.apply(CatalogueCommand::BeginAnew { at })
+                    .outcome
+                    .is_ok()
+            )
+        },
+    ];
+    for event in events {
+        let mut desk = desk();
+        desk.step(1, HomeStep::Enter);
+        let outdated = desk.step(1, HomeStep::Mark);
+        event(&mut desk);
+        let seen = desk.step(1, HomeStep::Mark);
+        desk.step(1, HomeStep::Remove { seen: outdated });
+        assert_eq!(desk.homes(), Vec::from_iter(1..=16));
+        desk.step(1, HomeStep::Remove { seen });
+        assert_eq!(desk.homes(), Vec::from_iter(2..=16));
+    }
 }

@@ -1,6 +1,5 @@
 //! The calls for the sessions of MQTT's clients, their inboxes and their shared subscriptions.
 
-use millrace_engine::catalogue::ExchangeListener;
 use millrace_types::{Address, Refusal, ShardId};
 
 use super::Broker;
@@ -117,8 +116,9 @@ impl Broker {
     pub fn check_inboxes(&self, exchanges: &[&Address]) -> Result<(), Refusal> {
         let view = self.core.view();
         let topology = view.topology()?;
-        let mut listeners = exchanges.iter().flat_map(|it| topology.listeners(it));
-        match listeners.any(|it| it == ExchangeListener::Sessions) && self.core.is_disk_short() {
+        let homes = exchanges.iter().filter_map(|it| topology.session_homes(it));
+        let mut shards = homes.flat_map(|it| self.core.listed_homes(it));
+        match shards.next().is_some() && self.core.is_disk_short() {
             true => self.core.check_room_of(ShardId::METADATA),
             false => Ok(()),
         }
@@ -128,14 +128,9 @@ impl Broker {
     #[must_use]
     pub fn inbox_shards(&self, exchange: &Address) -> Vec<ShardId> {
         let view = self.core.view();
-        let has_sessions = view.topology().is_ok_and(|topology| {
-            let mut listeners = topology.listeners(exchange);
-            listeners.any(|it| it == ExchangeListener::Sessions)
-        });
-        match has_sessions && view.require(exchange).is_ok_and(|it| it.is_exchange()) {
-            true => self.core.home_shards().collect(),
-            false => Vec::new(),
-        }
+        let homes = (view.topology().ok()).and_then(|it| it.session_homes(exchange));
+        let homes = homes.filter(|_| view.require(exchange).is_ok_and(|it| it.is_exchange()));
+        homes.map_or_else(Vec::new, |it| self.core.listed_homes(it).collect())
     }
 
     /// Figures of the shards that this node leads. One that does not answer is missing.

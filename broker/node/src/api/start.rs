@@ -176,6 +176,7 @@ fn run_node(
     registering::start(&core);
     learning::start(&core);
     fence::start(&core);
+    services.live.start();
     let (scrubber, running) = scrub(&core)?;
     disk.push(running);
     let running = Arc::new(Running {

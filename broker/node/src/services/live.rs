@@ -3,7 +3,7 @@
 //!
 //! The publisher's task itself matches a message in this node's `index`, and appends it to the
 //! `backlog` of each `watcher`. Other nodes and the shards get it through numbered `lanes`. The
-//! catalogue says who that is, and `registration` keeps this node's entry there.
+//! catalogue says who that is: `registration` keeps this node's entry there, and `homes` the shards'.
 //!
 //! Promises: the messages of one publisher arrive in order, and none twice. A watcher that misses
 //! a message which it should get with QoS 1 or 2 is ended. Nothing here touches a disk.
@@ -13,6 +13,7 @@ pub(crate) mod confirm;
 pub(crate) mod delivery;
 pub(crate) mod figures;
 pub(crate) mod frames;
+mod homes;
 mod hub;
 pub(crate) mod inboxes;
 mod index;
@@ -23,7 +24,7 @@ mod registration;
 mod sending;
 pub(crate) mod watcher;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::Poll;
@@ -62,8 +63,8 @@ pub(crate) struct Live {
     lane_bytes_max: usize,
     /// Limits the calls that are under way to each node and shard.
     calls: Mutex<BTreeMap<LaneTarget, Arc<Semaphore>>>,
-    /// The exchanges of which all nodes are known to know that they have lasting sessions.
-    noted: Mutex<BTreeSet<Address>>,
+    /// For exchanges with lasting sessions, a revision of the topology that all nodes route by.
+    noted: Mutex<BTreeMap<Address, u64>>,
     /// Held while an exchange is added to `noted`.
     noting: tokio::sync::Mutex<()>,
     counters: LiveCounters,

@@ -1,6 +1,5 @@
 //! Routes messages of the protocol by a view of the catalogue.
 
-use millrace_engine::catalogue::ExchangeListener;
 use millrace_engine::exchange::{DeclaredExchange, Envelope, HeaderValue, Passage};
 use millrace_engine::outbox::OUTBOX_LEVEL;
 use millrace_engine::spec::QueueRules;
@@ -79,11 +78,10 @@ impl CatalogueView {
             (true, true) => return Reach::Nobody,
         };
         let is_shared = |it: &&Address| topology.rules(it).is_some_and(QueueRules::is_of_group);
-        // Sessions come first among the listeners. MQTT's clients with a clean session are
-        // watchers, by default of `amq.topic`, the only built-in exchange that can have any.
+        // MQTT's clients with a clean session are watchers, by default of `amq.topic`, the only
+        // built-in exchange that can have any.
         let has_sessions = |it: &&Address| {
-            DeclaredExchange::builtin(it).is_some()
-                || topology.listeners(it).next() == Some(ExchangeListener::Sessions)
+            DeclaredExchange::builtin(it).is_some() || topology.session_homes(it).is_some()
         };
         match routes.targets.iter().any(is_shared) || routes.listened.iter().any(has_sessions) {
             true => reach.among_subscribers(),

@@ -246,8 +246,8 @@ fn note_silent_homes(activity: &mut v1::Activity, homes: &[ShardId]) {
         }
     };
     let evidence = format!(
-        "{shards} no leader that answers. The exchange has persistent MQTT sessions, so messages \
-         with QoS 1 or 2 wait."
+        "{shards} no leader that answers. The exchange has persistent MQTT sessions there, so \
+         messages with QoS 1 or 2 wait."
     );
     activity.verdict = judged(Kind::NoLeader, evidence).verdict;
 }

@@ -6,12 +6,13 @@ use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use millrace_types::{Address, ErrorCode, NodeId, Refusal, Wall};
+use millrace_types::{Address, ErrorCode, NodeId, Refusal, ShardId, Wall};
 use serde::{Deserialize, Serialize};
 
 use super::super::Catalogue;
 use super::super::room::within;
 use super::super::topology::Topology;
+use super::homes::{HomeStep, SessionHomes};
 use crate::exchange::ExchangeType;
 
 /// Upper bound of the listeners of all exchanges: ten for each of 20 000 exchanges.
@@ -20,7 +21,7 @@ pub const EXCHANGE_LISTENERS_MAX: usize = 200_000;
 /// A receiver of all messages of an exchange. Variants keep their positions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ExchangeListener {
-    /// The shards with lasting sessions. The entry outlasts the exchange, because sessions survive
+    /// All shards that can hold sessions. The entry outlasts the exchange, because sessions survive
     /// if it is declared again before their shard has noticed.
     Sessions,
     /// A node with watchers.
@@ -31,12 +32,26 @@ pub enum ExchangeListener {
         /// a while, and may have missed messages.
         since: u64,
     },
+    /// Takes the place of `Sessions`, and names the shards.
+    Homes(SessionHomes),
+}
+
+impl ExchangeListener {
+    /// The shards that the listener stands for; `None` for a node.
+    #[must_use]
+    pub const fn homes(self) -> Option<SessionHomes> {
+        match self {
+            Self::Sessions => Some(SessionHomes::ALL),
+            Self::Homes(homes) => Some(homes),
+            Self::Node { .. } => None,
+        }
+    }
 }
 
 /// A change of the listeners. Each can be repeated. Variants keep their positions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ListenerChange {
-    /// Records that an exchange has lasting sessions.
+    /// Records that any shard may have lasting sessions of an exchange.
     Sessions {
         /// Address of the exchange.
         exchange: Address,
@@ -56,6 +71,15 @@ pub enum ListenerChange {
         node: NodeId,
         /// The revision by which the proposer has decided. Later entries stay.
         seen: u64,
+    },
+    /// Records whether one shard has lasting sessions. Needs `SESSION_HOMES_LEVEL`.
+    Home {
+        /// Address of the exchange.
+        exchange: Address,
+        /// One of the shards that can hold sessions.
+        shard: ShardId,
+        /// What becomes of its entry.
+        step: HomeStep,
     },
 }
 
@@ -81,7 +105,7 @@ impl Topology {
     pub fn watched_since(&self, exchange: &Address, wanted: NodeId) -> Option<u64> {
         self.listeners(exchange).find_map(|it| match it {
             ExchangeListener::Node { node, since } if node == wanted => Some(since),
-            ExchangeListener::Node { .. } | ExchangeListener::Sessions => None,
+            _ => None,
         })
     }
 
@@ -103,15 +127,13 @@ impl Topology {
     /// Removes the nodes from the listeners of an exchange that is deleted.
     pub(super) fn unwatch_deleted(&mut self, exchange: &Address) {
         let nodes = self.listeners(exchange);
-        let nodes: Vec<_> = nodes
-            .filter(|it| *it != ExchangeListener::Sessions)
-            .collect();
+        let nodes: Vec<_> = nodes.filter(|it| it.homes().is_none()).collect();
         for node in nodes {
             self.listeners.remove(&(Arc::new(exchange.clone()), node));
         }
     }
 
-    fn add_listener(
+    pub(super) fn add_listener(
         &mut self,
         exchange: &Address,
         listener: ExchangeListener,
@@ -149,9 +171,12 @@ impl Catalogue {
     ) -> Result<bool, Refusal> {
         let topology = &mut self.topology;
         let is_changed = match change {
-            ListenerChange::Sessions { exchange } => {
-                topology.add_listener(exchange, ExchangeListener::Sessions)?
-            }
+            ListenerChange::Sessions { exchange } => topology.enter_all(exchange)?,
+            ListenerChange::Home {
+                exchange,
+                shard,
+                step,
+            } => topology.change_homes(exchange, *shard, *step)?,
             ListenerChange::Watch { exchange, node } => {
                 let (node, since) = (*node, topology.revision.saturating_add(1));
                 topology.watched_since(exchange, node).is_none()

@@ -163,6 +163,11 @@ impl ClientSession {
     /// Takes over the subscriptions of a session that is resumed.
     pub(super) async fn restore(&mut self, stored: StoredSubscriptions) -> Result<(), Refusal> {
         (self.shared, self.retained) = (stored.shared, stored.retained);
+        // A recovery can bring back a session whose shard has been removed from the exchange.
+        if stored.own.iter().any(|it| Path::of(it) == Path::Inbox) {
+            let (live, home) = (&self.attachment.sessions.live, self.attachment.link.shard);
+            live.note_sessions(&self.exchange, home, true).await?;
+        }
         for subscription in stored.own {
             self.watcher.subscribe(subscription).await?;
         }
@@ -221,7 +226,9 @@ impl ClientSession {
         before: &[SubjectSubscription],
     ) -> Result<Vec<Subscribed>, Refusal> {
         let live = &self.attachment.sessions.live;
-        live.note_sessions(&self.exchange).await?;
+        let has_inbox = before.iter().any(|it| Path::of(it) == Path::Inbox);
+        let home = self.attachment.link.shard;
+        live.note_sessions(&self.exchange, home, has_inbox).await?;
         let results = self.store(step.clone()).await?;
         let is_stored = |it| replaced(before, it).is_some_and(|old| Path::of(old) == Path::Inbox);
         let moves = |it| !is_stored(it) && self.watches(it);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_types::{Address, ErrorCode, LiveSource, NodeId, Refusal};
+use millrace_types::{Address, ErrorCode, LiveSource, LogId, NodeId, Refusal};
 
 use super::hub::{ExchangeHub, LiveOutcome, LocalReach};
 use super::lanes::NumberedBatch;
@@ -16,6 +16,8 @@ use crate::shards::calls::rpc;
 const DELIVERIES_AT_ONCE: u64 = 4_096;
 /// The starts of one node whose numbers are remembered. Calls of older ones have ended long ago.
 const INCARNATIONS_MAX: usize = 4;
+/// The sources of an exchange at which the dead letters of the oldest queue are forgotten.
+const SOURCES_MAX: usize = 16_384;
 
 rpc! {
     /// A batch for the node's watchers, with the number and encoded length of each message. The
@@ -102,8 +104,12 @@ impl ExchangeHub {
     }
 }
 
-/// Makes room for a further start of a node.
+/// Makes room for a further queue, or start of a node.
 fn forget_oldest(passed: &mut BTreeMap<LiveSource, u64>, new: LiveSource) {
+    let mut queues = passed.range(LiveSource::DeadLetters(LogId::new(0))..);
+    if let Some((&oldest, _)) = queues.next().filter(|_| passed.len() >= SOURCES_MAX) {
+        passed.remove(&oldest);
+    }
     let LiveSource::Node { node, .. } = new else {
         return;
     };

@@ -75,13 +75,11 @@ impl ExchangeHub {
     ) -> impl Iterator<Item = LaneTarget> + 'a {
         let listeners = topology.listeners(&self.exchange);
         listeners.flat_map(move |listener| {
-            let (node, shards) = match listener {
+            let (node, homes) = match listener {
                 ExchangeListener::Node { node, .. } if node != self.own => (Some(node), None),
-                ExchangeListener::Sessions if qos > Qos::AtMostOnce => {
-                    (None, Some(self.live.home_shards()))
-                }
-                ExchangeListener::Node { .. } | ExchangeListener::Sessions => (None, None),
+                _ => (None, listener.homes().filter(|_| qos > Qos::AtMostOnce)),
             };
+            let shards = homes.map(|it| self.live.listed_homes(it));
             let shards = shards.into_iter().flatten().map(LaneTarget::Shard);
             node.map(LaneTarget::Node).into_iter().chain(shards)
         })
@@ -187,8 +185,8 @@ impl ExchangeHub {
         self.refuse(lane.waiting, refusal);
     }
 
-    /// Refuses the messages of a node's lane except for dead letters. Their pump would send them
-    /// again under new numbers, also to the subscribers that have them.
+    /// Refuses the messages of a node's lane except for dead letters. Below `SESSION_HOMES_LEVEL`,
+    /// their pump would send them again under new numbers, also to the subscribers that have them.
     pub(super) fn refuse_publishes(&self, id: LaneId, refusal: &Refusal) {
         let mut lanes = self.lanes.lock();
         let Some(lane) = lanes.get_mut(&id) else {

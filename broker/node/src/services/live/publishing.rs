@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use millrace_engine::catalogue::Topology;
 use millrace_proto::v1;
-use millrace_types::{Address, LiveSource, Qos, Refusal};
+use millrace_types::{Address, LiveSource, LogId, Qos, Refusal, Wall};
 
 use super::confirm::{LiveConfirm, LiveReceipt};
 use super::figures::count;
@@ -138,14 +138,14 @@ impl ExchangeHub {
         topology: &Topology,
         source: LiveSource,
         messages: &NumberedBatch,
-        receipt: &Arc<LiveReceipt>,
+        receipts: &[Arc<LiveReceipt>],
     ) -> bool {
         let ids = |qos| (self.targets(topology, qos)).map(|target| LaneId { source, target });
         let mut lanes = self.lanes.lock();
         if ids(Qos::ExactlyOnce).any(|id| self.room(&lanes, id) != LaneRoom::Free) {
             return false;
         }
-        for (number, message) in messages {
+        for ((number, message), receipt) in messages.iter().zip(receipts.iter().cycle()) {
             for id in ids(message.qos) {
                 let entry = LaneEntry {
                     number: *number,
@@ -156,6 +156,23 @@ impl ExchangeHub {
             }
         }
         true
+    }
+
+    /// Sends messages that their source has numbered. There is one receipt for all, or for each.
+    async fn send_numbered(
+        self: &Arc<Self>,
+        topology: &Topology,
+        source: LiveSource,
+        messages: &NumberedBatch,
+        receipts: Vec<Arc<LiveReceipt>>,
+    ) {
+        let enqueue = || self.try_enqueue_numbered(topology, source, messages, &receipts);
+        self.until_lanes_allow(enqueue).await;
+        count(&self.live.counters.published, messages.len() as u64);
+        let answers = self.receive(source, messages).await;
+        for (reach, receipt) in answers.into_iter().zip(receipts.iter().cycle()) {
+            receipt.expect_answer().answer(reach, self.live.host.now());
+        }
     }
 
     /// Calls `attempt` whenever a lane may have changed, until it returns true.
@@ -178,24 +195,50 @@ impl Live {
         exchanges: &[&Address],
         message: &v1::Message,
     ) -> LiveConfirm {
-        let (mut confirm, now) = (LiveConfirm::ready(Ok(false)), self.system_time());
-        if exchanges.is_empty() || LiveMessage::is_delayed(message, now) {
+        let mut confirm = LiveConfirm::ready(Ok(false));
+        if exchanges.is_empty() {
             return confirm;
         }
-        let mut live = LiveMessage::new(message, Qos::AtLeastOnce, false, None, now);
-        // A dead letter does not expire.
-        live.ttl_ms.take_if(|_| message.death.is_some());
-        let live = Arc::new(live);
+        let Some(live) = for_listeners(message, self.system_time()) else {
+            return confirm;
+        };
         for exchange in exchanges {
-            let hub = ExchangeHub::of(self, exchange);
-            // The entry in the catalogue may be left over from an earlier start of this node.
-            if (view.topology()).is_ok_and(|it| it.watched_since(exchange, hub.own).is_some()) {
-                hub.review_registration();
-            }
-            let subscribers = LiveExchange(hub);
+            let subscribers = LiveExchange(self.reviewed_hub(view, exchange));
             confirm = confirm.and(subscribers.publish(view, Arc::clone(&live)).await);
         }
         confirm
+    }
+
+    /// As `deliver_numbered`, for the dead letters of a queue. Returns the numbers of those that
+    /// were sent, each with its confirm.
+    pub(crate) async fn pass_dead_letters(
+        self: &Arc<Self>,
+        view: &CatalogueView,
+        (queue, exchange): (LogId, &Address),
+        letters: &[(u64, v1::Message)],
+    ) -> Result<Vec<(u64, LiveConfirm)>, Refusal> {
+        let (source, now) = (LiveSource::DeadLetters(queue), self.system_time());
+        let messages = letters.iter();
+        let messages = messages.filter_map(|(number, it)| Some((*number, for_listeners(it, now)?)));
+        let messages = NumberedBatch::from_iter(messages);
+        let each = messages.iter().map(|_| LiveReceipt::new(&self.host));
+        let (receipts, confirms): (_, Vec<_>) = each.unzip();
+        let hub = self.reviewed_hub(view, exchange);
+        (hub.send_numbered(view.topology()?, source, &messages, receipts)).await;
+        Ok(messages.iter().map(|it| it.0).zip(confirms).collect())
+    }
+
+    fn reviewed_hub(
+        self: &Arc<Self>,
+        view: &CatalogueView,
+        exchange: &Address,
+    ) -> Arc<ExchangeHub> {
+        let hub = ExchangeHub::of(self, exchange);
+        // The entry in the catalogue may be left over from an earlier start of this node.
+        if (view.topology()).is_ok_and(|it| it.watched_since(exchange, hub.own).is_some()) {
+            hub.review_registration();
+        }
+        hub
     }
 
     /// Delivers messages that their source has numbered, in ascending order. Returns when all
@@ -219,13 +262,7 @@ impl Live {
         messages.retain(|(_, live)| !live.message().is_ok_and(is_delayed));
         let hub = ExchangeHub::of(self, exchange);
         let (receipt, confirm) = LiveReceipt::new(&self.host);
-        let enqueue = || hub.try_enqueue_numbered(topology, source, &messages, &receipt);
-        hub.until_lanes_allow(enqueue).await;
-        count(&self.counters.published, messages.len() as u64);
-        for reach in hub.receive(source, &messages).await {
-            receipt.expect_answer().answer(reach, self.host.now());
-        }
-        drop(receipt);
+        (hub.send_numbered(topology, source, &messages, vec![receipt])).await;
         confirm.await.map(drop)
     }
 
@@ -244,4 +281,15 @@ impl Live {
             }
         })
     }
+}
+
+/// A routed message as subscribers get it; `None` if it is not due.
+fn for_listeners(message: &v1::Message, now: Wall) -> Option<Arc<LiveMessage>> {
+    if LiveMessage::is_delayed(message, now) {
+        return None;
+    }
+    let mut live = LiveMessage::new(message, Qos::AtLeastOnce, false, None, now);
+    // A dead letter does not expire.
+    live.ttl_ms.take_if(|_| message.death.is_some());
+    Some(Arc::new(live))
 }

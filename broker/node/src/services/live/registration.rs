@@ -25,8 +25,6 @@ const IDLE_LOOK: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Upper bound of the time that a stopping node spends on leaving the catalogue.
 const LEAVE_WAIT_MAX: Duration = Duration::from_secs(1);
-/// Upper bound of the wait of `note_sessions`: several elections and a lease.
-const NOTE_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// This node's entry for one exchange. In all states but `Idle`, one task takes care of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -168,32 +166,6 @@ impl ExchangeHub {
 }
 
 impl Live {
-    /// Records that an exchange has lasting sessions. When this returns, all nodes offer its
-    /// messages to the inboxes. Only a node's first call for an exchange has to wait.
-    ///
-    /// # Errors
-    /// `NO_SUCH_TOPIC`, `WRONG_KIND`, `LIMIT_REACHED`; a retryable refusal if the catalogue has no
-    /// leader.
-    pub(crate) async fn note_sessions(&self, exchange: &Address) -> Result<(), Refusal> {
-        let is_noted = || self.noted.lock().contains(exchange);
-        if is_noted() {
-            return Ok(());
-        }
-        let note = async {
-            let _noting = self.noting.lock().await;
-            if !is_noted() {
-                let change = ListenerChange::Sessions {
-                    exchange: exchange.clone(),
-                };
-                self.add_listener(change).await?;
-                self.noted.lock().insert(exchange.clone());
-            }
-            Ok(())
-        };
-        let noted = self.host.within(NOTE_WAIT_MAX, Box::pin(note)).await;
-        noted.unwrap_or_else(|| Err(unanswered()))
-    }
-
     pub(crate) async fn find_watchable(&self, exchange: &Address) -> Result<(), Refusal> {
         let check = |view: &CatalogueView| view.topology()?.check_watchable(exchange);
         if check(&self.catalogue.view.borrow()).is_ok() {
@@ -238,7 +210,7 @@ impl Live {
     }
 
     /// Changes the listeners of exchanges. Returns the revision when this node's view has it.
-    async fn change_listeners(&self, change: ListenerChange) -> Result<u64, Refusal> {
+    pub(super) async fn change_listeners(&self, change: ListenerChange) -> Result<u64, Refusal> {
         let exchange = Some(ExchangeCommand::Listen(change));
         let command = CatalogueCommand::Exchange { exchange };
         let revision = Attempts::new(self).order_surely(command).await?;
@@ -248,10 +220,10 @@ impl Live {
     }
 
     /// Like `change_listeners`, and returns when no node routes without the change.
-    async fn add_listener(&self, change: ListenerChange) -> Result<(), Refusal> {
+    pub(super) async fn add_listener(&self, change: ListenerChange) -> Result<u64, Refusal> {
         let revision = self.change_listeners(change).await?;
         self.outlast(self.leases_left().await, revision).await;
-        Ok(())
+        Ok(revision)
     }
 }
 

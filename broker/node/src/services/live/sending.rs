@@ -49,6 +49,7 @@ impl ExchangeHub {
                 (Some(answers), _) => self.settle(id, &answers?),
                 (None, LiveSource::Node { .. }) => self.refuse_publishes(id, &unanswered()),
                 (None, LiveSource::Outbox(_)) => return Err(unanswered()),
+                (None, LiveSource::DeadLetters(_)) => {}
             }
         }
         Ok(())

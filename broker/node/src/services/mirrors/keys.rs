@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use millrace_engine::CatalogueCommand;
-use millrace_engine::catalogue::{ExchangeCommand, ExchangeListener, ListenerChange};
+use millrace_engine::catalogue::{ExchangeCommand, ListenerChange, SessionHomes};
 use millrace_engine::client_sessions::{CopiedSession, CopiedSessions, PacketIds};
 use millrace_engine::last_values::CopiedValue;
 use millrace_engine::mirror::{CopyStep, VERSION_IN_USE, VERSION_OWN};
@@ -244,8 +244,8 @@ impl StatePass<'_> {
     /// Lets the messages of an exchange reach its sessions, as their first connection would have.
     async fn note_sessions(&self, exchange: &Address) -> Result<(), Refusal> {
         let mirrors = &self.driver.mirrors;
-        let first = mirrors.view().topology()?.listeners(exchange).next();
-        if first != Some(ExchangeListener::Sessions) {
+        let homes = mirrors.view().topology()?.session_homes(exchange);
+        if !homes.is_some_and(SessionHomes::is_all) {
             let exchange = exchange.clone();
             let exchange = Some(ExchangeCommand::Listen(ListenerChange::Sessions {
                 exchange,

@@ -14,6 +14,7 @@
 //! that queue, so the pump looks up its target.
 
 mod handover;
+mod listening;
 mod marker;
 mod routed;
 

@@ -1,11 +1,12 @@
 //! Finds the home shard of a client session. The hash is part of the stored format.
 
+use millrace_engine::catalogue::SessionHomes;
 use millrace_types::{Address, ShardId};
 
 use super::Core;
 
 /// Upper bound of the shards that hold sessions; they are the first data shards. A node keeps a
-/// call open for each of them, and a message with QoS 1 or 2 is offered to each.
+/// call open for each of them, and a message with QoS 1 or 2 may be offered to each.
 const HOME_SHARDS_MAX: u32 = 16;
 
 /// Up to this many founding shards all hold sessions; of more, only one in this many. So the
@@ -21,6 +22,14 @@ impl Core {
 
     pub(crate) fn home_shards(&self) -> impl Iterator<Item = ShardId> + use<> {
         (1..=self.home_shards_len()).map(ShardId::new)
+    }
+
+    /// Those of them that get the messages of an exchange.
+    pub(crate) fn listed_homes(
+        &self,
+        homes: SessionHomes,
+    ) -> impl Iterator<Item = ShardId> + use<> {
+        self.home_shards().filter(move |it| homes.lists(*it))
     }
 
     /// The shard that stores the session of a client id.

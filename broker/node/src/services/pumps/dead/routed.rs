@@ -4,7 +4,8 @@
 //! that it has passed. So a step can be repeated by any leader, and no queue gets a letter twice. A
 //! letter leaves the outbox when each of its targets has it, or is full and has it in its lane.
 //! Stored topics and delayed exchanges recognise a repeated letter only within their dedup window,
-//! so they get it after the queues. Watchers and inboxes recognise none, and come last.
+//! so they get it after the queues, watchers and inboxes. Below `SESSION_HOMES_LEVEL`, watchers and
+//! inboxes recognise none, and come last.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,11 +16,12 @@ use millrace_engine::Way;
 use millrace_engine::catalogue::{DeadRoute, Object};
 use millrace_proto::v1::Message;
 use millrace_proto::v1::header::Value;
-use millrace_types::{Address, LogId, MESSAGE_BYTES_MAX, Refusal, ShardId};
+use millrace_types::{Address, LogId, MESSAGE_BYTES_MAX, Refusal, SESSION_HOMES_LEVEL, ShardId};
 use prost::Message as _;
 
 use super::Outbox;
 use super::handover::{self, Lacking};
+use super::listening::{LISTENERS_AWAY, Listening};
 use crate::base::death_counts::{for_routing, is_cycle};
 use crate::base::message;
 use crate::base::options::STEP_BYTES_MAX;
@@ -35,20 +37,17 @@ use crate::view::streams::may_route_deleted;
 const QUEUES_AT_ONCE: usize = 16;
 /// The headers of AMQP with further keys, which count until the letter gets a new subject.
 const MORE_KEYS: [&str; 2] = ["CC", "BCC"];
-const LISTENERS_AWAY: &str = "dead letters wait for a shard or broker with subscribers";
 
 /// A dead letter as its targets get it.
-struct Letter {
-    number: u64,
-    record: Bytes,
+pub(super) struct Letter {
+    pub(super) number: u64,
+    pub(super) record: Bytes,
     /// The record for delayed exchanges; empty if none is among the targets.
     delayed: Bytes,
     key: Option<Vec<u8>>,
     targets: Vec<Address>,
     /// The exchanges whose watchers and inboxes get the letter.
-    listened: Vec<Address>,
-    /// True if one of those has taken it.
-    is_heard: bool,
+    pub(super) listened: Vec<Address>,
 }
 
 /// Routes the first letters of an outbox, and removes those that are done.
@@ -67,7 +66,7 @@ pub(super) async fn send(
         false => pumps.routing_view().await,
     };
     let view = view.map_err(refused)?;
-    let mut letters = letters(pumps, &view, place, outbox).await?;
+    let letters = letters(pumps, &view, place, outbox).await?;
     let mut end = outbox.first + letters.len() as u64;
     let mut ended = None;
     let mut by_target: BTreeMap<&Address, Vec<&Letter>> = BTreeMap::new();
@@ -98,6 +97,18 @@ pub(super) async fn send(
             }
         }
     }
+    let (view, letters, heard) = (&*view, &letters[..], BTreeSet::new());
+    let mut listening = Listening {
+        pumps,
+        view,
+        place,
+        letters,
+        heard,
+    };
+    let is_numbered = pumps.has_level(SESSION_HOMES_LEVEL);
+    if is_numbered && let Err((number, why)) = listening.pass(end, true).await {
+        (end, ended) = (number, Some(why));
+    }
     for (address, topic, letters) in topics {
         let letters = &letters[..letters.partition_point(|it| it.number < end)];
         let sent = match topic.is_exchange() {
@@ -108,13 +119,13 @@ pub(super) async fn send(
             (end, ended) = (number, Some(why));
         }
     }
-    let passing = to_listeners(pumps, &view, &mut letters, end);
-    if let Err((number, why)) = await_listeners(pumps, job, end, Box::pin(passing)).await {
+    if !is_numbered && let Err((number, why)) = listening.pass(end, false).await {
         (end, ended) = (number, Some(why));
     }
     if end > outbox.first {
-        letters.retain(|it| it.targets.is_empty() && !it.is_heard);
-        let dropped = letters.iter().map(|letter| letter.number).collect();
+        let unrouted = letters.iter().filter(|it| it.targets.is_empty());
+        let unheard = unrouted.filter(|it| !listening.heard.contains(&it.number));
+        let dropped = unheard.map(|letter| letter.number).collect();
         handover::confirm(pumps, outbox, end, dropped, lacking).await?;
     }
     ended.map_or(Ok(()), Err)
@@ -187,7 +198,6 @@ async fn letters(
             key: decoded.key_bytes().map(<[u8]>::to_vec),
             targets,
             listened,
-            is_heard: false,
         });
     }
     Ok(letters)
@@ -268,48 +278,6 @@ fn targets(
     }
     targets.retain(|target| !is_cycle(&letter.death_counts, &target.to_string()));
     Ok((targets, listened))
-}
-
-/// Waits for `to_listeners`, which cannot be repeated without duplicates. If that takes long, the
-/// pump frees its permit, and starts anew after this step.
-async fn await_listeners(
-    pumps: &Arc<Pumps>,
-    job: Job,
-    end: u64,
-    mut passing: impl Future<Output = Result<(), PumpHalt>> + Unpin,
-) -> Result<(), PumpHalt> {
-    if let Some(passed) = pumps.host.within(SUBSCRIBERS_WAIT, &mut passing).await {
-        return passed;
-    }
-    pumps.note_waiting(job, LISTENERS_AWAY.into());
-    passing.await?;
-    pumps.again(job);
-    Err((end, PumpEnd::Away(LISTENERS_AWAY.into())))
-}
-
-/// Gives the letters below `end` to watchers and inboxes.
-async fn to_listeners(
-    pumps: &Arc<Pumps>,
-    view: &CatalogueView,
-    letters: &mut [Letter],
-    end: u64,
-) -> Result<(), PumpHalt> {
-    let mut confirms = Vec::new();
-    for letter in letters {
-        if letter.number < end
-            && !letter.listened.is_empty()
-            && let Ok(decoded) = Message::decode(letter.record.clone())
-        {
-            let exchanges: Vec<&Address> = letter.listened.iter().collect();
-            let live = &pumps.live;
-            let confirm = live.pass_to_listeners(view, &exchanges, &decoded).await;
-            confirms.push((letter, confirm));
-        }
-    }
-    for (letter, confirm) in confirms {
-        letter.is_heard = confirm.await.map_err(|it| (letter.number, refused(it)))?;
-    }
-    Ok(())
 }
 
 /// Puts letters into a delayed exchange.

@@ -1,7 +1,9 @@
 //! Tests that a shard with sessions and without a leader holds up only the messages that need it.
 
 use millrace_engine::Way;
-use millrace_engine::catalogue::DeadRoute;
+use millrace_engine::catalogue::{
+    CatalogueCommand, DeadRoute, ExchangeCommand, HomeStep, ListenerChange,
+};
 use millrace_engine::command::{Dedup, DedupId, outbox_source};
 use millrace_engine::commit::{CommitId, ExchangeWay};
 use millrace_engine::exchange::{DeclaredExchange, ExchangeType};
@@ -299,4 +301,144 @@ fn dead_letters_that_wait_for_sessions_stop_no_other_pump_and_arrive_once() {
         outage.assert_delayed_commit_arrives("job").await;
         outage.end(&vec!["dead"; queues.len()]).await;
     });
+}
+
+#[test]
+fn a_dead_letter_that_waits_arrives_once_although_its_queue_changes_leader() {
+    with_fleet(476, |fleet| async move {
+        let queues = Vec::from_iter((0..4).map(|n| format!("queue/test/q{n}")));
+        let (to, subject) = (exchange(), Some("a.x".into()));
+        let route = DeadRoute { to, subject };
+        let source = |at: &String| queue_with(at, |it| it.dead_letter.route = Some(route.clone()));
+        // The outage is longer than their dedup window.
+        let topics = ["topic/test/t0", "topic/test/t1"];
+        let bound = topics.map(|at| {
+            let mut topic = topic_with(at, 1, |it| it.dedup_ms = 1_000);
+            if let DeclaredSpec::Topic(it) = &mut topic.spec {
+                it.bindings.push(binding("topic/test/amq.topic", "a.x"));
+            }
+            topic
+        });
+        let outage = Outage::begin(&fleet, queues.iter().map(source).chain(bound).collect()).await;
+        let mut queues = queues.iter();
+        let queue = queues.find(|it| fleet.shard(it) == outage.healthy).unwrap();
+        let leader = outage.leader().await;
+        let watcher = fleet.watch((leader + 1) % 3, "a.#").await;
+
+        let broker = fleet.broker(leader);
+        fleet.publish(leader, queue, "dead").await.unwrap();
+        let taken = broker.receive(receive(queue, 1, SOON)).await.unwrap();
+        let rejected = settle_tag(&taken[0], Settle::Reject { note: "no".into() });
+        assert!(broker.settle(None, vec![rejected]).await[0].is_ok());
+        assert_eq!(fleet.watched(&watcher, SOON).await.unwrap(), "dead");
+        fleet.host.sleep(SOON).await;
+        fleet.kill(leader);
+
+        outage.end(&["dead"]).await;
+        assert_eq!(fleet.watched(&watcher, SOON).await, None);
+        let broker = fleet.broker(outage.leader().await);
+        for shard in (1..=SHARDS).map(ShardId::new) {
+            let ends = broker.core.ask(shard, |it| {
+                Vec::from_iter(it.partitions().map(|it| it.end().get()))
+            });
+            assert_eq!(ends.await.unwrap(), [1]);
+        }
+    });
+}
+
+/// Publishes while shard 2 has no leader, and expects the message in the inbox of `client`.
+async fn assert_passes_shard_2(fleet: &Fleet, client: ConnectClient) {
+    fleet.net.state().silent = Some(ShardId::new(2));
+    fleet.host.sleep(SOON).await;
+    let sent = fleet.send(1, "passes", Qos::AtLeastOnce);
+    assert_eq!(fleet.within(SOON, sent).await, Some(()));
+    let mut session = fleet.connect(2, client).await;
+    assert_eq!(seen(&fleet.stored(&mut session).await).2, "passes");
+}
+
+#[test]
+fn an_exchange_does_not_need_a_shard_without_its_sessions() {
+    with_fleet(477, |fleet| async move {
+        let client = || client_at(&fleet, ShardId::new(1), exchange(), "s");
+        drop(fleet.subscriber(0, client(), Qos::AtLeastOnce).await);
+        assert_eq!(fleet.broker(0).inbox_shards(&exchange()), [ShardId::new(1)]);
+        assert_passes_shard_2(&fleet, client()).await;
+    });
+}
+
+#[test]
+fn a_shard_is_not_needed_after_its_last_lasting_session_and_again_with_the_next() {
+    with_fleet(478, |fleet| async move {
+        let client = |home, prefix| client_at(&fleet, ShardId::new(home), exchange(), prefix);
+        let expiry = Duration::ZERO;
+        let _clean = (fleet.connect(
+            0,
+            ConnectClient {
+                expiry,
+                ..client(2, "c")
+            },
+        ))
+        .await;
+        drop(fleet.subscriber(0, client(1, "s"), Qos::AtLeastOnce).await);
+        let (broker, id) = (fleet.broker(0), client(2, "s").client_id);
+        // The next session comes before the mark, behind it, and after the removal.
+        for seconds in (0..30).step_by(3) {
+            let mut session = fleet.subscriber(0, lasting(&id), Qos::AtLeastOnce).await;
+            fleet.host.sleep(OUTAGE).await;
+            fleet.send(1, "both", Qos::AtLeastOnce).await;
+            assert_eq!(seen(&fleet.stored(&mut session).await).2, "both");
+            broker.delete_client(&exchange(), &id).await.unwrap();
+            fleet.host.sleep(Duration::from_secs(seconds)).await;
+        }
+        assert_eq!(broker.inbox_shards(&exchange()), [ShardId::new(1)]);
+        let id = client(1, "s").client_id;
+        broker.delete_client(&exchange(), &id).await.unwrap();
+        drop(fleet.subscriber(0, client(1, "s"), Qos::AtLeastOnce).await);
+        assert_passes_shard_2(&fleet, client(1, "s")).await;
+    });
+}
+
+#[test]
+fn an_exchange_that_had_sessions_at_level_5_comes_to_need_only_their_shards() {
+    with_fleet(479, |fleet| async move {
+        let client = || client_at(&fleet, ShardId::new(1), exchange(), "s");
+        let change = ListenerChange::Sessions {
+            exchange: exchange(),
+        };
+        change_listeners(&fleet, change).await;
+        drop(fleet.subscriber(0, client(), Qos::AtLeastOnce).await);
+        assert_eq!(fleet.broker(0).inbox_shards(&exchange()).len(), 2);
+        fleet.host.sleep(OUTAGE).await;
+        assert_passes_shard_2(&fleet, client()).await;
+    });
+}
+
+#[test]
+fn a_session_that_a_recovery_has_brought_back_lists_its_shard_when_it_is_resumed() {
+    with_fleet(480, |fleet| async move {
+        drop(fleet.subscriber(0, lasting("s"), Qos::AtLeastOnce).await);
+        for step in [HomeStep::Mark, HomeStep::Remove { seen: u64::MAX }] {
+            let (exchange, shard) = (exchange(), fleet.home("s"));
+            change_listeners(
+                &fleet,
+                ListenerChange::Home {
+                    exchange,
+                    shard,
+                    step,
+                },
+            )
+            .await;
+        }
+        fleet.host.sleep(SOON).await;
+        assert_eq!(fleet.broker(0).inbox_shards(&exchange()), []);
+        let mut session = fleet.connect(0, lasting("s")).await;
+        fleet.send(1, "arrives", Qos::AtLeastOnce).await;
+        assert_eq!(seen(&fleet.stored(&mut session).await).2, "arrives");
+    });
+}
+
+async fn change_listeners(fleet: &Fleet, change: ListenerChange) {
+    let exchange = Some(ExchangeCommand::Listen(change));
+    let (broker, command) = (fleet.broker(0), CatalogueCommand::Exchange { exchange });
+    broker.core.change_catalogue(command).await.unwrap();
 }

@@ -1,7 +1,7 @@
 //! The contents of the commands that feature level 5 brings or extends.
 
 use millrace_engine::catalogue::{
-    ExchangeCommand, LinkCommand, LinkStage, PolicyChange, PolicyOwner,
+    ExchangeCommand, LinkCommand, LinkStage, ListenerChange, PolicyChange, PolicyOwner,
 };
 use millrace_engine::client_sessions::{ClientChange, ClientCommand};
 use millrace_engine::command::Command;
@@ -67,6 +67,7 @@ pub(super) fn catalogue_command(kinds: &mut Kinds, command: &CatalogueCommand) {
     match command {
         CatalogueCommand::Exchange { exchange: Some(it) } => {
             variants!(kinds, it,
+                6: [ExchangeCommand::Listen(ListenerChange::Home { .. })],
                 4: [
                     ExchangeCommand::Bind { .. }, ExchangeCommand::Delete { .. },
                     ExchangeCommand::Listen(_),
