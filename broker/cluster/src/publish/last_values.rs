@@ -98,6 +98,25 @@ impl LastValues {
         Self { values, ..self }
     }
 
+    /// Lets `next_page` go on without the shards that have no leader.
+    #[must_use]
+    pub fn passing_silent_shards(self) -> Self {
+        let values = self.values.passing_silent_shards();
+        Self { values, ..self }
+    }
+
+    /// True if a shard is passed over, so that values with earlier subjects may still come.
+    #[must_use]
+    pub fn has_missed(&self) -> bool {
+        self.values.has_missed()
+    }
+
+    /// Waits until `next_page` can go on with such a shard. Cancel-safe.
+    #[crate::boxed]
+    pub async fn await_missed(&mut self) {
+        self.values.await_missed().await;
+    }
+
     /// The next values, at least one; `None` at the end. Cancel-safe.
     ///
     /// # Errors

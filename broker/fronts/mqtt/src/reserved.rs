@@ -38,10 +38,6 @@ pub(crate) fn values(filter: &SubjectFilter, now: Wall) -> Vec<Arc<LiveMessage>>
     matching.map(value).collect()
 }
 
-pub(crate) fn is_own(subject: &str) -> bool {
-    [VERSION, UPTIME].contains(&subject)
-}
-
 /// Refuses a filter for the statistics of Mosquitto or EMQX, and EMQX's exclusive subscriptions.
 pub(crate) fn check_filter(filter: &SubjectFilter) -> Result<(), Fault> {
     let text = filter.to_mqtt();

@@ -11,10 +11,12 @@ pub(crate) mod keeper;
 pub(crate) mod page;
 pub(crate) mod reader;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Instant;
 
 use millrace_engine::last_values::ExchangeLife;
-use millrace_types::{Address, Refusal};
+use millrace_types::{Address, Refusal, ShardId};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -29,6 +31,8 @@ pub(crate) struct LastValueStore {
     room: Arc<Semaphore>,
     state: Mutex<KeeperState>,
     pub(crate) barriers: ReadBarriers,
+    /// The shards that readers have passed over, each with the time when it was last asked.
+    silent: Mutex<BTreeMap<ShardId, Instant>>,
 }
 
 impl LastValueStore {
@@ -38,6 +42,7 @@ impl LastValueStore {
             room: Arc::new(Semaphore::new(WAITING_BYTES_MAX as usize)),
             state: Mutex::default(),
             barriers: ReadBarriers::default(),
+            silent: Mutex::default(),
         }
     }
 

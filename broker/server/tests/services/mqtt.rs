@@ -4,6 +4,7 @@
 mod bridges;
 mod device;
 mod flow;
+mod leaderless;
 mod neighbours;
 mod sessions;
 mod subscriptions;

@@ -1,5 +1,6 @@
 //! The retained messages that new subscriptions still have to get. They are read page by page as
 //! the client takes them, and live messages wait behind them, so an old value never comes last.
+//! Only the values of a shard without a leader let everything else pass, until it has one again.
 //!
 //! For a subscription with QoS 1 or 2, a persistent session stores the subject up to which the
 //! client has acknowledged them. Its next connection goes on from there.
@@ -10,7 +11,7 @@ use std::task::{Context, Poll, ready};
 
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
-use millrace_cluster::{ClientSession, LiveDelivery, LiveMessage};
+use millrace_cluster::{ClientSession, LastValues, LiveDelivery, LiveMessage};
 use millrace_types::{ErrorCode, Refusal, SubjectFilter, SubjectSubscription};
 
 use super::client::Client;
@@ -19,7 +20,15 @@ use crate::reserved;
 /// Progress is stored after this many steps. So many messages may come twice if the broker dies.
 const UNSAVED_MAX: usize = 256;
 
-type Values = BoxStream<'static, Result<Arc<LiveMessage>, Refusal>>;
+type Values = BoxStream<'static, Result<Read, Refusal>>;
+
+enum Read {
+    /// A value, and whether all with earlier subjects have come.
+    Value(Arc<LiveMessage>, bool),
+    /// The other values are in shards without a leader. `Continued` follows when one has a leader.
+    Interrupted,
+    Continued,
+}
 
 /// Where the retained messages of a subscription begin, and whether its progress is stored.
 #[derive(Debug)]
@@ -38,6 +47,8 @@ pub(super) struct Retained {
     numbers: BTreeMap<SubjectFilter, u64>,
     /// The subscription whose turn it is.
     reading: Option<Box<Reading>>,
+    /// The subscriptions that wait for a shard.
+    interrupted: VecDeque<Reading>,
     progress: Option<Box<Progress>>,
 }
 
@@ -47,7 +58,7 @@ struct Reading {
     is_resumed: bool,
     /// `None` unless the progress is stored.
     place: Option<Place>,
-    /// The subject of the message that `poll_next` has returned last.
+    /// The last subject that `poll_next` has returned in their order.
     latest: String,
 }
 
@@ -82,6 +93,8 @@ impl Retained {
 
     pub(super) fn remove(&mut self, filter: &SubjectFilter) {
         self.reading.take_if(|it| it.subscription.filter == *filter);
+        self.interrupted
+            .retain(|it| it.subscription.filter != *filter);
         if let Some(number) = self.numbers.remove(filter) {
             self.waiting.remove(&number);
         }
@@ -97,22 +110,32 @@ impl Retained {
         context: &mut Context<'_>,
         client: &Arc<Client>,
     ) -> Poll<Result<Option<LiveDelivery>, Refusal>> {
-        while let Some(reading) = self.current(client) {
+        while let Some(reading) = self.current(context, client) {
             let next = match ready!(reading.values.poll_next_unpin(context)).transpose() {
                 // A permission that is gone would end each further connection.
                 Err(it) if reading.is_resumed && it.code == ErrorCode::Forbidden => None,
                 next => next?,
             };
-            let Some(message) = next else {
-                self.finish();
-                continue;
+            let (message, is_in_order) = match next {
+                Some(Read::Value(message, is_in_order)) => (message, is_in_order),
+                Some(Read::Continued) => continue,
+                Some(Read::Interrupted) => {
+                    self.interrupted.extend(self.reading.take().map(|it| *it));
+                    continue;
+                }
+                None => {
+                    self.finish();
+                    continue;
+                }
             };
             let matched =
                 LiveDelivery::matching(&message, Some(&client.id), [&reading.subscription]);
             let now = client.cluster.live_time();
             if let Some(mut delivery) = matched.filter(|_| !message.is_expired(now)) {
                 delivery.retain = true;
-                reading.latest.clone_from(&message.subject);
+                if is_in_order {
+                    reading.latest.clone_from(&message.subject);
+                }
                 return Poll::Ready(Ok(Some(delivery)));
             }
         }
@@ -136,10 +159,7 @@ impl Retained {
             .open
             .extend(packet_id.map(|id| (id, place.clone())));
         progress.unsaved += 1;
-        // The broker's own values come first, out of the order of subjects.
-        if !reserved::is_own(latest) {
-            place.after.clone_from(latest);
-        }
+        place.after.clone_from(latest);
     }
 
     pub(super) fn acknowledge(&mut self, packet_id: u16) {
@@ -192,8 +212,13 @@ impl Retained {
         }
     }
 
-    fn current(&mut self, client: &Arc<Client>) -> Option<&mut Reading> {
-        if self.reading.is_none() {
+    fn current(&mut self, context: &mut Context<'_>, client: &Arc<Client>) -> Option<&mut Reading> {
+        if self.is_done() {
+            let mut all = self.interrupted.iter_mut();
+            let at = all.position(|it| it.values.poll_next_unpin(context).is_ready())?;
+            self.reading = self.interrupted.remove(at).map(Box::new);
+            self.interrupted.shrink_to_fit();
+        } else if self.reading.is_none() {
             let (_, (subscription, backlog)) = self.waiting.pop_first()?;
             let (filter, _) = self.numbers.remove_entry(&subscription.filter)?;
             let is_resumed = matches!(backlog, Backlog::Resumed(_));
@@ -202,11 +227,8 @@ impl Retained {
                 Backlog::Stored => Some(String::new()),
                 Backlog::Resumed(after) => Some(after),
             };
-            let values = values(
-                Arc::clone(client),
-                filter,
-                after.clone().unwrap_or_default(),
-            );
+            let latest = after.clone().unwrap_or_default();
+            let values = values(Arc::clone(client), filter, latest.clone());
             let place = after.map(|after| Place {
                 filter: Arc::new(subscription.filter.clone()),
                 after,
@@ -216,7 +238,7 @@ impl Retained {
                 values,
                 is_resumed,
                 place,
-                latest: String::new(),
+                latest,
             }));
         }
         self.reading.as_deref_mut()
@@ -228,16 +250,31 @@ fn values(client: Arc<Client>, filter: SubjectFilter, after: String) -> Values {
     let own = stream::iter(reserved::values(&filter, client.cluster.live_time()));
     let opening = async move {
         let (cluster, exchange) = (&client.cluster, &client.exchange);
-        let values = cluster
-            .last_values_to_deliver(&client.caller, exchange, filter)
-            .await?
-            .after(&after);
-        Ok::<_, Refusal>(stream::try_unfold(values, |mut values| async move {
-            let page = values.next_page().await?;
-            let page = page.map(|page| stream::iter(page).map(Ok::<_, Refusal>));
-            Ok::<_, Refusal>(page.map(|page| (page, values)))
-        }))
+        let values = cluster.last_values_to_deliver(&client.caller, exchange, filter);
+        let values = values.await?.after(&after).passing_silent_shards();
+        Ok::<_, Refusal>(stream::try_unfold((values, false, true), next_reads))
     };
-    let stored = stream::once(opening).try_flatten().try_flatten();
-    own.map(Ok::<_, Refusal>).chain(stored).boxed()
+    let stored = stream::once(opening).try_flatten();
+    let stored = stored.map_ok(|reads| stream::iter(reads).map(Ok::<_, Refusal>));
+    // The broker's own values come first, out of the order of subjects.
+    let own = own.map(|it| Ok(Read::Value(it, false)));
+    own.chain(stored.try_flatten()).boxed()
+}
+
+/// A reader, whether it is interrupted, and whether it has kept the order of subjects so far.
+type Reader = (LastValues, bool, bool);
+
+async fn next_reads(reader: Reader) -> Result<Option<(Vec<Read>, Reader)>, Refusal> {
+    let (mut values, is_interrupted, was_in_order) = reader;
+    if is_interrupted {
+        values.await_missed().await;
+        return Ok(Some((vec![Read::Continued], (values, false, false))));
+    }
+    let Some(page) = values.next_page().await? else {
+        let has_missed = values.has_missed();
+        return Ok(has_missed.then(|| (vec![Read::Interrupted], (values, true, false))));
+    };
+    let is_in_order = was_in_order && !values.has_missed();
+    let reads = page.into_iter().map(|it| Read::Value(it, is_in_order));
+    Ok(Some((reads.collect(), (values, false, is_in_order))))
 }

@@ -23,6 +23,11 @@ use crate::services::live::message::LiveMessage;
 const PAGE_BYTES: u64 = 256 << 10;
 /// How long a page waits for a shard without a leader: several elections.
 const PAGE_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The same for a reader that can pass the shard over: one election. Further readers on this node
+/// do not wait again for as long.
+const PASS_AFTER: Duration = Duration::from_secs(4);
+/// Interval at which a node asks a shard that was passed over.
+const PROBE_EVERY: Duration = Duration::from_secs(1);
 
 /// A read of last values. It finds every value that was confirmed before its first page, or a
 /// newer one in its place, and each subject at most once.
@@ -33,8 +38,10 @@ pub struct LastValues {
     from: String,
     /// `None` before the first page.
     cursors: Option<Vec<ShardCursor>>,
+    may_pass: bool,
 }
 
+#[derive(Clone)]
 struct ShardCursor {
     shard: ShardId,
     life: Arc<ExchangeLife>,
@@ -43,6 +50,8 @@ struct ShardCursor {
     read: VecDeque<Arc<LiveMessage>>,
     /// The first subject that is not read yet; `None` at the end.
     next: Option<String>,
+    /// Takes the place of `next` while the shard is passed over.
+    missed: Option<String>,
 }
 
 impl LastValueStore {
@@ -57,6 +66,7 @@ impl LastValueStore {
             from: filter.prefix(),
             filter,
             cursors: None,
+            may_pass: false,
         }
     }
 }
@@ -67,6 +77,35 @@ impl LastValues {
     pub fn after(mut self, subject: &str) -> Self {
         self.from = self.from.max(format!("{subject}\0"));
         self
+    }
+
+    /// Lets `next_page` go on without the shards that have no leader. See `await_missed`.
+    #[must_use]
+    pub const fn passing_silent_shards(mut self) -> Self {
+        self.may_pass = true;
+        self
+    }
+
+    /// True if a shard is passed over, so that values with earlier subjects may still come.
+    #[must_use]
+    pub fn has_missed(&self) -> bool {
+        self.cursors.iter().flatten().any(|it| it.missed.is_some())
+    }
+
+    /// Waits until a shard that was passed over answers. `next_page` then has its other values, as
+    /// they are by then. Cancel-safe.
+    pub async fn await_missed(&mut self) {
+        let (store, mut is_back) = (&self.store, !self.has_missed());
+        while !is_back {
+            store.host.sleep(PROBE_EVERY).await;
+            for cursor in self.cursors.iter().flatten() {
+                is_back |= cursor.missed.is_some() && cursor.is_back(store, &self.filter).await;
+            }
+        }
+        for cursor in self.cursors.iter_mut().flatten() {
+            cursor.next = cursor.missed.take().or_else(|| cursor.next.take());
+            cursor.confirmed = None;
+        }
     }
 
     /// The next values, at least one; `None` at the end. Cancel-safe.
@@ -83,7 +122,7 @@ impl LastValues {
         loop {
             let mut reads = Vec::new();
             for cursor in cursors.iter_mut().filter(|it| it.read.is_empty()) {
-                reads.push(cursor.fill(&self.store, &self.filter, bytes_max));
+                reads.push(cursor.advance(&self.store, &self.filter, bytes_max, self.may_pass));
             }
             join_all(reads)
                 .await
@@ -119,22 +158,66 @@ impl LastValues {
             confirmed: None,
             read: VecDeque::new(),
             next: Some(self.from.clone()),
+            missed: None,
         };
         Ok(shards.into_iter().map(cursor).collect())
     }
 }
 
 impl ShardCursor {
+    /// Reads a page, or passes the shard over.
+    async fn advance(
+        &mut self,
+        store: &Arc<LastValueStore>,
+        filter: &SubjectFilter,
+        bytes_max: u64,
+        may_pass: bool,
+    ) -> Result<(), Refusal> {
+        if !may_pass || self.next.is_none() {
+            return self.fill(store, filter, bytes_max, PAGE_WAIT_MAX).await;
+        }
+        let asked = store.silent.lock().get(&self.shard).copied();
+        if asked.is_none_or(|at| at + PASS_AFTER <= store.host.now()) {
+            match self.fill(store, filter, bytes_max, PASS_AFTER).await {
+                Err(refusal) if is_temporary(store, &refusal) => {
+                    store.silent.lock().insert(self.shard, store.host.now());
+                }
+                result => return result,
+            }
+        }
+        self.missed = self.next.take();
+        Ok(())
+    }
+
+    /// Asks the shard, unless another reader has just done so.
+    async fn is_back(&self, store: &Arc<LastValueStore>, filter: &SubjectFilter) -> bool {
+        let now = store.host.now();
+        match store.silent.lock().get_mut(&self.shard) {
+            None => return true,
+            Some(asked) if now < *asked + PROBE_EVERY => return false,
+            Some(asked) => *asked = now,
+        }
+        let mut probe = self.clone();
+        (probe.next, probe.confirmed) = (probe.missed.take(), None);
+        let answer = probe.fill(store, filter, 1, Duration::ZERO).await;
+        let is_back = !answer.is_err_and(|refusal| is_temporary(store, &refusal));
+        if is_back {
+            store.silent.lock().remove(&self.shard);
+        }
+        is_back
+    }
+
     async fn fill(
         &mut self,
         store: &Arc<LastValueStore>,
         filter: &SubjectFilter,
         bytes_max: u64,
+        patience: Duration,
     ) -> Result<(), Refusal> {
         let Some(from) = &self.next else {
             return Ok(());
         };
-        let until = store.host.now() + PAGE_WAIT_MAX;
+        let until = store.host.now() + patience;
         let page = loop {
             let request = PageRequest {
                 shard: self.shard,
@@ -151,8 +234,7 @@ impl ShardCursor {
                 Ok(page) => break page,
                 Err(refusal) => refusal,
             };
-            let passes = Pipeline::is_broken_by(&refusal) && store.check_serving().is_ok();
-            if !passes || store.host.now() >= until {
+            if !is_temporary(store, &refusal) || store.host.now() >= until {
                 let applied = Applied::No;
                 return Err(Refusal { applied, ..refusal });
             }
@@ -168,6 +250,11 @@ impl ShardCursor {
         (self.next, self.confirmed) = (page.next, Some(page.confirmed));
         Ok(())
     }
+}
+
+/// True if a later attempt on this node can succeed.
+fn is_temporary(store: &LastValueStore, refusal: &Refusal) -> bool {
+    Pipeline::is_broken_by(refusal) && store.check_serving().is_ok()
 }
 
 impl fmt::Debug for LastValues {
