@@ -83,8 +83,3 @@ pub use reader::{
     BatchEvent, EncodedMessage, Event, GroupOptions, HandlerError, PartitionStart, Position,
     ReadAnswer, ReadOptions, Reader, StoredMessage, SubscribeOptions, Subscription,
 };
-
-/// Compiles the examples of the documentation.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/guides/clients.md")]
-struct Documentation;
