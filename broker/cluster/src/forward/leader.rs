@@ -12,7 +12,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use millrace_node::{Broker, Route};
-use millrace_types::{Refusal, ShardId};
+use millrace_types::{Applied, Refusal, ShardId};
 
 use crate::base::caller::Caller;
 use crate::base::retry::{PAUSE, Retry};
@@ -64,14 +64,17 @@ impl ForwardLayer {
         shard: ShardId,
         mut call: C,
     ) -> Result<C::Answer, Refusal> {
-        let mut attempts = Attempts::of_call(self, caller, shard);
+        let (mut attempts, mut is_unknown) = (Attempts::of_call(self, caller, shard), false);
         loop {
             let answer = match attempts.place().await? {
                 Executor::Here => call.here(self.broker()).await,
                 Executor::There(remote) => call.there(remote, caller).await,
             };
             match answer {
-                Err(refusal) if attempts.again(&refusal).await => {}
+                Err(refusal) if attempts.again(&refusal).await => {
+                    is_unknown |= refusal.applied == Applied::Unknown;
+                }
+                Err(refusal) if is_unknown => return Err(self.hinted(refusal).unknown()),
                 answer => return answer.map_err(|refusal| self.hinted(refusal)),
             }
         }

@@ -92,9 +92,6 @@ async fn run(
     protocol: &mut Protocol,
     (head, body): (request::Parts, Incoming),
 ) -> Result<(String, actions::Answer), Fault> {
-    if front.cluster.tasks().stop().is_draining() {
-        return Err(draining().into());
-    }
     if head.method != Method::POST && *protocol != Protocol::Query {
         let text = "This port speaks the protocol of Amazon SQS, which sends POST requests, or GET \
                     requests with parameters.";
@@ -117,6 +114,10 @@ async fn run(
     *protocol = protocol.of_service(&body);
     let input = protocol.read(&head.headers, head.uri.path(), body)?;
     let action = input.action.clone();
+    // A poll that comes too late ends as one that was waiting: without messages.
+    if call.front.cluster.tasks().stop().is_draining() && action != "ReceiveMessage" {
+        return Err(draining().into());
+    }
     if *protocol == Protocol::Sns {
         return Ok((
             action,

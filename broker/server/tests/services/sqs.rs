@@ -325,10 +325,7 @@ async fn a_node_that_stops_ends_long_polls_at_once() {
     let (mut answer, running) = (String::new(), node.take());
     let (read, ()) = tokio::join!(socket.read_to_string(&mut answer), running.stop());
     read.unwrap();
-    assert!(
-        answer.starts_with("HTTP/1.1 200") || answer.starts_with("HTTP/1.1 503"),
-        "{answer}"
-    );
+    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
     let waited = start.elapsed();
     assert!(waited < std::time::Duration::from_secs(15), "{waited:?}");
     drop(idle);
@@ -464,6 +461,31 @@ async fn any_node_serves_any_queue() {
             json!({"QueueUrl": ORDERS, "ReceiptHandle": handle}),
         )
         .await;
+    }
+    join_all(nodes.iter_mut().map(Node::stop)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn polls_at_all_nodes_end_without_an_error_when_the_leader_stops() {
+    let mut nodes = elsewhere::declared(elsewhere::founders(listening).await).await;
+    let poll = json!({"QueueUrl": ORDERS, "WaitTimeSeconds": 5}).to_string();
+    let (leader, mut sockets) = (
+        elsewhere::leader(&nodes, elsewhere::QUEUE).await,
+        Vec::new(),
+    );
+    for node in &nodes {
+        sockets.push(open(node, &json_head("ReceiveMessage"), &poll).await);
+        eventually("the node has read the request", || async {
+            let metrics = node.get("/metrics").await.1;
+            metrics.contains(r#"millrace_requests_total{protocol="sqs"} 1"#)
+        })
+        .await;
+    }
+    nodes[leader].stop().await;
+    for mut socket in sockets {
+        let mut answer = String::new();
+        within(socket.read_to_string(&mut answer)).await.unwrap();
+        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
     }
     join_all(nodes.iter_mut().map(Node::stop)).await;
 }

@@ -7,7 +7,7 @@ use millrace_cluster::{
     ANSWER_BYTES_MAX, Delivered, FailurePolicy, QueueDeclaration, Receive, Settle, SettleTag,
 };
 use millrace_proto::v1;
-use millrace_types::{Address, ErrorCode, Refusal, Wall};
+use millrace_types::{Address, Applied, ErrorCode, Refusal, Wall};
 use prost::Message as _;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -78,7 +78,11 @@ pub(super) async fn receive(call: &Call, request: Request) -> Result<Answer, Fau
         portion.bytes() / GROWTH
     };
     let cluster = &call.front.cluster;
-    let delivered = cluster.receive(&call.caller, receive, &mut room).await?;
+    let delivered = match cluster.receive(&call.caller, receive, &mut room).await {
+        // Celery's worker ends when a poll fails. But only a retry finds leased messages.
+        Err(it) if it.code == ErrorCode::Draining && it.applied == Applied::No => Vec::new(),
+        delivered => delivered?,
+    };
     call.link.count_delivered(delivered.len());
     call.link.count_waits(&queue.address, &delivered);
     let handover = cluster.handover(&call.caller, &delivered);
