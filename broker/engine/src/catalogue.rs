@@ -285,11 +285,8 @@ impl CatalogueCommand {
             Self::Link { link: Some(link) } => link.needs(),
             Self::Policy(_) | Self::Govern { .. } => Some(policies::NEEDS),
             Self::Exchange {
-                exchange: Some(ExchangeCommand::Replace { .. }),
-            } => Some(exchanges::REPLACING),
-            Self::Exchange {
-                exchange: Some(ExchangeCommand::Listen(ListenerChange::Home { .. })),
-            } => Some(exchanges::HOMES_NEEDS),
+                exchange: Some(command),
+            } => command.needs(),
             Self::BeginEmpty { .. } => Some(Needs {
                 level: EMPTY_SHARD_LEVEL,
                 field: "beginning a lost shard empty",

@@ -12,6 +12,7 @@ mod consumers;
 mod dedup;
 mod leases;
 mod manage;
+mod needs;
 mod part;
 mod produced;
 mod source;
@@ -24,14 +25,14 @@ use core::num::NonZeroU64;
 use millrace_types::{
     Address, BACKUP_LEVEL, BALANCE_LEVEL, COMPACTION_LEVEL, Count, DELETED_OUTBOX_LEVEL,
     EXCHANGES_LEVEL, Expression, GROUPS_LEVEL, JMS_LEVEL, LIVE_LEVEL, LogId, Offset,
-    PATTERNS_LEVEL, RECEIVE_ID_LEVEL, RESTORE_LEVEL, RULES_LEVEL, SELECTOR_BYTES_MAX,
-    SELECTORS_LEVEL, SESSION_LEASE_LEVEL, SessionId, Stamp, TRANSACTIONS_LEVEL, Wall,
+    PATTERNS_LEVEL, RECEIVE_ID_LEVEL, RESTORE_LEVEL, RULES_LEVEL, SELECTORS_LEVEL,
+    SESSION_LEASE_LEVEL, SessionId, Stamp, TRANSACTIONS_LEVEL, Wall,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::balance::BalanceChange;
 use crate::client_sessions::ClientCommand;
-use crate::codec::fields::{Needs, Parts, numbered};
+use crate::codec::fields::numbered;
 use crate::codec::with::with_fields;
 use crate::group::{GroupChange, GroupName};
 use crate::guard::ClockGuard;
@@ -554,49 +555,6 @@ numbered! { enum Command {
     Balance { 700: balance since BALANCE_LEVEL },
 } }
 with_fields!(Command);
-
-impl Command {
-    /// The field that needs the highest feature level; `None` if every broker knows all fields.
-    #[must_use]
-    pub fn needs(&self) -> Option<Needs> {
-        let needs = Parts::of(self).needs();
-        match self {
-            Self::Publish {
-                dedup: Some(dedup), ..
-            } if dedup.id.is_ordered() => needs.max(dedup.id.needs()),
-            Self::PublishMany { parts } => {
-                let of_ids = parts.iter().filter_map(|it| it.dedup?.id.needs()).max();
-                needs.max(Some(PublishPart::NEEDS)).max(of_ids)
-            }
-            Self::Outbox {
-                outbox_change: Some(change),
-            } => needs.max(change.needs()),
-            Self::OpenSession {
-                selector: Some(it), ..
-            } if it.as_str().len() > SELECTOR_BYTES_MAX => Some(Needs {
-                level: JMS_LEVEL,
-                field: "a selector above 4096 bytes",
-            }),
-            Self::Clients {
-                client_command: Some(it),
-            } => needs.max(it.needs()),
-            Self::Pick { .. } => Some(Needs::SELECTOR),
-            Self::Widen { .. } => Some(consumers::WIDEN_NEEDS),
-            Self::Mirror { mirror: Some(it) } if matches!(**it, MirrorChange::Copy(_)) => {
-                Some(crate::mirror::COPIES_NEEDS)
-            }
-            Self::Group {
-                group_change: Some(change),
-                ..
-            } if matches!(**change, GroupChange::Advance(..)) => Some(crate::commit::NEEDS),
-            Self::ExpireRestored => Some(Needs {
-                level: RENUMBER_LEVEL,
-                field: "expiring restored messages",
-            }),
-            _ => needs.max(self.transaction_needs()),
-        }
-    }
-}
 
 /// Length of leases that last as long as their session.
 pub const LEASE_UNTIMED: u64 = u64::MAX;

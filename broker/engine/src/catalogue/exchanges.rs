@@ -25,10 +25,8 @@ use super::placed::Placed;
 use super::topology::Topology;
 use crate::exchange::{BindingIndex, DeclaredExchange, ExchangeBinding};
 
-pub(super) use commands::REPLACING;
 pub use commands::{EXCHANGE_BINDINGS_MAX, ExchangeCommand, NAMESPACE_BINDINGS_MAX, not_stored};
 pub(super) use commands::{check_declared, check_kind, check_name};
-pub(super) use homes::HOMES_NEEDS;
 pub use homes::{HomeStep, SessionHomes};
 pub(super) use listeners::ListenerEntry;
 pub use listeners::{EXCHANGE_LISTENERS_MAX, ExchangeListener, ListenerChange};

@@ -44,8 +44,7 @@ impl ClientTable {
         let Some(&key) = self.index.addresses.get(exchange) else {
             return Ok(ClientOutcome::Hits(alloc::vec![false; offers.len()]));
         };
-        let stored = self.stored.exchanges.get(&key);
-        let mut passed = stored.and_then(|it| Some(it.passed.get(&source)?.number));
+        let mut passed = self.passed(exchange, source);
         let first = (work.held).append(offers.iter().map(|it| it.bytes), work.changes);
         let (mut hits, mut left, mut found) = (Vec::new(), CLIENT_WORK_MAX, Vec::new());
         for offer in offers {

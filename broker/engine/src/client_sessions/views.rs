@@ -2,7 +2,7 @@
 
 use core::ops::Bound;
 
-use millrace_types::{Address, Offset, SessionLimits};
+use millrace_types::{Address, LiveSource, Offset, SessionLimits};
 
 use super::{ClientCounts, ClientHost, ClientTable, ClientUsage, StoredSession};
 
@@ -34,6 +34,16 @@ impl ClientTable {
     #[must_use]
     pub fn has_lasting(&self, exchange: &Address) -> bool {
         (self.index.exchange(exchange)).is_some_and(|it| it.lasting > 0)
+    }
+
+    /// The number of the last message that the inboxes of an exchange have got from a source.
+    #[must_use]
+    pub fn passed(&self, exchange: &Address, source: LiveSource) -> Option<u64> {
+        let stored = self
+            .stored
+            .exchanges
+            .get(self.index.addresses.get(exchange)?)?;
+        Some(stored.passed.get(&source)?.number)
     }
 
     /// The session of a connection; `None` if the connection is over.

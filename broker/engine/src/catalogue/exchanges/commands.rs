@@ -24,11 +24,6 @@ pub const NAMESPACE_BINDINGS_MAX: usize = 100_000;
 /// The same for the whole cluster. A usual binding takes about 400 bytes on each node.
 pub const EXCHANGE_BINDINGS_MAX: usize = 500_000;
 
-pub(in super::super) const REPLACING: Needs = Needs {
-    level: millrace_types::SELECTORS_LEVEL,
-    field: "replacing bindings",
-};
-
 /// A client's change of exchanges. Each can be repeated. Variants keep their positions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ExchangeCommand {
@@ -57,6 +52,20 @@ pub enum ExchangeCommand {
         /// The bindings that the client has read.
         removed: Vec<Arc<ExchangeBinding>>,
     },
+}
+
+impl ExchangeCommand {
+    pub(in super::super) const fn needs(&self) -> Option<Needs> {
+        let (level, field) = match self {
+            Self::Replace { .. } => (millrace_types::SELECTORS_LEVEL, "replacing bindings"),
+            Self::Listen(ListenerChange::Home { .. }) => (
+                millrace_types::SESSION_HOMES_LEVEL,
+                "the shards of sessions",
+            ),
+            _ => return None,
+        };
+        Some(Needs { level, field })
+    }
 }
 
 impl Catalogue {

@@ -6,24 +6,18 @@
 
 use alloc::sync::Arc;
 
-use millrace_types::{Address, Refusal, SESSION_HOMES_LEVEL, ShardId};
+use millrace_types::{Address, Refusal, ShardId};
 use serde::{Deserialize, Serialize};
 
 use super::super::topology::Topology;
 use super::ExchangeListener;
-use crate::codec::fields::Needs;
-
-pub(in super::super) const HOMES_NEEDS: Needs = Needs {
-    level: SESSION_HOMES_LEVEL,
-    field: "the shards with sessions of an exchange",
-};
 
 /// The shards that get the messages of an exchange for their inboxes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SessionHomes {
     /// One bit for each shard id.
     listed: u32,
-    /// Those of them that are marked.
+    /// One bit for each listed shard that is marked.
     leaving: u32,
     /// The topology revision at which a shard has last entered.
     since: u64,
@@ -131,7 +125,7 @@ impl Topology {
         }
     }
 
-    /// Lists all shards after a restore, because they may be from a later moment than the catalogue.
+    /// Lists all shards after a restore: their state may be later than the catalogue's.
     pub(in super::super) fn list_all_homes(&mut self) {
         for (exchange, listener) in self.listeners.clone().iter() {
             if let Some(homes) = listener.homes() {

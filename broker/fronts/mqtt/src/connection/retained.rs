@@ -262,9 +262,9 @@ fn values(client: Arc<Client>, filter: SubjectFilter, after: String) -> Values {
 }
 
 /// A reader, whether it is interrupted, and whether it has kept the order of subjects so far.
-type Reader = (LastValues, bool, bool);
+type ReadState = (LastValues, bool, bool);
 
-async fn next_reads(reader: Reader) -> Result<Option<(Vec<Read>, Reader)>, Refusal> {
+async fn next_reads(reader: ReadState) -> Result<Option<(Vec<Read>, ReadState)>, Refusal> {
     let (mut values, is_interrupted, was_in_order) = reader;
     if is_interrupted {
         values.await_missed().await;

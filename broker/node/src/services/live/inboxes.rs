@@ -111,19 +111,30 @@ impl Live {
         let exchange = exchange.clone();
         // A deposed leader would miss the subscriptions that its successor has confirmed.
         let matched = self.ask_current(shard, move |state| {
-            (state.clients().hits(&exchange, &offers), exchange, offers)
+            let passed = state.clients().passed(&exchange, source);
+            (
+                state.clients().hits(&exchange, &offers),
+                passed,
+                exchange,
+                offers,
+            )
         });
-        let (mut hits, exchange, offers) = matched.await?;
-        let wanted: Vec<usize> = (0..hits.len()).filter(|at| hits[*at]).collect();
+        let (mut hits, passed, exchange, offers) = matched.await?;
+        // A pump repeats its messages for as long as another target refuses them.
+        let is_wanted = |at: &usize| hits[*at] && passed < Some(messages[*at].0);
+        let wanted: Vec<usize> = (0..hits.len()).filter(is_wanted).collect();
         if wanted.is_empty() {
             return Ok(hits);
         }
         self.check_room_of(shard)?;
         let (body, sizes) = encode(wanted.iter().map(|at| &*messages[*at].1));
-        let offers = offers.into_iter().zip(&hits).filter(|(_, hit)| **hit);
+        let offers = offers
+            .into_iter()
+            .enumerate()
+            .filter(|(at, _)| wanted.binary_search(at).is_ok());
         let offers = offers
             .zip(sizes)
-            .map(|((offer, _), bytes)| Offer { bytes, ..offer });
+            .map(|((_, offer), bytes)| Offer { bytes, ..offer });
         let command = Command::clients(ClientCommand::Deliver {
             source,
             exchange,

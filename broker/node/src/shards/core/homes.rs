@@ -24,7 +24,7 @@ impl Core {
         (1..=self.home_shards_len()).map(ShardId::new)
     }
 
-    /// Those of them that get the messages of an exchange.
+    /// The home shards that get the messages of an exchange.
     pub(crate) fn listed_homes(
         &self,
         homes: SessionHomes,

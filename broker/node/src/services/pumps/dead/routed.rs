@@ -67,8 +67,7 @@ pub(super) async fn send(
     };
     let view = view.map_err(refused)?;
     let letters = letters(pumps, &view, place, outbox).await?;
-    let mut end = outbox.first + letters.len() as u64;
-    let mut ended = None;
+    let (mut end, mut ended) = (outbox.first + letters.len() as u64, None);
     let mut by_target: BTreeMap<&Address, Vec<&Letter>> = BTreeMap::new();
     for letter in &letters {
         for target in &letter.targets {
@@ -79,23 +78,12 @@ pub(super) async fn send(
     for (target, letters) in &by_target {
         let object = view.require(target).map_err(refused)?;
         match object.queue() {
-            Some(home) => queues.push((home, letters)),
+            Some(home) => queues.push((home, &letters[..])),
             None => topics.push((*target, object, letters)),
         }
     }
-    for some in queues.chunks(QUEUES_AT_ONCE) {
-        let mut sending = Vec::new();
-        for (home, letters) in some {
-            pumps.expect_room(home.1, job);
-            let letters = letters.iter().map(|it| (it.number, it.record.clone()));
-            sending.push(handover::offer(pumps, *home, outbox, letters.collect()));
-        }
-        for offered in join_all(sending).await {
-            match offered {
-                Ok(rest) => lacking.extend(rest),
-                Err((number, why)) => (end, ended) = (end.min(number), Some(why)),
-            }
-        }
+    if let Err((number, why)) = to_queues(pumps, job, outbox, &queues, &mut lacking).await {
+        (end, ended) = (end.min(number), Some(why));
     }
     let (view, letters, heard) = (&*view, &letters[..], BTreeSet::new());
     let mut listening = Listening {
@@ -278,6 +266,32 @@ fn targets(
     }
     targets.retain(|target| !is_cycle(&letter.death_counts, &target.to_string()));
     Ok((targets, listened))
+}
+
+/// Offers letters to all of their queues. Fails with the lowest number that one of them lacks.
+async fn to_queues(
+    pumps: &Arc<Pumps>,
+    job: Job,
+    outbox: &Outbox,
+    queues: &[((ShardId, LogId), &[&Letter])],
+    lacking: &mut Vec<Lacking>,
+) -> Result<(), PumpHalt> {
+    let (mut end, mut ended) = (u64::MAX, None);
+    for some in queues.chunks(QUEUES_AT_ONCE) {
+        let mut sending = Vec::new();
+        for (home, letters) in some {
+            pumps.expect_room(home.1, job);
+            let letters = letters.iter().map(|it| (it.number, it.record.clone()));
+            sending.push(handover::offer(pumps, *home, outbox, letters.collect()));
+        }
+        for offered in join_all(sending).await {
+            match offered {
+                Ok(rest) => lacking.extend(rest),
+                Err((number, why)) => (end, ended) = (end.min(number), Some(why)),
+            }
+        }
+    }
+    ended.map_or(Ok(()), |why| Err((end, why)))
 }
 
 /// Puts letters into a delayed exchange.
