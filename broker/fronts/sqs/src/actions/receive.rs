@@ -78,11 +78,8 @@ pub(super) async fn receive(call: &Call, request: Request) -> Result<Answer, Fau
         portion.bytes() / GROWTH
     };
     let cluster = &call.front.cluster;
-    let delivered = match cluster.receive(&call.caller, receive, &mut room).await {
-        // Celery's worker ends when a poll fails. But only a retry finds leased messages.
-        Err(it) if it.code == ErrorCode::Draining && it.applied == Applied::No => Vec::new(),
-        delivered => delivered?,
-    };
+    let delivered = cluster.receive(&call.caller, receive, &mut room).await;
+    let delivered = delivered.or_else(empty_if_draining)?;
     call.link.count_delivered(delivered.len());
     call.link.count_waits(&queue.address, &delivered);
     let handover = cluster.handover(&call.caller, &delivered);
@@ -118,6 +115,14 @@ pub(super) async fn receive(call: &Call, request: Request) -> Result<Answer, Fau
         handover: Some(handover),
         memory,
     })
+}
+
+/// Celery's worker ends when a poll fails. But if messages may be leased, only a retry finds them.
+fn empty_if_draining(refusal: Refusal) -> Result<Vec<Delivered>, Refusal> {
+    match (refusal.code, refusal.applied) {
+        (ErrorCode::Draining, Applied::No) => Ok(Vec::new()),
+        _ => Err(refusal),
+    }
 }
 
 fn receive_id(text: &str) -> Option<NonZeroU64> {

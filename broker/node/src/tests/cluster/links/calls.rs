@@ -130,6 +130,7 @@ fn progress_goes_on_after_a_driver_whose_clock_was_ahead() {
 
         west.takes_over().await;
 
+        let broker = west.0.broker(west.0.leader(shard, &[0, 1, 2]).await);
         let copied = broker.group(&group).await.unwrap().group;
         assert_eq!(copied.cursors()[&address(TOPIC)][&0].offset, offset);
     });
