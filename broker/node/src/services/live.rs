@@ -3,7 +3,7 @@
 //!
 //! The publisher's task itself matches a message in this node's `index`, and appends it to the
 //! `backlog` of each `watcher`. Other nodes and the shards get it through numbered `lanes`. The
-//! catalogue says who that is: `registration` keeps this node there, and `homes` the shards.
+//! catalogue lists these receivers: `registration` enters this node, and `homes` the shards.
 //!
 //! Promises: the messages of one publisher arrive in order, and none twice. A watcher that misses
 //! a message which it should get with QoS 1 or 2 is ended. Nothing here touches a disk.

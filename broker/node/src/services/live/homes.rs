@@ -65,7 +65,7 @@ impl Live {
     }
 
     /// True if all nodes know that the shard is listed. Under a lease, a view without a mark proves
-    /// that a leader who removes the shard will first see the caller's session.
+    /// that the leader of the shard cannot remove it before it sees the caller's session.
     async fn is_noted(&self, exchange: &Address, shard: ShardId) -> Result<bool, Refusal> {
         let attempts = Attempts::new(self);
         let view = loop {
