@@ -5,13 +5,14 @@ import logging
 import queue
 import socket
 import struct
+import subprocess
 import threading
 import urllib.request
 import uuid
 from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -50,6 +51,14 @@ class Clients:
     folder: Path
     user: str = "team"
     patience: int = 60
+    # How often boto3 tries a call.
+    attempts: int = 3
+    # What consumers have got. A call that fails may have acknowledged some of it.
+    received: list[str] = field(default_factory=list)
+
+    def note(self, body: str) -> str:
+        self.received.append(body)
+        return body
 
     def run(self, line: str, stdin: str = "") -> str:
         token = str(self.folder / f"{self.user}.token")
@@ -62,7 +71,13 @@ class Clients:
 
     def consume(self, name: str) -> list[str]:
         """Takes what is ready in a queue, over gRPC."""
-        return self.run(f"consume queue/{name} --wait 500ms --format raw").split()
+        line = f"consume queue/{name} --wait 500ms --format raw --timeout {self.patience}s"
+        line += f" --server http://{self.node.address('grpc')} --token-file"
+        command = [self.node.binary, *line.split(), str(self.folder / f"{self.user}.token")]
+        done = subprocess.run(command, input="", capture_output=True, text=True, timeout=180)
+        bodies = [self.note(it) for it in done.stdout.split()]
+        assert done.returncode == 0, f"`consume queue/{name}`: {done.stderr.strip()}"
+        return bodies
 
     @contextmanager
     def channel(self) -> Iterator[Any]:
@@ -94,6 +109,7 @@ class Clients:
                 if rejects:
                     channel.basic_reject(method.delivery_tag, requeue=False)
                 else:
+                    self.note(body.decode())
                     channel.basic_ack(method.delivery_tag)
         return bodies
 
@@ -110,7 +126,7 @@ class Clients:
 
     def aws(self, service: str) -> Any:
         with AWS_LOCK:
-            return aws(service, self.node.address("sqs"), self.user)
+            return aws(service, self.node.address("sqs"), self.user, self.attempts)
 
     def url(self, name: str) -> str:
         return f"http://{self.node.address('sqs')}/default/{name}"
@@ -123,9 +139,10 @@ class Clients:
     def poll(self, name: str) -> list[str]:
         """Takes what is ready in a queue, over SQS."""
         messages, sqs = self.receive(name), self.aws("sqs")
+        bodies = [self.note(message["Body"]) for message in messages]
         for message in messages:
             sqs.delete_message(QueueUrl=self.url(name), ReceiptHandle=message["ReceiptHandle"])
-        return [message["Body"] for message in messages]
+        return bodies
 
     def kafka(self, more: dict[str, Any]) -> dict[str, Any]:
         return more | {
@@ -188,6 +205,7 @@ class Clients:
             error = None if record is None else record.error()
             assert error and error.code() == KafkaError._PARTITION_EOF, error or "no response"
             if group and records:
+                self.received.extend(it.value().decode() for it in records)
                 consumer.commit(asynchronous=False)
         finally:
             consumer.close()
@@ -235,14 +253,14 @@ class Clients:
 
 
 @cache
-def aws(service: str, address: str, user: str) -> Any:
+def aws(service: str, address: str, user: str, attempts: int) -> Any:
     return SESSION.client(
         service,
         endpoint_url=f"http://{address}",
         region_name="us-east-1",
         aws_access_key_id=user,
         aws_secret_access_key=password(user),
-        config=Config(proxies={}, retries={"total_max_attempts": 3}),
+        config=Config(proxies={}, retries={"total_max_attempts": attempts}),
     )
 
 
@@ -252,6 +270,15 @@ def text(value: str) -> bytes:
 
 def sized(value: bytes) -> bytes:
     return struct.pack(">i", len(value)) + value
+
+
+def crc32c(data: bytes) -> int:
+    crc = 0xFFFFFFFF
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ (0x82F63B78 if crc & 1 else 0)
+    return crc ^ 0xFFFFFFFF
 
 
 class JmsTopic(LinkOption):  # type: ignore[misc]
@@ -268,7 +295,7 @@ class Device:
     """A connected client of MQTT 5. Its session lasts if it has a name."""
 
     def __init__(self, clients: Clients, session: str) -> None:
-        self.patience = clients.patience
+        self.patience, self.note = clients.patience, clients.note
         self.codes: queue.Queue[Any] = queue.Queue()
         self.messages: queue.Queue[Any] = queue.Queue()
         api, name = mqtt.CallbackAPIVersion.VERSION2, session or uuid.uuid4().hex
@@ -295,8 +322,11 @@ class Device:
         self.client.subscribe(topic, 1)
         self.confirm()
 
-    def publish(self, topic: str, body: str, *, retain: bool = False) -> None:
-        self.client.publish(topic, body, 1, retain)
+    def publish(self, topic: str, body: str, *, retain: bool = False, seconds: int = 0) -> None:
+        properties = Properties(PacketTypes.PUBLISH)
+        if seconds:
+            properties.MessageExpiryInterval = seconds
+        self.client.publish(topic, body, 1, retain, properties)
         self.confirm()
 
     def drain(self) -> list[str]:
@@ -304,6 +334,6 @@ class Device:
         with suppress(queue.Empty):
             while True:
                 message = self.messages.get(timeout=QUIET_SECONDS)
-                bodies.append(message.payload.decode())
+                bodies.append(self.note(message.payload.decode()))
                 self.client.ack(message.mid, message.qos)
         return bodies

@@ -39,6 +39,8 @@ class Row:
     fault: str = ""
     # What the balance has to show for this row.
     seen: Counter[str] = field(default_factory=Counter)
+    # What it may show on top of that.
+    slack: Counter[str] = field(default_factory=Counter)
 
     def count(self, each: dict[str, int], messages: int) -> None:
         self.seen.update({name: number * messages for name, number in each.items()})
@@ -219,6 +221,7 @@ class Estate:
         removed = 0
         for row in self.rows:
             least += row.seen
+            slack += row.slack
             # One more message may have been stored: without a confirmation, or twice.
             if row.unsure or row.fault or row.fate == "again":
                 slack += Counter(row.kind.sending)

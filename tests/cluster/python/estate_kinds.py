@@ -8,7 +8,7 @@ from typing import Any, ClassVar
 
 from brokers import until
 from confluent_kafka import KafkaError, Producer
-from estate_clients import QUIET_SECONDS, Clients, JmsTopic, sized, text
+from estate_clients import QUIET_SECONDS, Clients, JmsTopic, crc32c, sized, text
 from proton import Message, Timeout
 
 WAITING = ["one", "two", "three"]
@@ -480,15 +480,6 @@ class Idempotent(Topic, name="idempotent"):
         until("Produce succeeds", is_stored, at.patience)
 
 
-def crc32c(data: bytes) -> int:
-    crc = 0xFFFFFFFF
-    for byte in data:
-        crc ^= byte
-        for _ in range(8):
-            crc = crc >> 1 ^ (0x82F63B78 if crc & 1 else 0)
-    return crc ^ 0xFFFFFFFF
-
-
 class Stream(Amqp, name="stream"):
     guarded = "topic/default/stream"
     keeps, taking = True, Topic.taking
@@ -547,7 +538,7 @@ class Jms(Kind, name="jms"):
         with at.jms() as connection, suppress(Timeout):
             receiver = connection.create_receiver("prices", 100, name="prices", options=JmsTopic())
             while True:
-                bodies.append(receiver.receive(QUIET_SECONDS).body)
+                bodies.append(at.note(receiver.receive(QUIET_SECONDS).body))
                 receiver.accept()
         return bodies
 
