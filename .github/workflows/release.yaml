@@ -35,7 +35,7 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 90
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v5
         with:
@@ -52,7 +52,12 @@ jobs:
         with:
           node-version: "22"
       - name: Install the toolchain of rust-toolchain.toml
-        run: rustup toolchain install --no-self-update
+        run: |
+          rustup toolchain install --no-self-update
+          rustup component add llvm-tools
+          echo "$(rustc --print target-libdir)/../bin" >>"$GITHUB_PATH"
+      - name: Allow the network namespace in which the broker is trained
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - name: Make the packages, install them and send messages
         run: cargo xtask package --check
       - uses: actions/upload-artifact@v4
@@ -62,7 +67,7 @@ jobs:
           if-no-files-found: error
 
   image:
-    needs: [version, advisories]
+    needs: packages
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
@@ -72,8 +77,18 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - name: Build the image
-        run: docker build --tag "millrace:${GITHUB_REF_NAME#v}" .
+      - uses: actions/download-artifact@v4
+        with:
+          name: packages-${{ runner.arch }}
+          path: packages
+      - name: Build the image, with the broker of the packages
+        run: |
+          rustup toolchain install --no-self-update
+          cargo build --locked --profile dist --package millrace-operator
+          mkdir prebuilt
+          tar --extract --strip-components=1 --directory prebuilt --file packages/millrace-*-linux-gnu.tar.gz
+          cp target/*/dist/millrace-operator prebuilt
+          docker build --build-arg PREBUILT=prebuilt --tag "millrace:${GITHUB_REF_NAME#v}" .
       - name: Send a message
         run: |
           image=millrace:${GITHUB_REF_NAME#v}

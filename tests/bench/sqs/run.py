@@ -83,13 +83,14 @@ def main() -> None:
     parser.add_argument("broker", help="release build of millrace")
     parser.add_argument("directory", type=Path, help="for what is installed, and for the data")
     parser.add_argument("--baseline", help="another build of millrace, for the same rounds")
+    parser.add_argument("--alone", action="store_true", help="without ElasticMQ")
     parser.add_argument("--turns", type=int, default=15, help="of each server at each load")
     parser.add_argument("--seconds", type=float, default=1, help="duration of each turn")
     parser.add_argument("--warm-up", type=float, default=45, help="seconds for the JVM")
     options = parser.parse_args()
     home = options.directory.resolve() / "sqs"
     subprocess.run(["go", "build", "-o", home / "load", "."], cwd=HERE, check=True)
-    if not (home / "jars").exists():
+    if not options.alone and not (home / "jars").exists():
         fetch = ["mvn", "-q", "-B", "dependency:copy-dependencies"]
         subprocess.run([*fetch, f"-DoutputDirectory={home}/jars"], cwd=HERE, check=True)
 
@@ -98,12 +99,13 @@ def main() -> None:
         commands = {"Millrace": partial(millrace, options.broker, data / "millrace")}
         if options.baseline:
             commands["baseline"] = partial(millrace, options.baseline, data / "baseline")
-        commands["ElasticMQ"] = partial(elasticmq, home)
+        if not options.alone:
+            commands["ElasticMQ"] = partial(elasticmq, home)
         ports = {}
         for name, command in commands.items():
             ports[name] = port = free_port()
             stack.enter_context(started(name, port, command(port), home / f"{name}.log"))
-        for load in ("32 1 1", "32 10 1"):
+        for load in () if options.alone else ("32 1 1", "32 10 1"):
             measure(home, ports["ElasticMQ"], load, options.warm_up / 2)
         turns.print_head(list(ports))
         for title, load in LOADS.items():

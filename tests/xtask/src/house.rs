@@ -10,14 +10,14 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::{builds, progress};
+use crate::{builds, pgo, progress};
 
 /// The profiles in which a broker can be measured.
 #[derive(Clone, Copy, clap::ValueEnum)]
 pub(crate) enum Optimised {
     /// Compiles quickly after a change
     Release,
-    /// What is shipped, with link-time optimisation; for published figures
+    /// What is shipped, with link-time and profile-guided optimisation; for published figures
     Dist,
 }
 
@@ -170,6 +170,9 @@ impl House {
     /// # Errors
     /// When it does not build.
     pub(crate) fn build_release(&self, name: &str, features: &[&str]) -> Result<()> {
+        if let ("millrace", Optimised::Dist) = (name, self.optimised) {
+            return pgo::build(self, &[]);
+        }
         let mut arguments = vec!["build", "--profile", self.optimised_profile()];
         arguments.extend(progress::quiet_in_logs());
         arguments.extend(["--package", name, "--bin", name]);

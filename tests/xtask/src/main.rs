@@ -22,6 +22,7 @@ mod needs;
 mod nextest;
 mod package;
 mod passed;
+mod pgo;
 mod processes;
 mod progress;
 mod rabbitmq;

@@ -14,6 +14,7 @@ pub(crate) enum Need {
     Go,
     Helm,
     Java,
+    LlvmProfdata,
     LoopDevices,
     Mdbook,
     Micromamba,
@@ -58,7 +59,7 @@ pub(crate) enum Source {
     GoInstall(&'static str),
 }
 
-static RECIPES: [Recipe; 22] = [
+static RECIPES: [Recipe; 23] = [
     Recipe::programs(Need::Actionlint, "actionlint", "command -v actionlint").from(&[
         Conda("actionlint=1.7.12"),
         GoInstall("github.com/rhysd/actionlint/cmd/actionlint@v1.7.12"),
@@ -88,6 +89,13 @@ static RECIPES: [Recipe; 22] = [
         "javac -version && command -v mvn",
     )
     .from(&[Debian("default-jdk-headless maven")]),
+    // The formats of profiles change with LLVM, so this has to be the version in rustc.
+    Recipe::programs(
+        Need::LlvmProfdata,
+        "llvm-profdata 22 (rustup's component llvm-tools has it; put it on the path)",
+        "llvm-profdata --version | grep -F 'version 22.'",
+    )
+    .from(&[Conda("llvm-tools=22.1.2")]),
     Recipe::programs(
         Need::LoopDevices,
         "ext4 on a loop device",

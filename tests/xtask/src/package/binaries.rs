@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::{LICENCES, Packing, copy};
 use crate::house::{House, output, succeed};
+use crate::pgo;
 
 /// The programs that get an archive each. The operator is only in the image.
 pub(super) const NAMES: [&str; 2] = ["millrace", "kubectl-millrace"];
@@ -20,8 +21,7 @@ const HEAD: u64 = 4096;
 /// Compiles the programs, and returns their directory.
 pub(super) fn build(house: &House) -> Result<PathBuf> {
     eprintln!("building for release (the first time takes many minutes)");
-    let mut cargo = house.cargo(["build", "--locked", "--profile", "dist"]);
-    succeed(cargo.args(["--package", "millrace", "--package", "millrace-kubectl"]))?;
+    pgo::build(house, &["millrace-kubectl"])?;
     Ok(house.binary_of("dist", ""))
 }
 
