@@ -104,9 +104,43 @@ impl Outbound {
         {
             properties.response_topic = replies::topic_of(&message.reply_to, exchange);
         }
+        sanitize(&mut properties);
+        let mut topic = swap_separators(&message.subject);
+        blank_out(&mut topic, is_disallowed);
         let body = |topic: &str| PublishBody::new(topic, &properties, message.payload.clone());
-        let body = body(&swap_separators(&message.subject)).or_else(|| body(other_topic?))?;
+        let body = body(&topic).or_else(|| body(other_topic?))?;
         Some(Self { body, qos, retain })
+    }
+}
+
+/// True for control characters and noncharacters, for which a client may close its connection
+/// (MQTT 5, section 1.5.4). A stored message would then end each of its later connections too.
+/// The codec deals with U+0000.
+fn is_disallowed(character: char) -> bool {
+    let code = u32::from(character);
+    matches!(code, 0x01..=0x1f | 0x7f..=0x9f | 0xfdd0..=0xfdef) || (code & 0xfffe) == 0xfffe
+}
+
+fn sanitize(properties: &mut MessageProperties) {
+    /// In properties, paho-mqtt also rejects a byte order mark.
+    fn is_rejected(character: char) -> bool {
+        is_disallowed(character) || character == '\u{feff}'
+    }
+    for (name, value) in &mut properties.user_properties {
+        blank_out(name, is_rejected);
+        blank_out(value, is_rejected);
+    }
+    if let Some(content_type) = &mut properties.content_type {
+        blank_out(content_type, is_rejected);
+    }
+    // With spaces it would be another topic, for which no permission was checked.
+    let response_topic = properties.response_topic.take();
+    properties.response_topic = response_topic.filter(|it| !it.contains(is_rejected));
+}
+
+fn blank_out(text: &mut String, is_unwanted: impl Fn(char) -> bool + Copy) {
+    if text.contains(is_unwanted) {
+        *text = text.replace(is_unwanted, " ");
     }
 }
 

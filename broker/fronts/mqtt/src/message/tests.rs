@@ -153,6 +153,28 @@ fn a_subject_that_is_no_topic_is_not_sent_as_one() {
     }
 }
 
+#[test]
+fn subscribers_get_spaces_for_the_characters_that_would_disconnect_them() {
+    let properties = |text: &str| MessageProperties {
+        content_type: Some(text.to_owned()),
+        user_properties: vec![pair(text, text)],
+        ..MessageProperties::default()
+    };
+    let mut publish = Publish::new("é/\u{feff}7\r\n", "a\n");
+    publish.properties = properties("é\t\u{85}\u{feff}\u{fdd0}\u{1ffff}.");
+    publish.properties.response_topic = Some("replies/7\n".to_owned());
+    let own = native(publish, &exchange());
+    let mut foreign = own.clone();
+    foreign.origin = None;
+
+    let payload = Bytes::from_static(b"a\n");
+    let expected = PublishBody::new("é/\u{feff}7  ", &properties("é     ."), payload).unwrap();
+    for message in [own, foreign] {
+        let outbound = Outbound::of(&message, &exchange(), None).unwrap();
+        assert_eq!(outbound.body, expected);
+    }
+}
+
 proptest! {
     #[test]
     fn correlation_data_returns_unchanged(
