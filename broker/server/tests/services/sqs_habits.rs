@@ -129,6 +129,28 @@ async fn a_dead_letter_keeps_its_times_and_its_count() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_fifo_dead_letter_that_is_sent_back_with_its_ids_is_no_duplicate() {
+    let node = node().await;
+    let mut fifo = json!({"FifoQueue": "true", "ContentBasedDeduplication": "true"});
+    let dead = create(&node, "dead.fifo", fifo.clone()).await;
+    let policy = json!({"deadLetterTargetArn": arn("dead.fifo"), "maxReceiveCount": 1});
+    fifo["RedrivePolicy"] = policy.to_string().into();
+    let url = create(&node, "steps.fifo", fifo).await;
+    send(&node, &url, "step").await;
+    let held = visible(&node, &url).await;
+    done(&node, "ChangeMessageVisibility", hiding(&url, &held[0], 0)).await;
+    assert!(visible(&node, &url).await.is_empty());
+
+    let letters = receive(&node, &dead, json!({"AttributeNames": ["All"]})).await;
+    let id = &letters[0]["Attributes"]["MessageDeduplicationId"];
+    assert_eq!(*id, held[0]["MessageId"]);
+    let mut back = json!({"QueueUrl": url, "MessageBody": "step", "MessageGroupId": "g"});
+    back["MessageDeduplicationId"] = id.clone();
+    done(&node, "SendMessage", back).await;
+    assert_eq!(receive(&node, &url, json!({})).await[0]["Body"], "step");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_longer_retention_period_also_holds_for_the_messages_that_wait() {
     let node = node().await;
     let brief = json!({"MessageRetentionPeriod": "600", "VisibilityTimeout": "1"});

@@ -32,6 +32,7 @@ const UNKNOWN_SENDER: &str = "unknown";
 /// Memory of an answer as a multiple of the size of its messages, because it also contains their
 /// encoded form.
 const GROWTH: u64 = 2;
+const UUID_CHARS: usize = 36;
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
@@ -98,7 +99,7 @@ pub(super) async fn receive(call: &Call, request: Request) -> Result<Answer, Fau
         let mut letter = Letter::of(&message);
         let mut system = system(&one, &message, is_fifo);
         system.extend(letter.trace.take().map(|trace| ("AWSTraceHeader", trace)));
-        let own = letter.dedup_id.take();
+        let own = dead_letter_dedup_id(&one, &message).or(letter.dedup_id.take());
         system.extend(own.map(|id| ("MessageDeduplicationId", id)));
         if let Some(death) = &message.death {
             system.extend(source(call, &death.queue).await);
@@ -175,6 +176,10 @@ fn message_id(delivered: &Delivered, message: &v1::Message) -> String {
     if !message.id.is_empty() {
         return message.id.clone();
     }
+    id_from_offset(delivered)
+}
+
+fn id_from_offset(delivered: &Delivered) -> String {
     let place = format!("{}@{}", delivered.offset, delivered.stored_at);
     let hex = digest::hex(&Sha256::digest(place)[..16]);
     let parts = [
@@ -185,6 +190,21 @@ fn message_id(delivered: &Delivered, message: &v1::Message) -> String {
         &hex[20..],
     ];
     parts.join("-")
+}
+
+/// As in Amazon SQS, the message id replaces the deduplication id of a dead letter. If a client
+/// sent it back with the original one, its source queue would drop it as a duplicate.
+fn dead_letter_dedup_id(delivered: &Delivered, message: &v1::Message) -> Option<String> {
+    if message.death.is_none() || message.dedup_id.is_empty() {
+        return None;
+    }
+    // Senders of other protocols choose the id. It may repeat, or be the deduplication id.
+    let id = &message.id;
+    let is_uuid = id.len() == UUID_CHARS && id.bytes().all(|b| b.is_ascii_hexdigit() || b == b'-');
+    if is_uuid && *id != message.dedup_id {
+        return Some(id.clone());
+    }
+    Some(id_from_offset(delivered))
 }
 
 /// The system attributes that are known of a message.
