@@ -202,13 +202,18 @@ def a_late_reply_fails_neither_its_transaction_nor_its_send(peer: Peer, _: str) 
     inbox.source.dynamic = True
     name = peer.attach(inbox).remote_source.address
     peer.close(inbox)
-    link = peer.attach(of_kind(peer.sender(name), "temporary-queue"))
-    same(commit_sends(peer, link, texts("x")), "")
-    for priority in (4, 7):
-        same(
-            peer.send(link, Message("x", priority=priority)).remote_state,
-            Delivery.ACCEPTED,
-        )
+    for to, kind in (
+        (name, "temporary-queue"),
+        (name, "queue"),
+        ("/queues/spring.gen-gone", "temporary-queue"),
+    ):
+        link = peer.attach(of_kind(peer.sender(to), kind))
+        same(commit_sends(peer, link, texts("x")), "")
+        for priority in (4, 7):
+            same(
+                peer.send(link, Message("x", priority=priority)).remote_state,
+                Delivery.ACCEPTED,
+            )
 
 
 @case

@@ -28,6 +28,8 @@ pub(super) enum Node {
     Queue(Address),
     /// A queue that its first use may create.
     JmsQueue(Address),
+    /// The queue of a requester of another protocol. It may end with that client.
+    ReplyQueue(Address),
     /// Without a key, each message is routed by its subject.
     Exchange(Address, Option<String>),
     /// An exchange and a key, at which a message without a subscriber is no error.
@@ -46,6 +48,7 @@ pub(super) enum Node {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NodeKind {
     Queue,
+    TemporaryQueue,
     Topic,
     Unknown,
 }
@@ -56,6 +59,8 @@ impl NodeKind {
             Self::Topic
         } else if has(capabilities, "queue") {
             Self::Queue
+        } else if has(capabilities, "temporary-queue") {
+            Self::TemporaryQueue
         } else {
             Self::Unknown
         }
@@ -77,7 +82,10 @@ impl Node {
         let exchange = |name: &str| names::exchange(namespace, &decoded(name)?);
         let parts: Vec<&str> = address.splitn(5, '/').collect();
         Some(match parts[..] {
-            ["", "queues", name] => Self::queue(namespace, &decoded(name)?)?,
+            ["", "queues", name] => match Self::queue(namespace, &decoded(name)?)? {
+                Self::Queue(queue) if kind == NodeKind::TemporaryQueue => Self::ReplyQueue(queue),
+                node => node,
+            },
             ["", "exchanges", name] => Self::Exchange(exchange(name)?, None),
             ["", "exchanges", name, key] if kind == NodeKind::Topic => {
                 Self::JmsTopic(exchange(name)?, decoded(key)?)
@@ -112,6 +120,7 @@ impl Node {
         match self {
             Self::Queue(it)
             | Self::JmsQueue(it)
+            | Self::ReplyQueue(it)
             | Self::Exchange(it, _)
             | Self::JmsTopic(it, _)
             | Self::TopicName(it, _)
@@ -132,6 +141,7 @@ impl Node {
     /// True for a temporary queue. Its end must not fail a worker that replies.
     pub(super) fn is_temporary(&self) -> bool {
         matches!(self, Self::Queue(it) if it.name().starts_with(TEMPORARY_PREFIX))
+            || matches!(self, Self::ReplyQueue(_))
     }
 
     /// True for a topic of JMS, once its name is resolved.
@@ -206,6 +216,13 @@ mod tests {
         for name in ["amq.gen-1", "a--dead"] {
             assert_eq!(parse(name, NodeKind::Queue), Node::Queue(queue(name)));
         }
+    }
+
+    #[test]
+    fn a_path_is_temporary_only_if_its_client_says_so() {
+        let parse = |kind| Node::parse("shop", "/queues/replies", kind).unwrap();
+        assert!(parse(NodeKind::TemporaryQueue).is_temporary());
+        assert!(!parse(NodeKind::Queue).is_temporary());
     }
 
     #[test]

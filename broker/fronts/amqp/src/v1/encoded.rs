@@ -27,6 +27,7 @@ const TRUE: u8 = 0x41;
 const FALSE: u8 = 0x42;
 const EMPTY_LIST: u8 = 0x45;
 pub(super) const UBYTE: u8 = 0x50;
+pub(super) const BYTE: u8 = 0x51;
 const SMALL_ULONG: u8 = 0x53;
 const BOOLEAN: u8 = 0x56;
 pub(super) const UINT: u8 = 0x70;
@@ -289,7 +290,7 @@ impl<'a> Encoded<'a> {
     pub(super) fn integer<T: TryFrom<i128>>(self) -> Option<T> {
         let sign = match self.code {
             0x43 | 0x44 | UBYTE | 0x52 | SMALL_ULONG | 0x60 | UINT | ULONG => 0,
-            0x51 | 0x54 | 0x55 | 0x61 | 0x71 | LONG | TIMESTAMP => *self.data.first()? >> 7,
+            BYTE | 0x54 | 0x55 | 0x61 | 0x71 | LONG | TIMESTAMP => *self.data.first()? >> 7,
             _ => return None,
         };
         let append = |number: i128, byte: &u8| (number << 8) | i128::from(*byte);

@@ -160,6 +160,11 @@ impl Inbound {
         self.section(ANNOTATIONS).get("x-opt-jms-dest").integer() == Some(0_u8)
     }
 
+    /// True if a JMS client says that `to` is a temporary queue.
+    pub(super) fn is_for_temporary_queue(&self) -> bool {
+        self.section(ANNOTATIONS).get("x-opt-jms-dest").integer() == Some(2_u8)
+    }
+
     /// Decodes a body that is an `amqp-value`.
     pub(super) fn value<T: DeserializeOwned>(&self) -> Result<T, Fault> {
         self.section(VALUE).decode()

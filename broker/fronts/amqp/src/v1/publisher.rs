@@ -24,7 +24,6 @@ use prost::Message as _;
 use tokio::time::{Instant, sleep};
 
 use super::address::{Node, NodeKind};
-use super::frame::has;
 use super::link::is_fatal;
 use super::receiving::{Arrived, ReceivingEnd};
 use super::session::Parting;
@@ -98,8 +97,7 @@ pub(super) async fn serve(link: &mut ReceivingEnd, mut target: Target) -> Result
         .transpose()?;
     // A JMS listener opens a producer for each reply. If that failed because the requester is gone,
     // the listener would roll back and handle the request again.
-    let may_be_gone = has(&target.capabilities, "temporary-queue")
-        && node.as_ref().is_some_and(Node::is_temporary);
+    let may_be_gone = kind != NodeKind::Unknown && node.as_ref().is_some_and(Node::is_temporary);
     let opened = LinkTarget::new(Arc::clone(&container), node);
     match client.pacer.run(|| opened.check()).await {
         Err(fault) if may_be_gone && fault.code == Code::NotFound => {}

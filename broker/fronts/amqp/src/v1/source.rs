@@ -174,7 +174,9 @@ async fn queue_feed(
     }
     let queue = match node {
         Node::JmsQueue(queue) => container.jms_queue(queue).await?.address,
-        Node::Queue(queue) => client.find_queue(queue.name()).await?.address,
+        Node::Queue(queue) | Node::ReplyQueue(queue) => {
+            client.find_queue(queue.name()).await?.address
+        }
         _ => {
             let text = "the source is neither a queue nor /exchanges/NAME/KEY";
             return Err(Fault::invalid_field(text));

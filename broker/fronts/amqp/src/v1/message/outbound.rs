@@ -13,7 +13,9 @@ use super::{
 };
 use crate::message::{TRACEPARENT, deaths};
 use crate::names;
-use crate::v1::encoded::{BINARY, Encoded, LIST, MAP, STRING, SYMBOL, UBYTE, UINT, ULONG, Writer};
+use crate::v1::encoded::{
+    BINARY, BYTE, Encoded, LIST, MAP, STRING, SYMBOL, UBYTE, UINT, ULONG, Writer,
+};
 
 /// What the header of a delivery says about earlier ones.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +42,7 @@ pub(crate) fn outbound(message: v1::Message, namespace: &str, attempt: Attempt) 
         out.fixed(UINT, &attempt.failures.to_be_bytes());
     });
     out.section(ANNOTATIONS).compound(MAP, |out| {
-        write_annotations(out, &message, sent.as_ref());
+        write_annotations(out, &message, sent.as_ref(), namespace);
     });
     let mut footer = Bytes::new();
     if let Some(sent) = sent {
@@ -100,7 +102,12 @@ fn write_header(out: &mut Writer, message: &v1::Message, sent: Option<&Inbound>)
     out.optional(UINT, ttl.map(u32::to_be_bytes));
 }
 
-fn write_annotations(out: &mut Writer, message: &v1::Message, sent: Option<&Inbound>) {
+fn write_annotations(
+    out: &mut Writer,
+    message: &v1::Message,
+    sent: Option<&Inbound>,
+    namespace: &str,
+) {
     if let Some(sent) = sent {
         for (name, value) in sent.section(ANNOTATIONS).entries() {
             if !OWN_ANNOTATIONS
@@ -116,6 +123,12 @@ fn write_annotations(out: &mut Writer, message: &v1::Message, sent: Option<&Inbo
             if is_annotation(header) && !OWN_ANNOTATIONS.contains(&header.name.as_str()) {
                 write_value(out.symbol(&header.name), header);
             }
+        }
+        let name = reply_to::JMS_KIND;
+        if let Some(kind) = reply_to::jms_kind(&message.reply_to, namespace)
+            && message.headers.iter().all(|it| it.name != name)
+        {
+            out.symbol(name).fixed(BYTE, &[kind]);
         }
     }
     let [exchange, routing_key, all_deaths] = OWN_ANNOTATIONS;

@@ -1,11 +1,16 @@
 //! Converts between the `reply-to` of AMQP 1.0 and native reply addresses.
 
 use millrace_cluster::ReplySubject;
-use millrace_types::percent_decoded;
+use millrace_types::{Address, percent_decoded};
 
 use super::Inbound;
 use crate::names::{self, percent_encoded};
 use crate::v1::encoded::Encoded;
+
+/// The annotation that tells a JMS client which kind of destination `reply-to` is.
+pub(super) const JMS_KIND: &str = "x-opt-jms-reply-to";
+const JMS_TOPIC: u8 = 1;
+const JMS_TEMPORARY_QUEUE: u8 = 2;
 
 /// `field` is the message's `reply-to`.
 pub(super) fn native(message: &Inbound, field: Encoded<'_>, namespace: &str) -> Option<String> {
@@ -19,7 +24,7 @@ pub(super) fn native(message: &Inbound, field: Encoded<'_>, namespace: &str) -> 
     } else if let Some(path) = address.strip_prefix("/exchanges/") {
         let (exchange, key) = path.split_once('/').unwrap_or((path, ""));
         at_subject(&percent_decoded(exchange)?, percent_decoded(key)?)
-    } else if message.names_topic("x-opt-jms-reply-to") {
+    } else if message.names_topic(JMS_KIND) {
         at_subject("amq.topic", address.to_owned())
     } else {
         names::native_reply_to(namespace, address)
@@ -40,6 +45,20 @@ pub(super) fn is_forged(
         .map_or(namespace, |it| it.exchange.namespace());
     let sent = native(origin, field, namespace).and_then(|it| ReplySubject::parse(&it));
     sent.is_some() && sent != checked
+}
+
+/// The kind of destination at which a reply is no error after its requester has left. `None` for an
+/// address that the client may be unable to reach, such as Spring AMQP's `EXCHANGE/KEY`.
+pub(super) fn jms_kind(reply_to: &str, namespace: &str) -> Option<u8> {
+    if reply_to.is_empty() {
+        return None;
+    }
+    if let Some(reply) = ReplySubject::parse(reply_to) {
+        return (reply.exchange.namespace() == namespace).then_some(JMS_TOPIC);
+    }
+    let queue = reply_to.parse::<Address>().ok()?;
+    let is_own = matches!(queue, Address::Queue { .. }) && queue.namespace() == namespace;
+    (is_own && !queue.name().contains('/')).then_some(JMS_TEMPORARY_QUEUE)
 }
 
 /// The address by which a client of a namespace reaches a native `reply_to`.

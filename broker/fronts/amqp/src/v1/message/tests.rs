@@ -142,6 +142,24 @@ fn a_reply_subject_that_is_only_in_the_origin_is_not_delivered() {
 }
 
 #[test]
+fn jms_learns_that_a_requester_of_another_protocol_may_leave() {
+    for (address, wanted) in [
+        ("queue/shop/replies", Some(2_u8)),
+        ("reply/topic/shop/x/k", Some(1)),
+        ("queue/other/replies", None),
+        ("queue/shop/exchange%2Fkey", None),
+        ("", None),
+    ] {
+        let received = delivered(v1::Message {
+            reply_to: address.to_owned(),
+            ..v1::Message::default()
+        });
+        let kind = received.section(ANNOTATIONS).get("x-opt-jms-reply-to");
+        assert_eq!(kind.integer::<u8>(), wanted, "{address}");
+    }
+}
+
+#[test]
 fn a_user_that_is_only_in_the_origin_is_not_delivered() {
     let sent = b"\0\x53\x73\xc0\x0b\x02\x40\xa0\x07billing";
     let mut message = stored(sent);

@@ -61,7 +61,7 @@ impl LinkTarget {
         };
         let (client, node) = (&self.container.client, self.resolve(node).await?);
         match (&node, node.address()) {
-            (Node::Queue(queue) | Node::JmsQueue(queue), _) => {
+            (Node::Queue(queue) | Node::JmsQueue(queue) | Node::ReplyQueue(queue), _) => {
                 self.is_ordered(&node, queue).await?;
             }
             (_, Some(exchange)) => {
@@ -75,8 +75,19 @@ impl LinkTarget {
 
     /// Replaces the name of a topic with what it stands for now.
     async fn resolve(&self, node: Node) -> Result<Node, Fault> {
+        let client = &self.container.client;
+        if let Node::ReplyQueue(queue) = &node
+            && !client.cluster.knows_queue(queue)
+        {
+            // A reply to a stream has to be refused, because its requester has not left.
+            let caller = client.caller();
+            let found = client.cluster.find_stream(&caller, queue).await;
+            if found.map_err(|it| client.refused(queue, &it))?.is_some() {
+                return Ok(Node::Queue(queue.clone()));
+            }
+        }
         let Node::TopicName(shared, name) = node else {
-            return Ok(node.beside_streams(&self.container.client.cluster));
+            return Ok(node.beside_streams(&client.cluster));
         };
         let known = self.last_topic.lock().as_deref().and_then(|it| {
             (it.name == name && it.since.elapsed() < KNOWN_FOR).then(|| it.node.clone())
@@ -123,7 +134,7 @@ impl LinkTarget {
         })?;
         self.container.client.cluster.fit_to_level(&mut message);
         let queue = match &node {
-            Node::JmsQueue(queue) => Some(queue),
+            Node::JmsQueue(queue) | Node::ReplyQueue(queue) => Some(queue),
             Node::Queue(queue) if is_staged || message.priority.is_some() => Some(queue),
             _ => None,
         };
@@ -152,7 +163,9 @@ impl LinkTarget {
             Node::Inbox(inbox) => {
                 return ready(Box::pin(to_inbox(client, *inbox, message)).await).boxed();
             }
-            Node::Queue(queue) | Node::JmsQueue(queue) => publisher.send(queue, message).await,
+            Node::Queue(queue) | Node::JmsQueue(queue) | Node::ReplyQueue(queue) => {
+                publisher.send(queue, message).await
+            }
             Node::TopicResource(topic, Some(shared)) => {
                 return Box::pin(self.send_to_both([topic, shared], message, missing)).await;
             }
@@ -259,6 +272,8 @@ fn addressee(namespace: &str, inbound: &Inbound) -> Result<Node, Fault> {
         NodeKind::Topic
     } else if inbound.is_for_queue() {
         NodeKind::Queue
+    } else if inbound.is_for_temporary_queue() {
+        NodeKind::TemporaryQueue
     } else {
         NodeKind::Unknown
     };
