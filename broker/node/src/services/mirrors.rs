@@ -28,6 +28,7 @@ mod state_calls;
 mod state_serving;
 mod status;
 mod stuck;
+mod trims;
 mod troubles;
 mod uncopied;
 mod wire;

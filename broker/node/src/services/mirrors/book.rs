@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use millrace_engine::catalogue::{SourceObject, Topology};
-use millrace_engine::mirror::MirrorFault;
+use millrace_engine::mirror::{MirrorFault, SourceMark};
 use millrace_proto::v1::UncopiedState;
 use millrace_types::{Address, LogId, Offset, ShardId, Wall};
 use tokio::sync::watch;
@@ -54,6 +54,8 @@ pub(super) struct LinkBook {
     pub(super) holes: u64,
     /// Number of times that a pass has gone on without something.
     pub(super) skips: u64,
+    /// Set when a full disk refuses an append, until `trim_for_space` has seen it.
+    pub(super) needs_space: bool,
     /// The messages in the source's outboxes that are late, by their targets.
     pub(super) waiting: BTreeMap<Address, (u64, Stall)>,
     /// How many of them this cluster has copied.
@@ -116,6 +118,10 @@ pub(super) struct LogCopy {
     pub(super) refused: Option<Stall>,
     /// The first offset of the oldest transaction that is open at the source.
     pub(super) open: Option<(Offset, Stall)>,
+    /// The mirror may follow the source's trims up to this offset.
+    pub(super) first_allowed: Offset,
+    /// The source's latest trim, until a round has applied it.
+    pub(super) held_trim: Option<SourceMark>,
 }
 
 /// Why an object is not copied.
@@ -221,6 +227,8 @@ impl LinkBook {
                 blocked: None,
                 refused: None,
                 open: None,
+                first_allowed: Offset::default(),
+                held_trim: None,
             });
             self.logs.insert(copy.pair.here.1, copy);
         }

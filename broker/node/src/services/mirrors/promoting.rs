@@ -274,8 +274,10 @@ impl LinkDriver {
     async fn copy_backlog(&self, attempt: AttemptNumber) -> Result<(), Refusal> {
         let announced = self.source.stop(attempt, HandoverStage::Announced, &[]);
         announced.await?;
+        let trims = self.held_trims();
         self.flush_source().await?;
         self.pass(|it| it.stable_end).await?;
+        Box::pin(self.apply_trims(trims)).await;
         self.await_state().await
     }
 

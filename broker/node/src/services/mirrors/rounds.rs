@@ -100,6 +100,8 @@ impl LinkDriver {
             .as_millis()
             .max(self.book.borrow().last_round.saturating_add(1));
         self.note_round(round);
+        // Taken before the progress, so that no trim passes the offset of its own group.
+        let trims = self.held_trims();
         let mut queues = self.book.borrow().pairs();
         queues.retain(|it| it.address.is_queue());
         let mut reads = Vec::new();
@@ -122,6 +124,7 @@ impl LinkDriver {
         }
         let steps = self.translate(&pairs, pages, groups)?;
         self.apply_all(steps, round, applied).await?;
+        Box::pin(self.apply_trims(trims)).await;
         self.remove_delayed(removals, &mut applied.returned).await?;
         self.remove_arrived(arrived, &pairs).await?;
         self.book.send_modify(|book| {

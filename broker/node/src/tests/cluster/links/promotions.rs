@@ -276,3 +276,40 @@ fn a_transactional_producer_ends_its_transaction_and_goes_on_after_a_planned_pro
             .unwrap();
     });
 }
+
+#[test]
+fn a_trim_waits_for_what_its_consumer_has_published() {
+    sites(90, |east, west| async move {
+        west.follows().await;
+        east.set(Fault::QuotaOf(JOBS));
+        east.publish(JOBS, "result").await.unwrap();
+        let (broker, input) = (east.0.broker(east.leader(TOPIC).await), address(TOPIC));
+
+        broker.trim(&input, 0, Some(Offset::new(1))).await.unwrap();
+
+        west.pass_seconds(10).await;
+        assert_eq!(west.records().await.len(), 2);
+
+        east.set(Fault::None);
+        west.synced().await;
+        west.pass_seconds(10).await;
+        assert_eq!(west.records().await.len(), 1);
+    });
+}
+
+#[test]
+fn a_trim_reaches_a_standby_whose_disk_is_full() {
+    sites(4, |east, west| async move {
+        west.follows().await;
+        (0..3).for_each(|node| west.0.disk(node).set_capacity(Some(0)));
+        west.synced().await;
+        east.publish(JOBS, "3").await.unwrap();
+        west.shows(|it| it.problem.contains("disk")).await;
+        let (broker, input) = (east.0.broker(east.leader(TOPIC).await), address(TOPIC));
+
+        broker.trim(&input, 0, Some(Offset::new(1))).await.unwrap();
+
+        west.pass_seconds(10).await;
+        assert_eq!(west.records().await.len(), 1);
+    });
+}

@@ -1,0 +1,81 @@
+//! Holds back the source's trims until the end of a round. A consumer that trims its input, as
+//! Kafka Streams does, acknowledges it that way, so its results have to arrive first.
+
+use bytes::Bytes;
+use futures::future::join_all;
+use millrace_engine::mirror::{MirrorAppend, MirrorChange, SourceMark};
+use millrace_engine::outcome::Outcome;
+use millrace_types::Offset;
+
+use super::book::{LinkBook, LogPair};
+use super::driver::LinkDriver;
+use super::following::PROPOSALS_MAX;
+
+impl LinkDriver {
+    /// Lowers the source's first offset in an append to the one that rounds have allowed.
+    pub(super) fn hold_trim(&self, pair: &LogPair, append: &mut MirrorAppend) {
+        if append.source.first == Offset::default() || self.source.is_kafka() {
+            return;
+        }
+        // The shard counts missed messages by this offset. A promotion has no regular rounds.
+        let is_urgent = append.source.first > append.from || self.is_promoting();
+        self.note(pair, |copy| {
+            if is_urgent {
+                copy.first_allowed = copy.first_allowed.max(append.source.first);
+            } else if append.source.first > copy.first_allowed {
+                copy.held_trim = Some(append.source.clone());
+                append.source.first = copy.first_allowed;
+            }
+        });
+    }
+
+    pub(super) fn held_trims(&self) -> Vec<(LogPair, SourceMark)> {
+        let (book, mut held) = (self.book.borrow(), Vec::new());
+        for copy in book.logs.values() {
+            if let Some(mark) = &copy.held_trim {
+                held.push((copy.pair.clone(), mark.clone()));
+            }
+        }
+        held
+    }
+
+    /// Applies what `held_trims` has returned before a pass that has now ended.
+    pub(super) async fn apply_trims(&self, held: Vec<(LogPair, SourceMark)>) {
+        for some in held.chunks(PROPOSALS_MAX) {
+            let mut applying = Vec::new();
+            for (pair, mark) in some {
+                applying.push(self.apply_trim(pair, mark));
+            }
+            join_all(applying).await;
+        }
+    }
+
+    /// No round ends while the disk is full, so the trims that would free it cannot wait for one.
+    pub(super) async fn trim_for_space(&self) {
+        let take = |book: &mut LinkBook| std::mem::take(&mut book.needs_space);
+        if self.book.send_if_modified(take) {
+            self.apply_trims(self.held_trims()).await;
+        }
+    }
+
+    /// If this fails, the log's next append or the next round brings the trim.
+    async fn apply_trim(&self, pair: &LogPair, mark: &SourceMark) {
+        let mut append = MirrorAppend {
+            log: pair.here.1,
+            epoch: self.source.link.epoch,
+            source: mark.clone(),
+            ..MirrorAppend::default()
+        };
+        self.note(pair, |copy| {
+            copy.first_allowed = copy.first_allowed.max(mark.first);
+            (append.from, append.to) = (copy.end, copy.end);
+        });
+        let change = MirrorChange::Append(append);
+        let outcome = self.change(pair.here.0, change, Bytes::new()).await;
+        if matches!(outcome, Ok(Outcome::Done)) {
+            self.note(pair, |copy| {
+                copy.held_trim = copy.held_trim.take().filter(|it| it.first > mark.first);
+            });
+        }
+    }
+}
