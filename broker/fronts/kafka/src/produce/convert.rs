@@ -41,16 +41,8 @@ pub(super) async fn parts(
     let most = unpacked_bytes_max(account.budget().limit(Share::Publishes) / 2);
     // Compaction frees the room of a packed batch only with its last record.
     let is_converted = layout.is_compacted && batch.count <= BATCH_MESSAGES_MAX;
-    let is_packed = !is_converted && !layout.address.is_queue();
-    if is_packed && request.call.cluster.has_level(STREAMS_LEVEL).await {
-        let checked = match batch.is_compressed() || batch.sent_bytes() > PLAIN_BYTES_MAX {
-            true => in_steps(request, batch, (1, most), KafkaBatch::check).await?,
-            false => batch.check(most)?,
-        };
-        if let Some(checked) = checked {
-            let producer = batch.producer.map(|first| producer(first, 0));
-            return Ok(vec![part(Entries::packed(checked, producer)?)]);
-        }
+    if !is_converted && let Some(entries) = packed(request, batch, layout, most).await? {
+        return Ok(vec![part(entries)]);
     }
     let message_bytes_max = layout.message_bytes_max as usize;
     let convert = move |batch: &KafkaBatch, unpacked_bytes_max| {
@@ -61,13 +53,42 @@ pub(super) async fn parts(
     };
     // A compressed batch is in memory twice for a moment: unpacked, and converted.
     let copies = 1 + usize::from(batch.is_compressed());
+    let all = match in_steps(request, batch, (copies, most), convert).await {
+        // Kafka's limit is for the batch as it was sent, which can fit although a message does not.
+        Err(fault) if is_converted && fault.refusal.code == ErrorCode::MessageTooLarge => {
+            let entries = packed(request, batch, layout, most).await?;
+            return Ok(vec![part(entries.ok_or(fault)?)]);
+        }
+        all => all?,
+    };
     let (mut parts, mut before) = (Vec::new(), 0);
-    for mut converted in in_steps(request, batch, (copies, most), convert).await? {
+    for mut converted in all {
         converted.producer = batch.producer.map(|first| producer(first, before));
         before += converted.count;
         parts.push(part(Entries::new(Vec::new(), vec![converted])?));
     }
     Ok(parts)
+}
+
+/// The batch as it came; `None` if it has to be converted. It may unpack to `most` bytes.
+async fn packed(
+    request: &Producing<'_>,
+    batch: &KafkaBatch,
+    layout: &Layout,
+    most: usize,
+) -> Result<Option<Entries>, BatchFault> {
+    if layout.address.is_queue() || !request.call.cluster.has_level(STREAMS_LEVEL).await {
+        return Ok(None);
+    }
+    let checked = match batch.is_compressed() || batch.sent_bytes() > PLAIN_BYTES_MAX {
+        true => in_steps(request, batch, (1, most), KafkaBatch::check).await?,
+        false => batch.check(most)?,
+    };
+    let Some(checked) = checked else {
+        return Ok(None);
+    };
+    let producer = batch.producer.map(|first| producer(first, 0));
+    Ok(Some(Entries::packed(checked, producer)?))
 }
 
 /// Runs `work` with a growing limit of at most `most`, and with memory for `copies` times of it.

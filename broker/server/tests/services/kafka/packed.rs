@@ -3,6 +3,8 @@
 use bytes::{BufMut as _, Bytes};
 use millrace_proto::v1;
 
+use super::admin::{create, new_topic, open};
+use super::compaction::keyed;
 use super::nodes::three;
 use super::wire::{Wire, batch, batch_of, fetch, record, values};
 use super::{connect, node};
@@ -23,15 +25,20 @@ fn numbers(count: usize) -> Vec<String> {
     (0..count).map(|number| number.to_string()).collect()
 }
 
-/// A batch in the format of zstd, with blocks that are not compressed.
 fn zstd(values: &[String]) -> Bytes {
     let plain = batch_of(values.iter().map(|value| record(value)).collect());
+    compressed(&plain)
+}
+
+/// A batch in the format of zstd. Only a block that repeats one byte gets smaller.
+fn compressed(plain: &[u8]) -> Bytes {
     let mut batch = plain[..RECORDS_AT].to_vec();
     batch[ATTRIBUTES_AT + 1] = 4;
     batch.put_slice(&[0x28, 0xb5, 0x2f, 0xfd, 0, 0x58]);
     for block in plain[RECORDS_AT..].chunks(100_000) {
-        batch.put_uint_le((block.len() as u64) << 3, 3);
-        batch.put_slice(block);
+        let is_run = block.iter().all(|byte| *byte == block[0]);
+        batch.put_uint_le(((block.len() as u64) << 3) | (u64::from(is_run) << 1), 3);
+        batch.put_slice(if is_run { &block[..1] } else { block });
     }
     batch.put_slice(&[1, 0, 0]);
     let length = u32::try_from(batch.len() - LENGTH_AT - 4).unwrap();
@@ -102,6 +109,21 @@ async fn a_compressed_batch_comes_back_as_it_was_sent_and_as_messages() {
             node.restart().await;
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_compacted_topic_takes_a_large_record_whose_compressed_batch_fits() {
+    let (_node, mut wire) = open().await;
+    let created = create(&mut wire, new_topic("t", &[("cleanup.policy", "compact")])).await;
+    assert_eq!(created.error_code, 0);
+    let value = "x".repeat(1_500_000);
+    let plain = keyed(&[("a", value.as_str())]);
+    let small = compressed(&plain);
+
+    assert_eq!(wire.produce("t", 0, plain).await, (10, -1));
+    assert_eq!(wire.produce("t", 0, small.clone()).await, (0, 0));
+    let stored = wire.fetch("t", 0, 0).await.records.unwrap();
+    assert!(stored == at(0, &small));
 }
 
 #[tokio::test(flavor = "multi_thread")]
