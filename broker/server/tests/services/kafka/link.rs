@@ -204,6 +204,24 @@ async fn a_promoted_topic_goes_on_without_a_jump_and_later_writes_are_counted() 
     assert_eq!(values(&wire.fetch("events", 0, 3).await), ["own"]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_promoted_topic_is_not_deleted_while_its_link_would_copy_it_again() {
+    let (_kafka, here) = linked().await;
+    let mut wire = connect(&here).await;
+    promote(&here, &["test/events"]).await.unwrap();
+    let delete = DeleteTopicsRequest::default().with_topic_names(vec![name("events")]);
+    assert_eq!(wire.call(5, &delete).await.responses[0].error_code, 44);
+    assert_eq!(wire.produce("events", 0, batch(&["own"])).await, (0, 3));
+
+    let request = v1::PromoteLinkRequest {
+        name: "old".into(),
+        mode: Mode::Forced.into(),
+        ..Default::default()
+    };
+    links(&here).await.promote(request).await.unwrap();
+    assert_eq!(wire.call(5, &delete).await.responses[0].error_code, 0);
+}
+
 /// Copies the keys a, b and c. While the link is down, Kafka gets more and compacts to `left`.
 async fn after_compaction(more: &[(&'static str, &str)], left: &[i64]) -> (Node, Node) {
     let (kafka, mut here) = linked().await;
