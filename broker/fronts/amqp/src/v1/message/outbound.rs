@@ -118,6 +118,11 @@ fn write_annotations(
                 out.copy(value);
             }
         }
+        if !message.reply_to.is_empty()
+            && let Some(kind) = reply_to::missing_jms_kind(sent)
+        {
+            out.symbol(reply_to::JMS_KIND).fixed(BYTE, &[kind]);
+        }
     } else {
         for header in headers::distinct(&message.headers) {
             if is_annotation(header) && !OWN_ANNOTATIONS.contains(&header.name.as_str()) {

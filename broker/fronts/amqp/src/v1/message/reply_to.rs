@@ -3,8 +3,9 @@
 use millrace_cluster::ReplySubject;
 use millrace_types::{Address, percent_decoded};
 
-use super::Inbound;
+use super::{ANNOTATIONS, Inbound};
 use crate::names::{self, percent_encoded};
+use crate::v1::container::{TEMPORARY_PREFIX, TEMPORARY_TOPIC_PREFIX};
 use crate::v1::encoded::Encoded;
 
 /// The annotation that tells a JMS client which kind of destination `reply-to` is.
@@ -59,6 +60,18 @@ pub(super) fn jms_kind(reply_to: &str, namespace: &str) -> Option<u8> {
     let queue = reply_to.parse::<Address>().ok()?;
     let is_own = matches!(queue, Address::Queue { .. }) && queue.namespace() == namespace;
     (is_own && !queue.name().contains('/')).then_some(JMS_TEMPORARY_QUEUE)
+}
+
+/// The kind of a dynamic queue in `reply-to`, if the sender has named none. Qpid JMS would assume
+/// the kind of its consumer's destination, so a subscriber would reply to a topic.
+pub(super) fn missing_jms_kind(sent: &Inbound) -> Option<u8> {
+    let address = sent.properties().reply_to.text()?;
+    if !address.starts_with(TEMPORARY_PREFIX) || address.starts_with(TEMPORARY_TOPIC_PREFIX) {
+        return None;
+    }
+    let mut annotations = sent.section(ANNOTATIONS).entries();
+    let is_missing = annotations.all(|(name, _)| name.text() != Some(JMS_KIND));
+    is_missing.then_some(JMS_TEMPORARY_QUEUE)
 }
 
 /// The address by which a client of a namespace reaches a native `reply_to`.

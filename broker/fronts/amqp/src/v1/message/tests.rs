@@ -160,6 +160,32 @@ fn jms_learns_that_a_requester_of_another_protocol_may_leave() {
 }
 
 #[test]
+fn jms_learns_that_a_dynamic_queue_is_no_topic() {
+    for (address, named, wanted) in [
+        ("amq.gen-1", None, vec![2_u8]),
+        ("amq.gen-1", Some(0_u8), vec![0]),
+        ("amq.gen-topic.1", None, vec![]),
+        ("replies", None, vec![]),
+    ] {
+        let mut out = Writer::default();
+        out.section(ANNOTATIONS).compound(MAP, |out| {
+            if let Some(kind) = named {
+                out.symbol(reply_to::JMS_KIND).fixed(UBYTE, &[kind]);
+            }
+        });
+        out.section(PROPERTIES).compound(LIST, |out| {
+            (0..4).for_each(|_| out.null());
+            out.string(address);
+        });
+        let received = delivered(stored(&out.finish()));
+        let all = received.section(ANNOTATIONS).entries();
+        let kinds = all.filter(|(name, _)| name.text() == Some(reply_to::JMS_KIND));
+        let kinds: Vec<u8> = kinds.filter_map(|(_, kind)| kind.integer::<u8>()).collect();
+        assert_eq!(kinds, wanted, "{address}");
+    }
+}
+
+#[test]
 fn a_user_that_is_only_in_the_origin_is_not_delivered() {
     let sent = b"\0\x53\x73\xc0\x0b\x02\x40\xa0\x07billing";
     let mut message = stored(sent);
