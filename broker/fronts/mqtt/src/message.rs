@@ -35,6 +35,8 @@ const TRACEPARENT: &str = "traceparent";
 #[derive(Clone, Debug)]
 pub(crate) struct Outbound {
     pub(crate) body: PublishBody,
+    /// The body with the topic as it was published, if that has disallowed characters.
+    pub(crate) verbatim: Option<Box<PublishBody>>,
     /// The publisher's QoS; 1 for other protocols.
     pub(crate) qos: Qos,
     pub(crate) retain: bool,
@@ -106,17 +108,26 @@ impl Outbound {
         }
         sanitize(&mut properties);
         let mut topic = swap_separators(&message.subject);
-        blank_out(&mut topic, is_disallowed);
         let body = |topic: &str| PublishBody::new(topic, &properties, message.payload.clone());
+        let mut verbatim = None;
+        if topic.contains(is_disallowed) {
+            verbatim = body(&topic).map(Box::new);
+            blank_out(&mut topic, is_disallowed);
+        }
         let body = body(&topic).or_else(|| body(other_topic?))?;
-        Some(Self { body, qos, retain })
+        Some(Self {
+            body,
+            verbatim,
+            qos,
+            retain,
+        })
     }
 }
 
 /// True for control characters and noncharacters, for which a client may close its connection
 /// (MQTT 5, section 1.5.4). A stored message would then end each of its later connections too.
 /// The codec deals with U+0000.
-fn is_disallowed(character: char) -> bool {
+pub(crate) fn is_disallowed(character: char) -> bool {
     let code = u32::from(character);
     matches!(code, 0x01..=0x1f | 0x7f..=0x9f | 0xfdd0..=0xfdef) || (code & 0xfffe) == 0xfffe
 }

@@ -108,10 +108,10 @@ impl Deliveries {
         let message = &delivery.message;
         let outbound =
             message.cached(|| Outbound::of(&message.message().ok()?, &client.exchange, None));
-        let Some(Outbound { body, .. }) = &*outbound else {
+        let Some(outbound) = &*outbound else {
             return false;
         };
-        self.send(body, header, source, client, out)
+        self.send(client.body(outbound), header, source, client, out)
     }
 
     /// Returns false if the packet is too large for the client.

@@ -214,6 +214,7 @@ async fn join(port: &Port, link: Link, connect: Connect) -> Result<Welcome, Refu
         exchange,
         id,
         is_bridge: connect.is_bridge,
+        takes_any_topic: false.into(),
     });
     let window = connect.receive_max.unwrap_or(u16::MAX).min(WINDOW_MAX);
     let request = ConnectClient {

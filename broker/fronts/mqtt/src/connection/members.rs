@@ -150,7 +150,7 @@ impl Member {
             member: self.number,
             tag: delivery.tag.clone(),
         });
-        if !deliveries.send(&outbound.body, header, source, client, out) {
+        if !deliveries.send(client.body(&outbound), header, source, client, out) {
             self.consumer.reject(delivery.tag);
         } else if qos == Qos::AtMostOnce {
             self.consumer.accept(delivery.tag);

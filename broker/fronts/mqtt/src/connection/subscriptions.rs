@@ -48,6 +48,7 @@ impl Subscriptions<'_> {
                 retain_as_published: asked.retain_as_published || is_bridge,
                 id: request.subscription_id,
             };
+            self.client.note_filter(&asked.filter);
             let served = self.served(&asked.filter);
             outcomes.push(match served {
                 Ok(filter @ Filter::Plain(_)) => {
@@ -149,10 +150,14 @@ impl Subscriptions<'_> {
     /// gone is forgotten; a forbidden one is not, because the right may return, and a group would
     /// be deleted with its messages.
     pub(super) async fn restore(&mut self) -> Result<(), Fault> {
+        for subscription in self.session.subscriptions() {
+            self.client.note_filter(&subscription.filter.to_string());
+        }
         for (subscription, after) in self.session.take_retained() {
             self.retained.add(subscription, Backlog::Resumed(after));
         }
         for (text, subscription) in self.session.shared_subscriptions() {
+            self.client.note_filter(&text);
             let Filter::Shared(target) = Filter::parse(&text)? else {
                 continue;
             };

@@ -257,3 +257,22 @@ async fn refusals_of_the_front_and_of_the_cluster_count_once() {
     let counted = ["INVALID_ARGUMENT 2", "NO_SUCH_QUEUE 1"];
     assert_eq!(refusals(&node, "mqtt").await, counted);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_client_whose_filter_has_a_line_break_gets_one_in_a_topic() {
+    let (_node, address) = node().await;
+    let mut all = Device::connect(address, clean("all")).await;
+    all.subscribe("a/#", AtLeastOnce).await;
+    let mut exact = Device::connect(address, lasting("exact")).await;
+    exact.subscribe("a/7\n", AtLeastOnce).await;
+    let mut writer = Device::connect(address, clean("writer")).await;
+
+    writer.publish(message_at("a/7\n", "1", AtLeastOnce)).await;
+    assert_eq!(all.receive().await.topic, "a/7 ");
+    assert_eq!(exact.receive().await.topic, "a/7\n");
+
+    exact.leave(ReasonCode::Success).await;
+    writer.publish(message_at("a/7\n", "2", AtLeastOnce)).await;
+    let mut resumed = Device::connect(address, lasting("exact")).await;
+    assert_eq!(resumed.receive().await.topic, "a/7\n");
+}
