@@ -37,6 +37,8 @@ pub(crate) fn build(house: &House, others: &[&str]) -> Result<()> {
     for need in NEEDS {
         Machine::of(house).require(need)?;
     }
+    let mut isolate = house.command(house.root().join("tests/cluster/rabbitmq/isolate"));
+    succeed(isolate.arg("true")).context("the training has to make a network namespace")?;
     // Without optimisation in the last crate, linking takes a fraction of the time.
     let mut counting = cargo(house, "rustc", "millrace", &COUNTING);
     counting.args(["--bin", "millrace", "--", "-Copt-level=0"]);
