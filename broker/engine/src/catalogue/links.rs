@@ -243,6 +243,7 @@ impl Catalogue {
             Some(LinkCommand::Delete(name)) => {
                 let removed = self.topology.links.by_name.remove(name);
                 self.topology.handovers.forget(name);
+                Arc::make_mut(&mut self.topology.deleted_promoted).remove(name);
                 Ok(removed.is_some() && self.raise_fence(now))
             }
             Some(LinkCommand::SetStage { name, from, to }) => self.set_stage(name, *from, *to, now),

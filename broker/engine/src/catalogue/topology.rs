@@ -3,7 +3,7 @@
 //! time.
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -81,6 +81,9 @@ pub struct Topology {
     pub(super) copies: Arc<CopyTable>,
     #[serde(skip)]
     pub(super) deletions: DeletionTable,
+    /// By the name of a link to Kafka, the promoted topics that were deleted here.
+    #[serde(skip)]
+    pub(super) deleted_promoted: Arc<BTreeMap<String, BTreeSet<Address>>>,
     /// The built-in exchanges to which a policy gives an alternate.
     #[serde(skip)]
     pub(super) builtins: Arc<BTreeMap<Address, DeclaredExchange>>,
@@ -103,6 +106,7 @@ numbered! { struct Topology {
     730: policies since POLICIES_LEVEL,
     890: copies since COPIES_LEVEL,
     891: deletions since COPIES_LEVEL,
+    892: deleted_promoted since COPIES_LEVEL,
     920: handovers since HANDOVER_LEVEL,
     940: builtins since RABBITMQ_LEVEL,
 } }

@@ -15,7 +15,6 @@ use millrace_engine::catalogue::{
     BindingStart, CatalogueCommand, DELTA_OBJECTS_MAX, Declared, DeletionStep, Origin,
     QueueBinding, check_bindings, check_size, of_resource,
 };
-use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, LogId, Refusal};
 
 use super::Broker;
@@ -191,8 +190,7 @@ impl Broker {
     /// restore, or that are orphans. Returns those that existed.
     ///
     /// # Errors
-    /// `NOT_ALLOWED` if one of them belongs to a resource, `NOT_EMPTY`, `IN_USE` for a promoted
-    /// topic that its link to Kafka would copy again; otherwise as `declare`.
+    /// `NOT_ALLOWED` if one of them belongs to a resource, `NOT_EMPTY`; otherwise as `declare`.
     #[crate::boxed]
     pub async fn delete(
         &self,
@@ -208,7 +206,6 @@ impl Broker {
                         || it.is_waiting
                         || deletion == Deletion::Orphans =>
                 {
-                    check_stays_deleted(&view, address)?;
                     existing.push(address.clone());
                 }
                 Some(it) if it.orphaned => return Err(kept_orphan(address)),
@@ -373,33 +370,6 @@ impl Broker {
         let text = "the change is stored, but not all of its shards have applied it yet";
         applied.map(drop).ok_or_else(|| not_yet(text).unknown())
     }
-}
-
-/// Only its role tells a link to Kafka that a topic is promoted. After a deletion, the link would
-/// bring the old records back in a read-only copy, also in place of a new, empty topic.
-fn check_stays_deleted(view: &CatalogueView, address: &Address) -> Result<(), Refusal> {
-    let Ok(topology) = view.topology() else {
-        return Ok(());
-    };
-    let source = topology.role(address).and_then(|it| it.source.as_ref());
-    let Some(source) = source.filter(|it| it.promoted.is_some()) else {
-        return Ok(());
-    };
-    let copying = topology.links().find(|it| {
-        v1::LinkSpec::is_kafka_source(&it.address)
-            && it.source_cluster == source.cluster
-            && it.matches(address)
-            && !it.is_promoted()
-    });
-    let Some(link) = copying else {
-        return Ok(());
-    };
-    let text = format!(
-        "link {} would copy {address} from Kafka again: promote the link first, or leave the \
-         topic out of its patterns",
-        link.name
-    );
-    Err(Refusal::new(ErrorCode::InUse, text).with("address", address.to_string()))
 }
 
 fn kept_orphan(address: &Address) -> Refusal {

@@ -1,6 +1,7 @@
 //! Deletions in a link. A source remembers its latest ones, because absence alone proves nothing:
 //! it may have been restored. The receiver removes its copy, or sets it aside under another name.
 
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -16,7 +17,7 @@ use crate::catalogue::change::PendingChange;
 use crate::catalogue::placed::{Placed, PlacedState};
 use crate::catalogue::{Catalogue, DeclaredSpec, Origin, Topology};
 use crate::chunks::Chunks;
-use crate::mirror::{COPIES_LEVEL, LinkRole, MirrorSource};
+use crate::mirror::{COPIES_LEVEL, KAFKA_LOGS, LinkRole, MirrorSource};
 use crate::refusal;
 
 /// Upper bound of the names whose deletion a cluster remembers. Beyond it, the older half goes.
@@ -96,6 +97,28 @@ impl Topology {
         all.filter_map(|it| Some((&*it.address, it.aside.as_deref()?)))
     }
 
+    /// The promoted topics of a link to Kafka that were deleted here. They may exist again.
+    #[must_use]
+    pub fn deleted_promoted(&self, link: &str) -> &BTreeSet<Address> {
+        static NONE: BTreeSet<Address> = BTreeSet::new();
+        self.deleted_promoted.get(link).unwrap_or(&NONE)
+    }
+
+    /// A topic's role goes with it, and its link to Kafka would then copy the old records again.
+    fn note_deleted_promoted(&mut self, old: &Placed) {
+        let source = old.role.as_ref().and_then(|it| it.source.as_ref());
+        let is_of_kafka = |log: &LogId| log.get() & KAFKA_LOGS != 0;
+        let Some(source) = source.filter(|it| it.logs.first().is_some_and(is_of_kafka)) else {
+            return;
+        };
+        for link in self.links.by_name.values() {
+            if link.source_cluster == source.cluster {
+                let known = Arc::make_mut(&mut self.deleted_promoted).entry(link.name.clone());
+                known.or_default().insert(Address::clone(&old.address));
+            }
+        }
+    }
+
     /// The role with which a resource's new queue or topic begins: within the patterns of a link it
     /// waits for its source, so that the same YAML can reach both clusters in any order.
     pub(in crate::catalogue) fn first_role(
@@ -106,7 +129,9 @@ impl Topology {
         first_log(placed)?;
         let mut links = self.links().filter(|it| !it.is_promoted());
         let link = links.find(|it| it.matches(&placed.address))?;
-        let is_wanted = self.link_options(&link.name).is_some() && !link.source_cluster.is_empty();
+        let is_wanted = self.link_options(&link.name).is_some()
+            && !link.source_cluster.is_empty()
+            && !self.deleted_promoted(&link.name).contains(&*placed.address);
         is_wanted.then(|| without_source(&link.name, link.epoch, &link.source_cluster, now))
     }
 }
@@ -118,6 +143,7 @@ impl Catalogue {
         if self.roster.feature_level() < COPIES_LEVEL || is_mirror || is_exclusive(&old.spec) {
             return;
         }
+        self.topology.note_deleted_promoted(old);
         let (revision, all) = (self.topology.revision, &mut self.topology.deletions);
         let known = all.get(&old.address).copied().unwrap_or_default();
         all.insert(Arc::clone(&old.address), known.with(old, revision));

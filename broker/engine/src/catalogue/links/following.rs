@@ -165,7 +165,7 @@ impl Catalogue {
         let address = &object.declared.address;
         let old = self.topology.objects.get(address).cloned();
         object.check()?;
-        check_fit(link, object, old.as_deref())?;
+        check_fit(&self.topology, link, object, old.as_deref())?;
         let logs = Vec::from_iter(object.logs.iter().map(|(_, log)| *log));
         let anew = anew && !logs.is_empty();
         let known = old.as_ref().and_then(|it| it.role.as_ref()?.mirror());
@@ -241,6 +241,7 @@ impl Catalogue {
 }
 
 fn check_fit(
+    here: &Topology,
     link: &ClusterLink,
     object: &SourceObject,
     old: Option<&Placed>,
@@ -249,8 +250,9 @@ fn check_fit(
     let former = old.and_then(|it| it.role.as_ref()?.source.as_ref());
     let is_switched = object.is_of_kafka()
         && former.is_some_and(|it| it.promoted.is_some() && it.cluster == link.source_cluster);
+    let was_deleted = here.deleted_promoted(&link.name).contains(address);
     let why = match (old, spec) {
-        _ if is_switched => "it is promoted",
+        _ if is_switched || was_deleted => "it is promoted",
         _ if !link.matches(address) || link.source_cluster.is_empty() => {
             "the link does not select it"
         }

@@ -3,9 +3,10 @@
 use millrace_engine::balance::BalanceChange;
 use millrace_engine::catalogue::{
     CopyCommand, CopyOptions, Handover, HandoverCommand, HandoverStage, Renamed, RosterCommand,
+    SourceObject,
 };
 use millrace_engine::command::Entry;
-use millrace_engine::mirror::{CopyChange, CopyStep, LaneKey, LaneStep};
+use millrace_engine::mirror::{CopyChange, CopyStep, KAFKA_LOGS, LaneKey, LaneStep};
 use millrace_engine::outbox::{LaneTarget, TargetKind};
 use millrace_engine::{CatalogueCommand, CatalogueEntry};
 use millrace_types::Stamp;
@@ -16,6 +17,15 @@ use crate::formats::{framed, golden};
 use crate::roster::{founded, registration};
 
 impl Site {
+    fn reach_level_6(&mut self) {
+        let founding = RosterCommand::Found(founded());
+        let nodes = founded().nodes.into_iter();
+        let registrations = nodes.map(|(node, at)| registration(node, &at, 6));
+        for command in [founding].into_iter().chain(registrations) {
+            self.desk.apply(command.into()).outcome.unwrap();
+        }
+    }
+
     /// Each message has its number as its size.
     fn lane_step(&self, first: u64, numbers: Range<u32>) -> Command {
         let (log, home, kind) = (QUEUE, SHARD, TargetKind::Queue);
@@ -61,12 +71,7 @@ fn copies_of_a_lane_come_once_leave_with_their_source_and_join_the_outbox_at_the
 #[test]
 fn the_format_of_options_deletions_and_handovers_stays_what_it_is() {
     let (_, mut west) = pair(usual());
-    let founding = RosterCommand::Found(founded());
-    let nodes = founded().nodes.into_iter();
-    let registrations = nodes.map(|(node, at)| registration(node, &at, 6));
-    for command in [founding].into_iter().chain(registrations) {
-        west.desk.apply(command.into()).outcome.unwrap();
-    }
+    west.reach_level_6();
     let (own, epoch) = ("queue/own/gone", west.epoch());
     let desk = &mut west.desk;
     desk.change(vec![deleted(queue(own))], Vec::new()).unwrap();
@@ -115,4 +120,44 @@ fn the_format_of_options_deletions_and_handovers_stays_what_it_is() {
     );
     frames.push(desk.catalogue.snapshot());
     golden("fields/copies", &framed(frames));
+}
+
+#[test]
+fn a_promoted_topic_of_kafka_is_not_copied_again_after_its_resource_is_removed() {
+    let declared = deleted(topic(EVENTS, 1));
+    let mut here = Site::new("here", vec![declared.clone()]);
+    here.order(put("dr", "test/*")).unwrap();
+    here.order(Site::new("kafka", Vec::new()).note()).unwrap();
+    here.reach_level_6();
+    let (epoch, logs) = (here.epoch(), vec![(SHARD, LogId::new(KAFKA_LOGS))]);
+    let follow = LinkCommand::Follow {
+        name: "dr".into(),
+        epoch,
+        object: Box::new(SourceObject::of_topic(declared.clone(), logs)),
+        anew: false,
+    };
+    let desk = &mut here.desk;
+    desk.apply(follow.clone().into()).outcome.unwrap();
+    let commands = [
+        CopyCommand::Configure("dr".into(), CopyOptions::default()),
+        CopyCommand::Promote(epoch, vec![address(EVENTS)], Promotion::Planned),
+    ];
+    for command in commands.map(LinkCommand::Copies) {
+        desk.apply(command.into()).outcome.unwrap();
+    }
+
+    desk.change(Vec::new(), vec![removed(EVENTS)]).unwrap();
+
+    let refusal = desk.apply(follow.into()).outcome.unwrap_err();
+    assert!(refusal.message.contains("it is promoted"), "{refusal}");
+    desk.change(vec![declared], Vec::new()).unwrap();
+    assert_eq!(desk.catalogue.topology().role(&address(EVENTS)), None);
+    golden(
+        "fields/deleted_promoted",
+        &framed([desk.catalogue.snapshot()]),
+    );
+
+    let delete = LinkCommand::Delete("dr".into());
+    desk.apply(delete.into()).outcome.unwrap();
+    assert!(desk.catalogue.topology().deleted_promoted("dr").is_empty());
 }

@@ -43,7 +43,7 @@ const OF_THE_TOPOLOGY: [Treatment; 3] = [
     (
         "describes this cluster, and nothing of its clients",
         "revision data_shards configured resources files restored hold_revision renumbered_at \
-         keeps_orphans links handovers copies deletions",
+         keeps_orphans links handovers copies deletions deleted_promoted",
     ),
 ];
 

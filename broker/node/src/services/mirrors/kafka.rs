@@ -149,7 +149,9 @@ impl RemoteSource {
             ..ObjectPage::default()
         };
         let topology = view.topology()?;
-        topics.retain(|address, _| !is_switched(topology, address, &metadata.cluster));
+        let deleted = topology.deleted_promoted(&self.link.name);
+        topics
+            .retain(|it, _| !is_switched(topology, it, &metadata.cluster) && !deleted.contains(it));
         let names = Vec::from_iter(topics.values().map(|it| it.name.clone()));
         let settings = self.client().await?.settings(names).await;
         let settings = settings.map_err(|why| self.blame(&invalid(why)))?;

@@ -205,21 +205,22 @@ async fn a_promoted_topic_goes_on_without_a_jump_and_later_writes_are_counted() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_promoted_topic_is_not_deleted_while_its_link_would_copy_it_again() {
-    let (_kafka, here) = linked().await;
-    let mut wire = connect(&here).await;
+async fn a_promoted_topic_that_is_deleted_and_made_anew_is_not_copied_again() {
+    let (kafka, here) = linked().await;
+    let (mut there, mut wire) = (connect(&kafka).await, connect(&here).await);
     promote(&here, &["test/events"]).await.unwrap();
-    let delete = DeleteTopicsRequest::default().with_topic_names(vec![name("events")]);
-    assert_eq!(wire.call(5, &delete).await.responses[0].error_code, 44);
-    assert_eq!(wire.produce("events", 0, batch(&["own"])).await, (0, 3));
 
-    let request = v1::PromoteLinkRequest {
-        name: "old".into(),
-        mode: Mode::Forced.into(),
-        ..Default::default()
-    };
-    links(&here).await.promote(request).await.unwrap();
+    let delete = DeleteTopicsRequest::default().with_topic_names(vec![name("events")]);
     assert_eq!(wire.call(5, &delete).await.responses[0].error_code, 0);
+    let created = create(&mut wire, new_topic("events", &[])).await;
+    assert_eq!(created.error_code, 0);
+
+    // Its copy shows that the link has compared the topics again.
+    let created = create(&mut there, new_topic("new", &[])).await;
+    assert_eq!(created.error_code, 0);
+    reaches(&here, "new", 0).await;
+    assert_eq!(wire.produce("events", 0, batch(&["own"])).await, (0, 0));
+    promote(&here, &["test/events"]).await.unwrap();
 }
 
 /// Copies the keys a, b and c. While the link is down, Kafka gets more and compacts to `left`.

@@ -56,12 +56,13 @@ impl Mirrors {
         };
         let patterns = Vec::from_iter(asked.topics.iter().map(|it| format!("topic/{it}")));
         let (topology, mut addresses) = (view.topology()?, members(view.topology()?, link));
+        let deleted = topology.deleted_promoted(&link.name);
         for (pattern, text) in patterns.chunks(1).zip(&asked.topics) {
             let is_known = topology.roles().any(|(it, _)| {
                 link_matches(pattern, it)
                     && (addresses.contains(it) || is_switched(topology, it, &link.source_cluster))
             });
-            if !is_known {
+            if !is_known && !deleted.iter().any(|it| link_matches(pattern, it)) {
                 return Err(invalid(format!("link {} has no topic {text:?}", link.name)));
             }
         }
