@@ -220,7 +220,7 @@ impl Shard {
     }
 
     /// True from `COPIES_LEVEL` on, with which a shard also opens its balances.
-    fn keeps_copies(&self) -> bool {
+    pub(super) fn keeps_copies(&self) -> bool {
         self.balances.is_open()
     }
 

@@ -13,8 +13,8 @@ use crate::balance::Intake;
 use crate::command::Command;
 use crate::group::{GroupChange, GroupCursor, GroupCursors, GroupFault};
 use crate::mirror::{
-    DelayChange, GroupProgress, LogLink, MirrorAppend, MirrorChange, MirrorFacts, MirrorRun,
-    ProgressPage, QueueProgress, SourceMark,
+    DelayChange, GroupProgress, KAFKA_LOGS, LogLink, MirrorAppend, MirrorChange, MirrorFacts,
+    MirrorRun, ProgressPage, QueueProgress, SourceMark,
 };
 use crate::outcome::{BodyChange, Effect, Outcome};
 use crate::refusal;
@@ -173,9 +173,16 @@ impl Shard {
         let (holes, stored_end) = store_runs(append, stored_end, changes);
         let copies = append.runs.iter().flat_map(MirrorRun::messages);
         let copies: u64 = copies.map(|it| it.start.until(it.end)).sum();
+        // A trim beyond the end only counts what was missed. The records here stay until the
+        // driver repeats it, when the results of their consumers have arrived.
+        let mut source = append.source.clone();
+        let is_overtaken = source.first > append.from && facts.messages > 0;
+        if is_overtaken && source.log.get() & KAFKA_LOGS == 0 && self.keeps_copies() {
+            source.first = Offset::default();
+        }
         let note = |link: &mut LogLink| {
             link.stored_end = stored_end;
-            link.note_source(&append.source);
+            link.note_source(&source);
         };
         if let Some(partition) = own(&mut self.partitions, log) {
             let before = partition.messages();

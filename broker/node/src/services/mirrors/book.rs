@@ -50,12 +50,10 @@ pub(super) struct LinkBook {
     pub(super) synced: Option<Instant>,
     /// The start of the last round that has ended.
     pub(super) progressed: Option<Instant>,
-    /// Number of appends that have left a hole in a queue.
+    /// Number of appends that have left a hole in a queue, or have passed trimmed records.
     pub(super) holes: u64,
     /// Number of times that a pass has gone on without something.
     pub(super) skips: u64,
-    /// Set when a full disk refuses an append, until `trim_for_space` has seen it.
-    pub(super) needs_space: bool,
     /// The messages in the source's outboxes that are late, by their targets.
     pub(super) waiting: BTreeMap<Address, (u64, Stall)>,
     /// How many of them this cluster has copied.

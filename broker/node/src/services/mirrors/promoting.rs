@@ -274,10 +274,8 @@ impl LinkDriver {
     async fn copy_backlog(&self, attempt: AttemptNumber) -> Result<(), Refusal> {
         let announced = self.source.stop(attempt, HandoverStage::Announced, &[]);
         announced.await?;
-        let trims = self.held_trims();
         self.flush_source().await?;
         self.pass(|it| it.stable_end).await?;
-        Box::pin(self.apply_trims(trims)).await;
         self.await_state().await
     }
 
@@ -298,6 +296,7 @@ impl LinkDriver {
         self.await_state().await?;
         Box::pin(self.copy_transactional_ids()).await?;
         Box::pin(self.copy_delayed_ids()).await?;
+        Box::pin(self.finish_trims()).await;
         let serving = self
             .find(|it| !it.role.has_reached(Demotion::Stopped))
             .await?;

@@ -48,7 +48,6 @@ impl LinkDriver {
                 }
                 self.mirrors.host.sleep(PAUSE).await;
             }
-            Box::pin(self.trim_for_space()).await;
         }
     }
 
@@ -155,8 +154,6 @@ impl LinkDriver {
             if let Err(refusal) = self.store(pair, chunk).await {
                 if refusal.code == ErrorCode::DeclaredDifferently {
                     self.doubt.notify_one();
-                } else if refusal.code == ErrorCode::DiskFull {
-                    self.book.send_modify(|it| it.needs_space = true);
                 }
                 let now = self.mirrors.host.now();
                 self.note(pair, |it| it.note_refusal(refusal, now));
@@ -182,7 +179,8 @@ impl LinkDriver {
             .filter(|_| to < size.end);
         let is_overtaken = append.source.first > append.from;
         self.hold_trim(pair, &mut append);
-        if pair.address.is_queue() && (records(&append) as u64) < append.from.until(to) {
+        let has_gaps = (records(&append) as u64) < append.from.until(to);
+        if is_overtaken || (pair.address.is_queue() && has_gaps) {
             // Counted before it is stored, so that no pass can see the new end without it.
             self.book.send_modify(|it| it.holes += 1);
         }

@@ -1,15 +1,21 @@
 //! Holds back the source's trims until the end of a round. A consumer that trims its input, as
 //! Kafka Streams does, acknowledges it that way, so its results have to arrive first.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures::future::join_all;
 use millrace_engine::mirror::{MirrorAppend, MirrorChange, SourceMark};
 use millrace_engine::outcome::Outcome;
 use millrace_types::Offset;
 
-use super::book::{LinkBook, LogPair};
+use super::book::LogPair;
 use super::driver::LinkDriver;
 use super::following::PROPOSALS_MAX;
+
+/// Shards trim about once a second, but a bound queue can hold them up for any time.
+const TRIM_WITHIN: Duration = Duration::from_secs(2);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 impl LinkDriver {
     /// Lowers the source's first offset in an append to the one that rounds have allowed.
@@ -17,14 +23,13 @@ impl LinkDriver {
         if append.source.first == Offset::default() || self.source.is_kafka() {
             return;
         }
-        // The shard counts missed messages by this offset. A promotion has no regular rounds.
-        let is_urgent = append.source.first > append.from || self.is_promoting();
         self.note(pair, |copy| {
-            if is_urgent {
-                copy.first_allowed = copy.first_allowed.max(append.source.first);
-            } else if append.source.first > copy.first_allowed {
+            if append.source.first > copy.first_allowed {
                 copy.held_trim = Some(append.source.clone());
-                append.source.first = copy.first_allowed;
+                // Beyond the copy's end, the shard counts missed messages by it, and does not trim.
+                if append.source.first <= append.from {
+                    append.source.first = copy.first_allowed;
+                }
             }
         });
     }
@@ -50,11 +55,26 @@ impl LinkDriver {
         }
     }
 
-    /// No round ends while the disk is full, so the trims that would free it cannot wait for one.
-    pub(super) async fn trim_for_space(&self) {
-        let take = |book: &mut LinkBook| std::mem::take(&mut book.needs_space);
-        if self.book.send_if_modified(take) {
-            self.apply_trims(self.held_trims()).await;
+    /// Follows the last round. A promotion forgets the trims that the shards have not carried out.
+    pub(super) async fn finish_trims(&self) {
+        self.apply_trims(self.held_trims()).await;
+        let (mut pairs, host) = (self.book.borrow().pairs(), &self.mirrors.host);
+        let allowed = |pair: &LogPair| {
+            let book = self.book.borrow();
+            book.logs.get(&pair.here.1).map(|it| it.first_allowed)
+        };
+        pairs.retain(|it| allowed(it) > Some(Offset::default()));
+        let until = host.now() + TRIM_WITHIN;
+        loop {
+            let facts = self.mirrors.own_facts(&pairs).await;
+            pairs.retain(|pair| {
+                let own = facts.get(&pair.here.1);
+                own.is_none_or(|it| it.messages > 0 && Some(it.mark.first) < allowed(pair))
+            });
+            if pairs.is_empty() || host.now() >= until {
+                return;
+            }
+            host.sleep(LOOK_EVERY).await;
         }
     }
 
@@ -67,14 +87,16 @@ impl LinkDriver {
             ..MirrorAppend::default()
         };
         self.note(pair, |copy| {
-            copy.first_allowed = copy.first_allowed.max(mark.first);
+            append.source.first = mark.first.min(copy.end);
+            copy.first_allowed = copy.first_allowed.max(append.source.first);
             (append.from, append.to) = (copy.end, copy.end);
         });
+        let first = append.source.first;
         let change = MirrorChange::Append(append);
         let outcome = self.change(pair.here.0, change, Bytes::new()).await;
         if matches!(outcome, Ok(Outcome::Done)) {
             self.note(pair, |copy| {
-                copy.held_trim = copy.held_trim.take().filter(|it| it.first > mark.first);
+                copy.held_trim = copy.held_trim.take().filter(|it| it.first > first);
             });
         }
     }

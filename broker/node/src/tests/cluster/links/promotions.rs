@@ -298,7 +298,7 @@ fn a_trim_waits_for_what_its_consumer_has_published() {
 }
 
 #[test]
-fn a_trim_reaches_a_standby_whose_disk_is_full() {
+fn a_trim_waits_while_a_full_disk_refuses_the_results() {
     sites(4, |east, west| async move {
         west.follows().await;
         (0..3).for_each(|node| west.0.disk(node).set_capacity(Some(0)));
@@ -310,6 +310,45 @@ fn a_trim_reaches_a_standby_whose_disk_is_full() {
         broker.trim(&input, 0, Some(Offset::new(1))).await.unwrap();
 
         west.pass_seconds(10).await;
+        assert_eq!(west.records().await.len(), 2);
+    });
+}
+
+#[test]
+fn a_trim_beyond_the_end_of_the_copy_is_counted_and_waits_too() {
+    sites(91, |east, west| async move {
+        west.follows().await;
+        east.set(Fault::Cut);
+        east.publish(TOPIC, "missed").await.unwrap();
+        east.publish(JOBS, "result").await.unwrap();
+        east.pass_seconds(3).await;
+        let (broker, input) = (east.0.broker(east.leader(TOPIC).await), address(TOPIC));
+        broker.trim(&input, 0, None).await.unwrap();
+
+        east.set(Fault::QuotaOf(JOBS));
+
+        west.shows(|it| it.missed_messages == 1).await;
+        west.pass_seconds(5).await;
+        assert_eq!(west.records().await.len(), 2);
+
+        east.set(Fault::None);
+        west.synced().await;
+        west.pass_seconds(10).await;
+        assert_eq!(west.records().await.len(), 0);
+    });
+}
+
+#[test]
+fn a_trim_during_a_planned_promotion_waits_for_the_last_round() {
+    sites(92, |east, west| async move {
+        west.waits_for_worker_of(&east).await;
+        let (broker, input) = (east.0.broker(east.leader(TOPIC).await), address(TOPIC));
+
+        broker.trim(&input, 0, Some(Offset::new(1))).await.unwrap();
+
+        west.pass_seconds(10).await;
+        assert_eq!(west.records().await.len(), 2);
+        west.shows(|it| it.stage() == Stage::Promoted).await;
         assert_eq!(west.records().await.len(), 1);
     });
 }
