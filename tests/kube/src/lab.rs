@@ -45,8 +45,8 @@ const HOME: &str = "millrace-lab-home";
 pub(crate) const ADDRESSES: &str = "10.203.0.0/16";
 /// First address of this range.
 const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 203, 0, 1);
-/// Port at which the operator calls brokers.
-const CONTROL_PORT: u16 = 7071;
+/// Ports at which the operator calls brokers: that of clients for figures, and the control port.
+const PORTS: [u16; 2] = [7070, 7071];
 /// Upper bound for rooms at the same time: as many as two processors can handle beside an API
 /// server.
 const ROOMS_AT_ONCE: usize = 8;
@@ -80,8 +80,6 @@ impl Lab {
         let mut route = Command::new("nsenter");
         route.arg(format!("--net={}", network.display()));
         run(route.args(["ip", "route", "replace", "local", ADDRESSES, "dev", "lo"]))?;
-        let everywhere = SocketAddr::from((Ipv4Addr::UNSPECIFIED, CONTROL_PORT));
-        let listener = bind(&network, everywhere)?;
         let runtime = Runtime::new()?;
         let kubeconfig = Kubeconfig::read_from(world.shell.kubeconfig())?;
         let client = runtime.block_on(async {
@@ -90,7 +88,10 @@ impl Lab {
             anyhow::Ok(Client::try_from(config)?)
         })?;
         let brokers = Brokers::default();
-        runtime.spawn(told("brokers", brokers::serve(brokers.clone(), listener)));
+        for port in PORTS {
+            let listener = bind(&network, SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)))?;
+            runtime.spawn(told("brokers", brokers::serve(brokers.clone(), listener)));
+        }
         runtime.spawn(kubelet::run(client.clone(), brokers.clone()));
         let lab = Self {
             runtime,

@@ -54,6 +54,8 @@ impl<'a> Crowd<'a> {
         for (kind, type_, wanted) in [
             (Kind::Cluster, "Stable", self.clusters),
             (Kind::Queue, "Ready", self.clusters * QUEUES),
+            // The first figures of a queue can be a write of their own.
+            (Kind::Queue, "Drained", self.clusters * QUEUES),
         ] {
             let api: Api<DynamicObject> = Api::all_with(self.lab.client.clone(), &kind.resource());
             wait::until_true(&format!("each {kind:?} is {type_}"), limit, || {

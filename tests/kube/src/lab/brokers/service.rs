@@ -1,5 +1,7 @@
-//! The control port of all fake brokers. The destination address of a connection tells which broker
-//! is called.
+//! The ports of all fake brokers. The destination address of a connection tells which broker is
+//! called.
+
+mod admin;
 
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 
@@ -10,6 +12,7 @@ use millrace_proto::membership::v1::{
     IdentifyResponse, RecoverRequest, RecoverResponse, RegisterRequest, RegisterResponse,
     RestoreRequest, RestoreResponse, VouchRequest, VouchResponse,
 };
+use millrace_proto::v1::admin_server::AdminServer;
 use millrace_proto::v1::cluster_server::{self, ClusterServer};
 use millrace_proto::v1::{
     ApplyTopologyRequest, ApplyTopologyResponse, Blocker, BlockersResponse, Error, MetadataRequest,
@@ -39,6 +42,7 @@ pub(crate) async fn serve(brokers: Brokers, listener: TcpListener) -> anyhow::Re
     listener.set_nonblocking(true)?;
     let listener = tokio::net::TcpListener::from_std(listener)?;
     tonic::transport::Server::builder()
+        .add_service(AdminServer::new(brokers.clone()))
         .add_service(ClusterServer::new(brokers.clone()))
         .add_service(MembershipServer::new(brokers))
         .serve_with_incoming(TcpListenerStream::new(listener))
