@@ -188,8 +188,10 @@ fn no_empty_cell(table: &str) -> Result<()> {
     for row in rows {
         count += 1;
         for (index, start) in starts.iter().enumerate() {
-            // Only a cluster with a listener for MQTT has shared subscriptions.
-            if header[*start..].starts_with("SHARED") {
+            // Only a cluster with a listener for MQTT has shared subscriptions, and a settled one
+            // copies no replica.
+            let title = &header[*start..];
+            if title.starts_with("SHARED") || title.starts_with("COPYING") {
                 continue;
             }
             let end = starts.get(index + 1).copied().unwrap_or(row.len());
