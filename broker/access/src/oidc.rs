@@ -24,6 +24,9 @@ const NAME_BYTES_MAX: usize = 255;
 const GROUPS_MAX: usize = 500;
 /// Upper bound for their names together.
 const GROUPS_BYTES_MAX: usize = 24 << 10;
+const GOOGLE: &str = "https://accounts.google.com";
+/// Endings of the addresses that Google itself gives out.
+const GOOGLE_ENDINGS: [&str; 3] = ["@gmail.com", "@googlemail.com", ".gserviceaccount.com"];
 
 /// What the ID token of a person lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -226,15 +229,25 @@ fn are_too_many(groups: &BTreeSet<String>) -> bool {
 }
 
 pub(crate) fn name<'a>(oidc: &Oidc, claims: &'a Value) -> Result<Option<&'a str>, Unproven> {
-    // Some providers write this flag as a text.
-    let verified = &claims["email_verified"];
-    let is_verified = verified.is_null() || verified.as_bool() == Some(true) || *verified == "true";
+    let is_verified = has_verified_email(oidc, claims);
     match claim(claims, &oidc.user_claim) {
         Value::Null => Ok(None),
         Value::String(_) if oidc.user_claim == "email" && !is_verified => Err(Unproven::Unverified),
         Value::String(name) if is_name(name) && !name.starts_with(SUBJECT) => Ok(Some(name)),
         _ => Err(Unproven::Claims),
     }
+}
+
+fn has_verified_email(oidc: &Oidc, claims: &Value) -> bool {
+    // A private Google account stays verified after its owner has lost the address.
+    let email = claims["email"].as_str().unwrap_or_default();
+    let is_hosted = claims["hd"].is_string() || GOOGLE_ENDINGS.iter().any(|it| email.ends_with(it));
+    if oidc.issuer == GOOGLE && !is_hosted {
+        return false;
+    }
+    // Some providers write this flag as a text.
+    let verified = &claims["email_verified"];
+    verified.is_null() || verified.as_bool() == Some(true) || *verified == "true"
 }
 
 /// The groups in some claims, and whether these are all groups of the user.

@@ -1,6 +1,6 @@
 //! A user of the provider is one identity, whichever of its claims arrive.
 
-use millrace_crds::access::{AccessFile, Author, Verb};
+use millrace_crds::access::{AccessFile, Author, Oidc, Verb};
 use millrace_types::Address;
 use serde_json::{Value, json};
 
@@ -237,6 +237,22 @@ fn only_the_claim_hd_proves_a_domain() {
         let expected = expected.map(str::to_owned);
         assert_eq!(person(&it, &claims, &Value::Null).map(names), expected);
         assert_eq!(client(&it.0, &token(&it.1, &claims)).map(names), expected);
+    }
+}
+
+#[test]
+fn google_proves_only_the_addresses_that_it_hosts() {
+    let google = json!({"issuer": "https://accounts.google.com"});
+    let google: Oidc = serde_json::from_value(google).unwrap();
+    for (email, domain, expected) in [
+        ("ann@shop.test", Some("shop.test"), None),
+        ("ann@gmail.com", None, None),
+        ("job@shop.iam.gserviceaccount.com", None, None),
+        ("ann@shop.test", None, Some(Unproven::Unverified)),
+    ] {
+        let claims = json!({"email": email, "email_verified": true, "hd": domain});
+        let refusal = crate::oidc::name(&google, &claims).err();
+        assert_eq!(refusal, expected, "{claims}");
     }
 }
 
