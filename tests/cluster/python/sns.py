@@ -233,11 +233,13 @@ def settings_read_back() -> None:
         "Action": "sqs:SendMessage",
     }
     policy = {"Statement": [{**allow, "Sid": str(n)} for n in range(30)]}
-    sqs.set_queue_attributes(QueueUrl="managed", Attributes={"Policy": json.dumps(policy)})
+    for queue in "managed", "small":
+        sqs.set_queue_attributes(QueueUrl=queue, Attributes={"Policy": json.dumps(policy)})
     for other in {"Effect": "Deny"}, {"Principal": "*"}, {"Action": "sqs:*"}:
         wrong = {"Policy": json.dumps({"Statement": allow | other})}
         code = "AWS.SimpleQueueService.UnsupportedOperation"
         refused(code, "Policy", sqs.set_queue_attributes, QueueUrl="managed", Attributes=wrong)
+        refused(code, "Policy", sqs.set_queue_attributes, QueueUrl="small", Attributes=wrong)
     found = sqs.get_queue_attributes(QueueUrl="managed", AttributeNames=["Policy"])["Attributes"]
     assert json.loads(found["Policy"]) == policy, found
     assert "Tags" not in sqs.list_queue_tags(QueueUrl="managed")

@@ -10,7 +10,7 @@ use super::attributes::{MESSAGE_BYTES_MAX, changes, no_limit, seconds};
 use super::properties::{self, EXTRA_BYTES};
 use super::queues::{Create, Named, SetAttributes};
 use super::tags;
-use super::{allow_policy, extras, queue_policy};
+use super::{allow_policy, extras};
 use crate::call::Call;
 use crate::fault::{Fault, Shape};
 use crate::names::{FIFO, QueueName, is_fifo, name_of};
@@ -124,12 +124,10 @@ pub(super) async fn set(call: &Call, request: SetAttributes) -> Result<Value, Fa
     if !queue.by_client {
         return match properties::difference(call, &queue, &wanted).await? {
             None => Ok(Value::Null),
-            Some(name @ (allow_policy::NAME | queue_policy::NAME)) => {
-                Err(Fault::unsupported(format!(
-                    "{} is declared in YAML, where permissions take the place of a {name}",
-                    queue.address
-                )))
-            }
+            Some(name @ allow_policy::NAME) => Err(Fault::unsupported(format!(
+                "{} is declared in YAML, where permissions take the place of a {name}",
+                queue.address
+            ))),
             Some(name) => Err(of_yaml(&queue, &format!("set {}", properties::field(name)))),
         };
     }

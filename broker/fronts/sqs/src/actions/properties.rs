@@ -216,7 +216,10 @@ pub(super) async fn difference<'a>(
             (extras::ENCRYPTED, None) if matches!(value.as_str(), "true" | "false") => true,
             ("FifoQueue" | extras::BY_CONTENT, None) => value == "false",
             (allow_policy::NAME, _) => AllowPolicy::read(value)? == AllowPolicy::of(&queue.spec),
-            (queue_policy::NAME, _) => queue_policy::read(value)? == queue_policy::of(&queue.spec),
+            // Frameworks set it with each subscription. It has no effect, so YAML need not have it.
+            (queue_policy::NAME, _) => {
+                queue_policy::read(value)? == queue_policy::of(&queue.spec) || !queue.by_client
+            }
             ("KmsMasterKeyId", None) if value.is_empty() => true,
             ("RedrivePolicy", _) if value.is_empty() => !has_target(queue),
             ("RedrivePolicy", _) => has_policy(call, queue, value).await?,
