@@ -79,36 +79,67 @@ impl ConsumeLayer {
         target: SharedTarget,
         window: u16,
     ) -> Result<SharedConsumer, Refusal> {
-        let window = window.clamp(1, SHARED_WINDOW_MAX);
-        let memory = caller.keep("a shared subscription", MEMBER_BYTES)?;
-        let unread = caller.memory().map(Unread::new);
-        let mut joining = Joining::new(self, caller, exchange, target, window);
-        let queue = joining.queue.clone();
-        let (orders, ordered) = mpsc::unbounded_channel();
-        let (delivered, deliveries) = mpsc::unbounded_channel();
+        let (mut member, handle) = self.new_member(caller, exchange, target, window)?;
         let (joined, result) = oneshot::channel();
         // The task joins, so that it closes its session also if the caller gives up.
         self.tasks().spawn(Kind::Stream, "member", async move {
             // Sending fails only if the caller has given up.
-            match Box::pin(joining.join()).await {
+            match Box::pin(member.joining.join()).await {
                 Ok(consumer) => {
                     joined.send(Ok(())).ok();
-                    Member::new(joining, ordered, delivered, unread)
-                        .run(consumer)
-                        .await;
+                    member.run(consumer).await;
                 }
                 Err(refusal) => drop(joined.send(Err(refusal))),
             }
             Ok::<(), Infallible>(())
         });
         result.await.unwrap_or_else(|_| Err(draining()))?;
-        Ok(SharedConsumer {
+        Ok(handle)
+    }
+
+    /// Like `join_shared`, after `NO_SUCH_QUEUE`: the member joins when the queue is back.
+    ///
+    /// # Errors
+    /// If the caller has no memory left for a member.
+    pub fn join_shared_later(
+        &self,
+        caller: &Caller,
+        exchange: &Address,
+        target: SharedTarget,
+        window: u16,
+    ) -> Result<SharedConsumer, Refusal> {
+        let (mut member, handle) = self.new_member(caller, exchange, target, window)?;
+        self.tasks().spawn(Kind::Stream, "member", async move {
+            if let Some(consumer) = Box::pin(member.wait_for_queue()).await {
+                member.run(consumer).await;
+            }
+            Ok::<(), Infallible>(())
+        });
+        Ok(handle)
+    }
+
+    fn new_member(
+        &self,
+        caller: &Caller,
+        exchange: &Address,
+        target: SharedTarget,
+        window: u16,
+    ) -> Result<(Member, SharedConsumer), Refusal> {
+        let window = window.clamp(1, SHARED_WINDOW_MAX);
+        let memory = caller.keep("a shared subscription", MEMBER_BYTES)?;
+        let unread = caller.memory().map(Unread::new);
+        let joining = Joining::new(self, caller, exchange, target, window);
+        let queue = joining.queue.clone();
+        let (orders, ordered) = mpsc::unbounded_channel();
+        let (delivered, deliveries) = mpsc::unbounded_channel();
+        let handle = SharedConsumer {
             queue,
             orders,
             deliveries,
             ended: None,
             _memory: memory,
-        })
+        };
+        Ok((Member::new(joining, ordered, delivered, unread), handle))
     }
 }
 

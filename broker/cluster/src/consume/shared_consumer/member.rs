@@ -9,7 +9,7 @@ use bytes::Bytes;
 use millrace_engine::command::Settle;
 use millrace_node::{ConsumerEvent, Credit, Delivered, SettleTag};
 use millrace_proto::v1;
-use millrace_types::Refusal;
+use millrace_types::{ErrorCode, Refusal};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -24,6 +24,8 @@ use crate::consume::consumer::Consumer;
 const TOUCH_EVERY: Duration = Duration::from_secs(1);
 /// Pause before a member joins again, so that a session which ends at once does not make it spin.
 const REJOIN_PAUSE: Duration = Duration::from_millis(100);
+/// Pause between two attempts to join a queue that is gone.
+const ABSENT_PAUSE: Duration = Duration::from_secs(2);
 
 /// What the handle asks of the task.
 #[derive(Debug)]
@@ -34,7 +36,7 @@ pub(super) enum ShareRequest {
 }
 
 pub(super) struct Member {
-    joining: Joining,
+    pub(super) joining: Joining,
     orders: mpsc::UnboundedReceiver<ShareRequest>,
     deliveries: mpsc::UnboundedSender<Prefetched>,
     unread: Option<Arc<Unread>>,
@@ -73,6 +75,23 @@ impl Member {
             last_sequence: 0,
             settling: 0,
         }
+    }
+
+    /// Joins a queue when it exists again. Returns `None` if the member ends before that.
+    pub(super) async fn wait_for_queue(&mut self) -> Option<Consumer> {
+        // A handle without messages can only leave or be dropped.
+        while timeout(ABSENT_PAUSE, self.orders.recv()).await.is_err() && !self.is_draining() {
+            match Box::pin(self.joining.join()).await {
+                Ok(consumer) => return Some(consumer),
+                Err(refusal) if refusal.code == ErrorCode::NoSuchQueue => {}
+                Err(refusal) => {
+                    // The handle may be gone.
+                    self.deliveries.send(Err(refusal)).ok();
+                    break;
+                }
+            }
+        }
+        None
     }
 
     pub(super) async fn run(mut self, consumer: Consumer) {

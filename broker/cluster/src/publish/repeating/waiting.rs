@@ -76,8 +76,12 @@ impl RepeatingPublisher {
         full: &Arc<FullQueues>,
     ) -> LiveProgress {
         let all = prepared.plan_mut();
-        // No wait helps a message that exceeds the limits of a queue.
-        if all.shards.copies.is_empty() || all.refusal().is_some() {
+        // No wait helps a message that exceeds the limits of a queue. Its client sends it again
+        // with each connection, so nobody else may get it.
+        if let Some(refusal) = all.refusal() {
+            return LiveProgress::Final(LiveConfirm::ready(Err(refusal.clone())));
+        }
+        if all.shards.copies.is_empty() {
             return LiveProgress::Final(self.dispatch(Ok(prepared)).await.into_live());
         }
         let left_out = full.leave_out(all);

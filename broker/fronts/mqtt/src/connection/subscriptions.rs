@@ -146,9 +146,9 @@ impl Subscriptions<'_> {
         Ok(reply(self.client, request.packet_id, outcomes))
     }
 
-    /// Joins the queues of a resumed session again. A refusal ends the connection. A queue that is
-    /// gone is forgotten; a forbidden one is not, because the right may return, and a group would
-    /// be deleted with its messages.
+    /// Joins the queues of a resumed session again. A refusal ends the connection. A forbidden
+    /// queue is not forgotten, because the right may return, and a group would be deleted with its
+    /// messages.
     pub(super) async fn restore(&mut self) -> Result<(), Fault> {
         for subscription in self.session.subscriptions() {
             self.client.note_filter(&subscription.filter.to_string());
@@ -161,7 +161,7 @@ impl Subscriptions<'_> {
             let Filter::Shared(target) = Filter::parse(&text)? else {
                 continue;
             };
-            if let Err(refusal) = self.join(&text, &target).await {
+            if let Err(refusal) = self.rejoin(&text, target).await {
                 let may_pass = refusal.code.is_retryable() || refusal.code == ErrorCode::Forbidden;
                 if !may_pass && lasting_reason(&refusal).is_some() {
                     self.session.remember_shared(text, None).await?;
@@ -170,6 +170,20 @@ impl Subscriptions<'_> {
             }
             self.members.set(&text, Some(subscription));
         }
+        Ok(())
+    }
+
+    /// Keeps the subscription to a queue that is gone or hidden: the client has been told that its
+    /// session is present, and will not subscribe again.
+    async fn rejoin(&mut self, text: &str, target: SharedTarget) -> Result<(), Refusal> {
+        match self.join(text, &target).await {
+            Err(refusal) if refusal.code == ErrorCode::NoSuchQueue => {}
+            joined => return joined,
+        }
+        let (client, window) = (self.client, self.window.min(MEMBER_WINDOW_MAX));
+        let member =
+            (client.cluster).join_shared_later(&client.caller, &client.exchange, target, window)?;
+        self.members.add(text, member);
         Ok(())
     }
 

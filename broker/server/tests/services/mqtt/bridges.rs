@@ -203,6 +203,53 @@ async fn a_client_consumes_a_declared_queue_and_its_refusal_makes_a_dead_letter(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_message_of_an_older_client_that_is_too_large_for_a_queue_reaches_nobody() {
+    let (node, address) = node().await;
+    node.declare(vec![work(|_| {})]).await;
+    let mut reader = Device::connect(address, clean("reader")).await;
+    reader.subscribe("#", AtLeastOnce).await;
+    let older = Connect {
+        version: Version::V311,
+        ..with_will(clean("7"), "gone")
+    };
+    let mut device = Device::connect(address, older).await;
+    let mut large = message_at("devices/7/temp", &"x".repeat(1_200_000), AtLeastOnce);
+    large.packet_id = 1;
+
+    device.send([Packet::Publish(large)]).await;
+
+    assert!(device.next().await.is_none());
+    assert_eq!(reader.receive().await.topic, "gone");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resumed_session_consumes_a_deleted_queue_when_it_is_back() {
+    let (node, address) = node().await;
+    let (cluster, caller) = (node.running().cluster(), millrace_cluster::Caller::anyone());
+    let object = v1::TopologyObject {
+        address: WORK.to_owned(),
+        spec: queue("work").spec,
+        ..v1::TopologyObject::default()
+    };
+    cluster
+        .declare(&caller, vec![object.clone()])
+        .await
+        .unwrap();
+    let mut device = Device::connect(address, lasting("7")).await;
+    device.subscribe("$queue/work", AtLeastOnce).await;
+    device.leave(ReasonCode::Success).await;
+    let (addresses, how) = ([WORK.to_owned()], millrace_cluster::Deletion::WithMessages);
+    cluster.delete(&caller, &addresses, how).await.unwrap();
+
+    let mut device = Device::connect(address, lasting("7")).await;
+    device.ping().await;
+    cluster.declare(&caller, vec![object]).await.unwrap();
+    node.publish(WORK, vec![message("back")]).await;
+
+    assert_eq!(device.receive().await.payload, "back");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_device_replies_to_the_inbox_of_a_native_request() {
     let (node, address) = node().await;
     let (cluster, caller) = (node.running().cluster(), millrace_cluster::Caller::anyone());
