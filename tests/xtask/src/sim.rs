@@ -152,6 +152,15 @@ pub(crate) fn run(house: &House, options: &Options) -> Result<Tally> {
     Ok(tally)
 }
 
+/// Compiles the simulator and its tests in processor time that no other process wants.
+pub(crate) fn build_when_idle(house: &House) {
+    let mut build = house.command("chrt");
+    build.args(["--idle", "0", "cargo", "test", "--no-run"]);
+    build.args(["--profile=sim", "--package=millrace-sim"]);
+    // Whoever needs the simulator builds it again, and reports a failure.
+    let _built = build.output();
+}
+
 /// Counts what a message costs a node, and compares the counts with their budgets.
 ///
 /// # Errors

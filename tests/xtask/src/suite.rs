@@ -1,5 +1,5 @@
 //! `cargo xtask test`: the checks that every change has to pass. Everything is installed, compiled
-//! and linted first. The parts that depend on time come last, with nothing beside them. A part
+//! and linted first. Only the simulator is compiled later, while tests leave a core idle. A part
 //! whose inputs are the same as when it last passed is left out.
 
 use std::process::ExitCode;
@@ -61,7 +61,7 @@ pub(crate) struct Options {
 }
 
 /// The parts, in their order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 enum Part {
     /// Compile and lint Rust; check format, generated files and examples in comments
     Rust,
@@ -69,10 +69,6 @@ enum Part {
     Testbed,
     /// Install, compile and lint everything in other languages; runs beside `rust`
     Languages,
-    /// The simulator, with fixed seeds and those that once failed
-    Simulation,
-    /// Instructions, bytes and syncs of a message, against their budgets
-    Costs,
     /// Tests in process, with golden formats and the data of released versions
     Crates,
     /// Real brokers: the command line, faulty disks, three nodes, each front with a real client
@@ -81,6 +77,10 @@ enum Part {
     Crashes,
     /// The five client libraries
     Clients,
+    /// The simulator, with fixed seeds and those that once failed
+    Simulation,
+    /// Instructions, bytes and syncs of a message, against their budgets
+    Costs,
     /// A short story on a real Kubernetes
     Kubernetes,
 }
@@ -146,13 +146,24 @@ impl<'a> Plan<'a> {
             self.run_parts(|part| part == Part::Rust)?;
             beside.join().map_err(|_| anyhow!("a part has panicked"))?
         })?;
-        self.run_parts(|part| part != Part::Rust && !is_beside(part))
+        thread::scope(|scope| {
+            let due = self.due();
+            if due.contains(&Part::Simulation) && due.contains(&Part::Processes) {
+                scope.spawn(|| sim::build_when_idle(self.house));
+            }
+            self.run_parts(|part| (Part::Crates..Part::Simulation).contains(&part))
+        })?;
+        self.run_parts(|part| part >= Part::Simulation)
+    }
+
+    fn due(&self) -> Vec<Part> {
+        let due = self.parts.iter().filter(|(_, checks)| !checks.is_empty());
+        due.map(|(part, _)| *part).collect()
     }
 
     /// Says what runs, how long it takes, and what it installs.
     fn announce(&self) {
-        let due = self.parts.iter().filter(|(_, checks)| !checks.is_empty());
-        let due: Vec<Part> = due.map(|(part, _)| *part).collect();
+        let due = self.due();
         if due.is_empty() {
             return;
         }
