@@ -5,6 +5,7 @@ resources is level in the second half. A seed fixes the faults, but not what the
 """
 
 import argparse
+import json
 import os
 import random
 import re
@@ -17,6 +18,7 @@ import time
 import traceback
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
+from http.client import HTTPException
 from pathlib import Path
 from statistics import linear_regression, median
 from threading import Thread
@@ -134,6 +136,9 @@ def sample(cluster: Cluster) -> dict[str, float]:
     disks = [sum(it.st_blocks for it in files) * 512 / MIB for files in sizes]
     return {name: gauge(metric) for name, metric in GAUGES.items()} | {
         "memory, MiB": gauge("millrace_memory_used_bytes") / MIB,
+        # These two are not judged, but tell where memory has gone.
+        "state, MiB": gauge("millrace_state_memory_bytes") / MIB,
+        "bodies, MiB": gauge("millrace_shard_resident_bytes") / MIB,
         "disk, MiB": disks[0],
         "files": len(sizes[0]),
         "disk of all, MiB": sum(disks),
@@ -169,7 +174,11 @@ class Soak:
     def __init__(self, binary: str, folder: Path, seed: int) -> None:
         rows = [Row(kind(), "kept", False) for kind in LASTING.values()]
         self.estate, self.random = Estate(binary, folder, rows), random.Random(seed)
-        self.cluster = self.estate.cluster(3)
+        # Caches are shares of this limit. A large one that is still filling looks like a leak.
+        self.cluster = self.estate.cluster(3, "--memory-limit", "128Mi")
+        # With fewer shards than brokers, broker 0 might never lead one.
+        for node in self.cluster.nodes:
+            node.options[node.options.index("--shards") + 1] = "6"
         self.faults: list[Period] = []
         self.ledgers = [Ledger(self.estate, row, self.faults, seed) for row in rows]
         self.clients = {"visitor": Client(self.estate, visit, 2, f"{seed} visit")}
@@ -187,6 +196,8 @@ class Soak:
             if it.has_retention:
                 self.estate.at.run(f"change topic/{it.kind.name} --retention {RETENTION_SECONDS}s")
         self.began = time.monotonic()
+        # A missing metric has to fail now, and not at the end.
+        self.take_sample()
         for client in self.clients.values():
             client.start()
         Thread(target=self.keep_sampling, daemon=True).start()
@@ -194,9 +205,14 @@ class Soak:
     def keep_sampling(self) -> None:
         while not self.clients["visitor"].ending.wait(SAMPLE_SECONDS):
             # A file can vanish while it is counted. Too few samples fail the verdict.
-            with suppress(AssertionError, OSError):
+            with suppress(AssertionError, OSError, HTTPException):
                 if all(it.end < time.monotonic() for it in self.faults):
-                    self.samples.append((time.monotonic() - self.began, sample(self.cluster)))
+                    self.take_sample()
+
+    def take_sample(self) -> None:
+        self.samples.append((time.monotonic() - self.began, sample(self.cluster)))
+        with (self.estate.folder / "samples").open("a") as file:
+            print(json.dumps(self.samples[-1]), file=file)
 
     def await_progress(self) -> None:
         """Every client has to succeed, and every reader to get a message that is sent from now."""
@@ -299,11 +315,12 @@ def main() -> bool:
     folder, failures = Path(tempfile.mkdtemp(prefix="estate-soak-")), []
     print(f"seed {options.seed}; data and logs are in {folder}, and stay after a failure")
     soak = Soak(options.binary, folder, options.seed)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         soak.start()
         soak.strike(options.minutes * 60, options.fault_every)
         soak.finish()
-    except Exception as error:
+    except (Exception, KeyboardInterrupt) as error:
         traceback.print_exc()
         failures.append(f"{type(error).__name__}: {error}")
     failures += soak.report()
@@ -314,9 +331,7 @@ def main() -> bool:
     else:
         print(f"Levels are NOT enforced in a run of less than {LEVEL_MINUTES} minutes.")
     print(*(f"FAULT: {it}" for it in failures), "FAILED" if failures else "ok", sep="\n")
-    if failures:
-        (folder / "samples").write_text("".join(f"{it}\n" for it in soak.samples))
-    else:
+    if not failures:
         shutil.rmtree(folder)
     return not failures
 

@@ -5,6 +5,7 @@ import random
 import re
 import time
 import uuid
+from bisect import bisect
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -17,7 +18,7 @@ from confluent_kafka import Producer
 from estate_clients import Clients
 from estate_fixture import Estate, Row
 
-# Longer than a fault and the recovery from it, so that retention overtakes no reader.
+# Longer than a fault and the recovery from it, so that retention takes no unread message.
 RETENTION_SECONDS = 300
 PATIENCE_SECONDS = 10
 # A client moves to a random broker after this many calls, or after an error.
@@ -25,6 +26,8 @@ CALLS_AT_BROKER = 30
 PADDING = "." + "x" * 4000
 # These kinds keep their order through redeliveries, as Kafka's topics do.
 ORDERED = {"ordered", "deduplication"}
+# These kinds pass a queue with room for one message, so a reader may get only one in each call.
+NARROW = {"outbox", "deleted", "binding"}
 # For each message of these kinds, one reaches no queue. A crash loses the last second's count.
 UNQUEUED = {"exchange": "unroutable", "sns": "no_listener", "retained": "broadcast"}
 UNCOUNTED_PER_CRASH = 3
@@ -157,7 +160,7 @@ def visit(at: Clients) -> None:
 
 
 class Ledger:
-    """The messages of one kind, numbered from 0. Two hours take about 2 MB."""
+    """The messages of one kind, numbered from 0."""
 
     def __init__(self, estate: Estate, row: Row, faults: list[Period], seed: int) -> None:
         self.row, self.kind, self.faults = row, row.kind, faults
@@ -167,13 +170,15 @@ class Ledger:
         is_short = self.is_kafka or self.kind.name in ("deduplication", "retained")
         self.padding = "" if is_short else PADDING
         self.sent = self.repeats = self.during_faults = 0
+        self.sent_at: list[float] = []
         self.confirmed: set[int] = set()
         # The latest call that has got each message, in the order of first arrivals.
         self.arrived: dict[int, Period] = {}
         self.newest = -1
         self.wrong: dict[str, list[int]] = {}
         self.lock = Lock()
-        self.sender = Client(estate, self.send, 1, f"{seed} send {self.kind.name}")
+        pause = 6 if self.kind.name in NARROW else 1
+        self.sender = Client(estate, self.send, pause, f"{seed} send {self.kind.name}")
         pause = 4 if self.kind.keeps else 1
         self.reader = Client(estate, self.take, pause, f"{seed} take {self.kind.name}")
 
@@ -181,6 +186,7 @@ class Ledger:
         """A sender repeats an unconfirmed message only if the broker has to recognise it."""
         repeats = isinstance(self.kind, kinds.Idempotent | kinds.Deduplication)
         if not repeats or len(self.confirmed) == self.sent:
+            self.sent_at.append(time.monotonic())
             self.sent += 1
         number = self.sent - 1
         body = f"{number}{self.padding}"
@@ -229,10 +235,12 @@ class Ledger:
             self.check_log(numbers)
 
     def check_log(self, numbers: list[int]) -> None:
-        """Each reading of a log has every message once, and no gap."""
+        """Each reading of a log has every message once, and no gap except by retention."""
+        kept = bisect(self.sent_at, time.monotonic() - RETENTION_SECONDS)
         self.blame("stored twice", [it for it, count in Counter(numbers).items() if count > 1])
         for one, next_one in pairwise(it for it in numbers if it in self.confirmed):
-            self.blame("missing in the log", [*self.confirmed & {*range(one + 1, next_one)}])
+            gap = range(max(one + 1, kept), next_one)
+            self.blame("missing in the log", [*self.confirmed & {*gap}])
             self.blame("out of order", [next_one] if next_one < one else [])
 
     def blame(self, what: str, numbers: list[int]) -> None:
