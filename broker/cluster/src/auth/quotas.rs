@@ -64,6 +64,9 @@ pub(crate) enum Payment {
     AtOnce,
     /// It waits until it has paid in parts. A stream that split its batch would lose the order.
     InParts,
+    /// As `InParts`, for temporary queues, which may exceed the limit of bytes a little. Workers
+    /// that would drain a namespace send their greetings and replies there.
+    Temporary,
     /// It pays after it is stored, and is refused if an earlier one is still unpaid at this time.
     Afterwards(tokio::time::Instant),
     /// Whatever its size, it was charged before, for a queue in memory that has not taken it.
@@ -179,6 +182,22 @@ impl Quotas {
             .with("actual", messages.to_string()))
     }
 
+    /// As `pay`, but refuses if the turn of the first part is too far away.
+    async fn pace(
+        &self,
+        namespace: &str,
+        messages: u32,
+        wait_max: Duration,
+    ) -> Result<(), Refusal> {
+        let first = self.part(namespace, messages);
+        let turn = (Instant::now(), wait_max.min(WAIT_MAX));
+        let wait = self.book().pace(namespace, first.into(), turn)?;
+        if !wait.is_zero() {
+            sleep(wait).await;
+        }
+        self.pay(namespace, messages - first).await
+    }
+
     /// Pays for messages in parts. The limit is read for each, so that a higher one ends the wait.
     async fn pay(&self, namespace: &str, mut unpaid: u32) -> Result<(), Refusal> {
         while unpaid > 0 {
@@ -270,6 +289,14 @@ impl AuthLayer {
             Payment::Afterwards(until) => {
                 return self.charge_afterwards(caller, address, amount, until).await;
             }
+            Payment::Temporary => {
+                let keep =
+                    |book: &mut QuotaBook, known| book.keep_extra(namespace, amount.bytes, known);
+                quotas.decide(patience(caller), keep).await?;
+                return quotas
+                    .pace(namespace, amount.messages, patience(caller))
+                    .await;
+            }
             Payment::InParts => quotas.part(namespace, amount.messages),
             Payment::AtOnce => quotas.at_once(namespace, amount.messages)?,
         };
@@ -306,13 +333,7 @@ impl AuthLayer {
                 _ => {}
             }
         }
-        let first = quotas.part(namespace, amount.messages);
-        let turn = (Instant::now(), wait_max.min(WAIT_MAX));
-        let wait = quotas.book().pace(namespace, first.into(), turn)?;
-        if !wait.is_zero() {
-            sleep(wait).await;
-        }
-        quotas.pay(namespace, amount.messages - first).await
+        quotas.pace(namespace, amount.messages, wait_max).await
     }
 
     /// Counts a reply as a message of the namespace that has asked for it, and returns how long

@@ -95,6 +95,11 @@ pub(super) trait Publishable: Send + Sync {
         false
     }
 
+    /// True if only temporary queues get the messages.
+    fn is_temporary(_: &Self::Plan, _: &CatalogueView) -> bool {
+        false
+    }
+
     /// Makes compressed messages ready for their checks.
     fn unpack(&mut self, _: &PublishLayer) -> impl Future<Output = Result<(), Refusal>> + Send {
         std::future::ready(Ok(()))
@@ -163,6 +168,9 @@ impl PublishLayer {
             (view, planned, None)
         };
         if self.has_quotas() && amount.messages > 0 {
+            if matches!(payment, Payment::InParts) && M::is_temporary(&plan, &view) {
+                payment = Payment::Temporary;
+            }
             let charge = || self.charge(entrance.caller(), address, amount, payment);
             Box::pin(self.outlasting(entrance, charge)).await?;
         }

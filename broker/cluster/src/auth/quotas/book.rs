@@ -244,6 +244,12 @@ impl QuotaBook {
         self.keep_within(namespace, bytes, known, bound)
     }
 
+    /// As `keep`, for temporary queues. They get half of the reserve, and commits the rest.
+    pub(super) fn keep_extra(&mut self, namespace: &str, bytes: u64, known: Knowledge) -> Verdict {
+        let bound = |limit: u64| limit.saturating_add(limit / WORKERS_RESERVE_PARTS / 2);
+        self.keep_within(namespace, bytes, known, bound)
+    }
+
     fn keep_within(
         &mut self,
         namespace: &str,

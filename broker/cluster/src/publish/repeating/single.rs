@@ -123,6 +123,17 @@ impl Publishable for SingleMessage<'_> {
         }
     }
 
+    fn is_temporary(all: &Destinations, view: &CatalogueView) -> bool {
+        let is_temporary = |copy: &MessageCopy| {
+            let rules = view
+                .topology()
+                .ok()
+                .and_then(|it| it.rules(&copy.log.address));
+            matches!(rules, Some(it) if it.is_temporary())
+        };
+        all.live.is_none() && all.listened.is_empty() && all.shards.copies.iter().all(is_temporary)
+    }
+
     fn plan(
         self,
         cluster: &PublishLayer,

@@ -1,10 +1,11 @@
 //! A queue, disk or requester without room ends no channel, and costs other queues nothing.
 
-use millrace_cluster::{AnswerEvent, Caller, DeclareQueue};
+use millrace_cluster::{AnswerEvent, Caller, DeclareQueue, QuotaLimits};
 
 use super::*;
 use crate::delayed_exchanges::until;
 use crate::exchanges::{A, B, binding};
+use crate::quotas::{NONE, limit};
 use crate::routed_dead_letters::reject;
 
 const BLOCKED: Id = (10, 60);
@@ -35,6 +36,31 @@ async fn a_full_disk_blocks_the_publisher_to_an_exchange() {
     wire.send(&to_all(b"1")).await;
 
     wire.expect(BLOCKED).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_quota_leaves_a_little_room_for_temporary_queues() {
+    let (node, address) = node().await;
+    let (mut wire, name) = (guest(address).await, short("replies"));
+    wire.call((85, 10), &[&[0]]).await;
+    wire.call((50, 10), &[&[0, 0], &name, &[4], NO_TABLE]).await;
+    let fanout = short("amq.fanout");
+    wire.call((50, 20), &[&[0, 0], &name, &fanout, &[0, 0], NO_TABLE])
+        .await;
+    node.publish(ORDERS, vec![message(&"x".repeat(100_000))])
+        .await;
+    let bytes = Some(100_000);
+    limit(std::slice::from_ref(&node), QuotaLimits { bytes, ..NONE }).await;
+
+    for (sent, reply) in [
+        (publish("orders", b"task"), NACK),
+        (publish("replies", b"result"), ACK),
+        (to_all(b"hello"), ACK),
+        (to_all(&[b'x'; 7000]), NACK),
+    ] {
+        wire.send(&sent).await;
+        wire.expect(reply).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
