@@ -243,6 +243,16 @@ def a_commit_counts_messages_and_not_their_copies(peer: Peer, topic: str) -> Non
 
 
 @case
+def a_selector_sees_long_ids(peer: Peer, queue: str) -> None:
+    text = "x" * 300
+    long = Message("b", id=text, correlation_id=text, subject=text, group_id=text)
+    fill(peer, queue, [Message("a"), long])
+    names = ["JMSMessageID", "JMSCorrelationID", "JMSType", "JMSXGroupID"]
+    selector = " AND ".join(f"{it} = '{text}'" for it in names)
+    same(bodies(drained(peer, consumer(peer, queue, selector=selector))), "b")
+
+
+@case
 def a_selector_can_name_a_thousand_requests(peer: Peer, queue: str) -> None:
     ids = [f"Camel-0123456789ABCDE-{it:016X}" for it in range(1001)]
     fill(

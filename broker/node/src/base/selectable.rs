@@ -32,10 +32,19 @@ impl Selectable<'_> {
             FieldName::Jms(field) => field,
         };
         match field {
+            // AMQP 1.0 keeps a text that is too long for its field in a routing header.
+            JmsField::MessageId if message.id.is_empty() => header(message, "JMSMessageID"),
+            JmsField::CorrelationId if message.correlation_id.is_empty() => {
+                header(message, "JMSCorrelationID")
+            }
+            JmsField::Type if message.r#type.is_empty() => header(message, "JMSType"),
             JmsField::MessageId => id(&message.id),
             JmsField::CorrelationId => id(&message.correlation_id),
             JmsField::Type => unless_empty(&message.r#type),
-            JmsField::GroupId => unless_empty(&message.key),
+            JmsField::GroupId => {
+                let key = std::str::from_utf8(message.key_bytes().unwrap_or_default());
+                unless_empty(key.unwrap_or_default())
+            }
             JmsField::UserId => unless_empty(&message.user_id),
             JmsField::AppId => unless_empty(&message.app_id),
             JmsField::Priority => {

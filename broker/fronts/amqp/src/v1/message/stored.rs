@@ -62,6 +62,7 @@ impl Inbound {
             ..v1::Message::default()
         };
         limit_headers(&mut message);
+        keep_long_texts(&mut message, &properties);
         let group = properties.group.bytes().filter(|it| !it.is_empty());
         if let Some(key) = group.or_else(|| named(KEY)) {
             message.set_key(Bytes::copy_from_slice(key));
@@ -166,6 +167,24 @@ impl Inbound {
         let sent = sent
             .filter(|it| ![NON_DURABLE_HEADER, SENDER_HEADER, COPY_HEADER].contains(&&*it.name));
         own.chain(sent).collect()
+    }
+}
+
+/// Lets selectors see the texts that are too long for their native fields.
+fn keep_long_texts(message: &mut v1::Message, properties: &PropertyList<'_>) {
+    for (name, field) in [
+        ("JMSMessageID", properties.id),
+        ("JMSCorrelationID", properties.correlation_id),
+        ("JMSType", properties.subject),
+    ] {
+        if field.data.len() > PROPERTY_BYTES_MAX
+            && let Some(text) = field.text()
+        {
+            message.routing_headers.push(v1::Header {
+                name: name.to_owned(),
+                value: Some(Native::Text(text.to_owned())),
+            });
+        }
     }
 }
 
