@@ -315,6 +315,24 @@ fn a_trim_waits_while_a_full_disk_refuses_the_results() {
 }
 
 #[test]
+fn retention_goes_on_while_a_full_disk_holds_up_the_rounds() {
+    sites(4, |east, west| async move {
+        let brief = topic_with(TOPIC, 1, |spec| spec.age_ms_max = Some(40_000));
+        east.0.declare(vec![brief]).await;
+        west.follows().await;
+        (0..3).for_each(|node| west.0.disk(node).set_capacity(Some(0)));
+        west.synced().await;
+        east.publish(JOBS, "3").await.unwrap();
+        west.shows(|it| it.problem.contains("disk")).await;
+        assert_eq!(west.records().await.len(), 2);
+
+        west.pass_seconds(50).await;
+
+        assert_eq!(west.records().await.len(), 0);
+    });
+}
+
+#[test]
 fn a_trim_beyond_the_end_of_the_copy_is_counted_and_waits_too() {
     sites(91, |east, west| async move {
         west.follows().await;
