@@ -157,7 +157,7 @@ pub(crate) fn build_when_idle(house: &House) {
     let mut build = house.command("chrt");
     build.args(["--idle", "0", "cargo", "test", "--no-run"]);
     build.args(["--profile=sim", "--package=millrace-sim"]);
-    // Whoever needs the simulator builds it again, and reports a failure.
+    // The part that needs the simulator builds it again, and reports a failure.
     let _built = build.output();
 }
 
