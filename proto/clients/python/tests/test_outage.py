@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import socket
 import threading
 import time
 
@@ -13,6 +14,15 @@ from broker import Broker, wait_until
 from millrace_client import Client, Delivery, MillraceError, PublishError, _refusals, sync
 
 QUEUE = "queue/patient"
+
+
+def test_a_consumer_leaves_a_server_that_never_completes_the_connection(broker: Broker) -> None:
+    with sync.Client(broker.url) as client:
+        client.publish(QUEUE, "waiting")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        urls = f"http://127.0.0.1:{silent.getsockname()[1]},{broker.url}"
+        with sync.Client(urls, direct=False) as client:
+            assert [it.payload for it in client.consume(QUEUE, limit=1, wait=15)] == [b"waiting"]
 
 
 def test_what_was_given_up_is_not_sent_later(broker: Broker) -> None:

@@ -141,6 +141,7 @@ class Stream:
         """Called before each frame. With it, `answered` is called after each reply."""
         self._changed: asyncio.Event | None = None
         self._hearing: asyncio.Task[None] | None = None
+        self._opening: asyncio.Future[None] | None = None
         self._lost: MillraceError | None = None
         open_call = route.channel.stream_stream(
             f"/millrace.v1.{method}", frame.SerializeToString, reply.FromString
@@ -152,7 +153,11 @@ class Stream:
         if self.on_send is not None:
             self.on_send()
         try:
-            await self._call.write(frame)
+            if self.has_answered:
+                await self._call.write(frame)
+            else:
+                self._opening = asyncio.ensure_future(self._call.write(frame))
+                await self._opening
         except grpc.aio.AioRpcError as failure:
             raise _error(failure) from None
         except asyncio.CancelledError:
@@ -200,6 +205,9 @@ class Stream:
         """Ends the call as if its connection was lost, because the server stands still."""
         self._lost = stands_still()
         self._call.cancel()
+        if self._opening is not None:
+            # gRPC never ends a write whose call is cancelled before it has a connection.
+            self._opening.cancel()
 
     async def _listen(self, hear: Callable[[Any], object], changed: asyncio.Event) -> None:
         try:
