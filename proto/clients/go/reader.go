@@ -276,7 +276,7 @@ func (client *Client) logGap(address string, gap *pb.Gap) {
 
 func (reading *reading) opening() *pb.SubscribeFrame {
 	open := &pb.SubscribeOpen{
-		Address: reading.address, From: reading.from.wire,
+		Address: reading.address, From: reading.from.wire, AllPartitions: reading.partition == nil && reading.ends == nil,
 		Credit: &pb.ConsumeCredit{Messages: readAheadMessages, Bytes: readAheadBytes},
 	}
 	for partition, offset := range reading.next {

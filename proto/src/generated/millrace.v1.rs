@@ -13227,6 +13227,11 @@ pub struct SubscribeOpen {
     /// A member that is silent for this long loses its partitions. 6 s to 30 min; unset means 30 s.
     #[prost(message, optional, tag = "10")]
     pub session_timeout: ::core::option::Option<::prost_types::Duration>,
+    /// Also reads the partitions that are not in `partitions`, and those that are added later, from
+    /// their beginning. A reader of a whole topic sets it when it continues at its offsets. Ignored if
+    /// `partitions` is empty, and by brokers before 0.5.0.
+    #[prost(bool, tag = "11")]
+    pub all_partitions: bool,
     /// The client takes `stored_batch` replies besides `messages`. They cost the broker less.
     #[prost(bool, tag = "1500")]
     pub stored_batches: bool,

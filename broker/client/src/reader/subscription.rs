@@ -254,6 +254,7 @@ impl Subscription {
                 messages: self.options.prefetch_messages,
                 bytes: self.options.prefetch_bytes,
             }),
+            all_partitions: self.options.partitions.is_empty(),
             stored_batches: true,
             ..SubscribeOpen::default()
         };

@@ -1,6 +1,7 @@
 //! Reads a topic continuously. The partitions take turns, and each has its own position. The
 //! cluster does not store the positions of a subscription; its reader has to remember them.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::ops::Range;
@@ -37,9 +38,8 @@ pub struct Subscription {
     caller: Caller,
     address: Arc<Address>,
     catalogue: watch::Receiver<Arc<CatalogueView>>,
-    /// Number of partitions that were started so far, if all partitions are read; `None` if the
-    /// reader named its partitions, and later ones are ignored.
-    grown: Option<u32>,
+    /// False if the reader wants only the partitions that it has named.
+    reads_all: bool,
     /// Next position, by partition.
     places: BTreeMap<u32, Position>,
     /// Partitions that may have unread messages.
@@ -95,7 +95,7 @@ impl ConsumeLayer {
             caller: Caller::clone(caller),
             address,
             catalogue,
-            grown: wanted.partitions.is_empty().then_some(partitions),
+            reads_all: wanted.partitions.is_empty(),
             places: BTreeMap::new(),
             due: VecDeque::new(),
             waiting: FuturesUnordered::new(),
@@ -164,6 +164,12 @@ impl Subscription {
         Ok(start)
     }
 
+    /// Also reads the partitions that were not named, and later ones, from their beginning.
+    pub fn include_all_partitions(&mut self) {
+        self.reads_all = true;
+        self.catalogue.mark_changed();
+    }
+
     /// The offset of a partition's last message, if it has one. After a restore or an abort, the
     /// next one is far beyond it.
     ///
@@ -218,7 +224,7 @@ impl Subscription {
                     self.due.push_back(partition);
                     return Ok(());
                 }
-                Ok(()) = self.catalogue.changed(), if self.grown.is_some() => {
+                Ok(()) = self.catalogue.changed(), if self.reads_all => {
                     if self.grow()? {
                         return Ok(());
                     }
@@ -228,7 +234,7 @@ impl Subscription {
         }
     }
 
-    /// Adds partitions that the topic got after the start. They are added once their shards have
+    /// Adds the partitions that are not being read yet. They are added once their shards have
     /// created them, which changes the catalogue again. Returns whether there are any.
     fn grow(&mut self) -> Result<bool, Refusal> {
         let outstanding = {
@@ -239,12 +245,14 @@ impl Subscription {
             return Ok(false);
         }
         let now = partitions(&self.catalogue, &self.address)?;
-        let before = self.grown.replace(now).unwrap_or(now);
-        for partition in before..now {
-            self.places.insert(partition, Position::Earliest);
-            self.due.push_back(partition);
+        let before = self.places.len();
+        for partition in 0..now {
+            if let Entry::Vacant(place) = self.places.entry(partition) {
+                place.insert(Position::Earliest);
+                self.due.push_back(partition);
+            }
         }
-        Ok(before < now)
+        Ok(before < self.places.len())
     }
 
     /// Reads the next partition in turn; `None` if no partition may have unread messages. The first

@@ -246,6 +246,17 @@ async fn a_subscription_takes_on_partitions_that_are_added() {
     let node = Node::declaring(vec![topic("t", 1)]).await;
     let mut subscription = Subscription::open(&node, open(100)).await;
     subscription.opened().await;
+    let resuming = |partition| v1::SubscribeOpen {
+        partitions: vec![v1::PartitionStart {
+            partition,
+            from: at(At::Offset(0)),
+        }],
+        from: at(At::Latest(v1::position::Latest {})),
+        all_partitions: true,
+        ..open(100)
+    };
+    let mut resumed_before = Subscription::open(&node, resuming(0)).await;
+    resumed_before.opened().await;
     let mut grown = topic("t", 4);
     grown.generation = 2;
     node.declare(vec![grown]).await;
@@ -257,6 +268,11 @@ async fn a_subscription_takes_on_partitions_that_are_added() {
     let partitions: std::collections::BTreeSet<u32> =
         seen.iter().map(|message| message.partition).collect();
     assert_eq!(partitions.len(), 4);
+
+    resumed_before.messages(40).await;
+    let mut resumed_after = Subscription::open(&node, resuming(2)).await;
+    resumed_after.opened().await;
+    resumed_after.messages(40).await;
 }
 
 #[tokio::test]

@@ -172,7 +172,9 @@ export class Reader {
     this.#expected = AHEAD_MESSAGES;
     this.#owedBytes = 0;
     const credit = { messages: AHEAD_MESSAGES, bytes: AHEAD_BYTES };
-    this.#stream.send({ open: { address: this.#address, from: this.#from, partitions, credit } });
+    const allPartitions = this.#reading.isFollowing && partition === undefined;
+    const open = { address: this.#address, from: this.#from, partitions, allPartitions, credit };
+    this.#stream.send({ open });
   }
 
   #lost(error: MillraceError | undefined): void {

@@ -236,6 +236,25 @@ def test_a_topic_is_read_from_anywhere_to_its_end(broker: Broker) -> None:
     run(story())
 
 
+def test_a_reader_gets_a_partition_that_was_added_while_it_was_away(
+    broker: Broker, tmp_path: Path
+) -> None:
+    async def story() -> None:
+        async with Client(broker.url) as client:
+            await client.publish("topic/orders", "old")
+            events = client.read("topic/orders", start="earliest")
+            assert (await anext(events)).payload == b"old"
+            broker.kill()
+            topology = tmp_path / "topology.yaml"
+            topology.write_text(topology.read_text().replace("partitions: 3", "partitions: 4"))
+            broker.start()
+            async with client.publisher("topic/orders", partition=3) as orders:
+                await orders.send("new")
+            assert (await anext(events)).payload == b"new"
+
+    run(story())
+
+
 def test_a_publisher_names_what_was_refused(broker: Broker) -> None:
     async def story() -> None:
         async with Client(broker.url) as client:

@@ -571,6 +571,10 @@ type SubscribeOpen struct {
 	Held []*HeldPartition `protobuf:"bytes,9,rep,name=held,proto3" json:"held,omitempty"`
 	// A member that is silent for this long loses its partitions. 6 s to 30 min; unset means 30 s.
 	SessionTimeout *durationpb.Duration `protobuf:"bytes,10,opt,name=session_timeout,json=sessionTimeout,proto3" json:"session_timeout,omitempty"`
+	// Also reads the partitions that are not in `partitions`, and those that are added later, from
+	// their beginning. A reader of a whole topic sets it when it continues at its offsets. Ignored if
+	// `partitions` is empty, and by brokers before 0.5.0.
+	AllPartitions bool `protobuf:"varint,11,opt,name=all_partitions,json=allPartitions,proto3" json:"all_partitions,omitempty"`
 	// The client takes `stored_batch` replies besides `messages`. They cost the broker less.
 	StoredBatches bool `protobuf:"varint,1500,opt,name=stored_batches,json=storedBatches,proto3" json:"stored_batches,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -675,6 +679,13 @@ func (x *SubscribeOpen) GetSessionTimeout() *durationpb.Duration {
 		return x.SessionTimeout
 	}
 	return nil
+}
+
+func (x *SubscribeOpen) GetAllPartitions() bool {
+	if x != nil {
+		return x.AllPartitions
+	}
+	return false
 }
 
 func (x *SubscribeOpen) GetStoredBatches() bool {
@@ -1712,7 +1723,7 @@ const file_millrace_go_client_v1_stream_proto_rawDesc = "" +
 	"\x06commit\x18\x04 \x01(\v2\x1d.millrace_go_client.v1.CommitH\x00R\x06commit\x12=\n" +
 	"\breleased\x18\x05 \x01(\v2\x1f.millrace_go_client.v1.ReleasedH\x00R\breleased\x124\n" +
 	"\x05leave\x18\x06 \x01(\v2\x1c.millrace_go_client.v1.LeaveH\x00R\x05leaveB\a\n" +
-	"\x05frame\"\xed\x03\n" +
+	"\x05frame\"\x94\x04\n" +
 	"\rSubscribeOpen\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12E\n" +
 	"\n" +
@@ -1726,7 +1737,8 @@ const file_millrace_go_client_v1_stream_proto_rawDesc = "" +
 	"\aattempt\x18\b \x01(\rR\aattempt\x128\n" +
 	"\x04held\x18\t \x03(\v2$.millrace_go_client.v1.HeldPartitionR\x04held\x12B\n" +
 	"\x0fsession_timeout\x18\n" +
-	" \x01(\v2\x19.google.protobuf.DurationR\x0esessionTimeout\x12&\n" +
+	" \x01(\v2\x19.google.protobuf.DurationR\x0esessionTimeout\x12%\n" +
+	"\x0eall_partitions\x18\v \x01(\bR\rallPartitions\x12&\n" +
 	"\x0estored_batches\x18\xdc\v \x01(\bR\rstoredBatches\"W\n" +
 	"\rHeldPartition\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x14\n" +

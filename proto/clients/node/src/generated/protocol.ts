@@ -4063,6 +4063,7 @@ export interface SubscribeOpen {
   attempt: number;
   held: HeldPartition[];
   sessionTimeout: Duration | undefined;
+  allPartitions: boolean;
   storedBatches: boolean;
 }
 
@@ -4078,6 +4079,7 @@ export function readSubscribeOpen(from: Reader, end: number): SubscribeOpen {
     attempt: 0,
     held: [],
     sessionTimeout: undefined,
+    allPartitions: false,
     storedBatches: false,
   };
   while (from.at < end) {
@@ -4113,6 +4115,9 @@ export function readSubscribeOpen(from: Reader, end: number): SubscribeOpen {
       case 82:
         made.sessionTimeout = readDuration(from, from.end());
         break;
+      case 88:
+        made.allPartitions = from.boolean();
+        break;
       case 12000:
         made.storedBatches = from.boolean();
         break;
@@ -4127,6 +4132,9 @@ export function readSubscribeOpen(from: Reader, end: number): SubscribeOpen {
 export function writeSubscribeOpen(to: Writer, message: Draft<SubscribeOpen>): void {
   if (message.storedBatches) {
     to.boolean(12000, message.storedBatches);
+  }
+  if (message.allPartitions) {
+    to.boolean(88, message.allPartitions);
   }
   if (message.sessionTimeout !== undefined) {
     const before = to.length;

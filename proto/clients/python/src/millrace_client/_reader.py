@@ -147,6 +147,7 @@ class Reading:
     def _opening(self) -> Any:
         frame = _wire.SubscribeFrame()
         frame.open.address = self._address
+        frame.open.all_partitions = self._follow and self._partition is None
         set_position(getattr(frame.open, "from"), self._start)
         for partition, offset in self._next.items():
             start = frame.open.partitions.add(partition=partition)

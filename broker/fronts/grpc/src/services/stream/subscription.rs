@@ -88,8 +88,12 @@ async fn open<'a>(
     let mut credit = Balance::default();
     credit.add(open.credit.map(convert::credit).unwrap_or_default());
     let lender = open.stored_batches.then_some(lender);
+    let reads_all = open.all_partitions;
     let wanted = wanted(open)?;
-    let (subscription, starts) = cluster.subscribe(&client.caller, wanted).await?;
+    let (mut subscription, starts) = cluster.subscribe(&client.caller, wanted).await?;
+    if reads_all {
+        subscription.include_all_partitions();
+    }
     let starts = starts.into_iter().map(|(partition, start)| {
         let start = start.get();
         v1::PartitionOpened { partition, start }

@@ -2918,6 +2918,7 @@ final class Protocol {
     int attempt;
     final List<HeldPartition> held = new ArrayList<>();
     Duration sessionTimeout;
+    boolean allPartitions;
     boolean storedBatches;
 
     static SubscribeOpen read(WireReader from, int end) {
@@ -2935,6 +2936,7 @@ final class Protocol {
           case 64 -> made.attempt = from.integer();
           case 74 -> made.held.add(HeldPartition.read(from, from.end()));
           case 82 -> made.sessionTimeout = from.duration();
+          case 88 -> made.allPartitions = from.bool();
           case 12000 -> made.storedBatches = from.bool();
           default -> from.skip(tag);
         }
@@ -2947,6 +2949,9 @@ final class Protocol {
     public void write(WireWriter to) {
       if (storedBatches) {
         to.bool(12000, storedBatches);
+      }
+      if (allPartitions) {
+        to.bool(88, allPartitions);
       }
       if (sessionTimeout != null) {
         to.duration(82, sessionTimeout);

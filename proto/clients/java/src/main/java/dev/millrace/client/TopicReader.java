@@ -138,6 +138,7 @@ final class TopicReader implements Stream.Listener<Protocol.SubscribeReply> {
     frame.open = new Protocol.SubscribeOpen();
     frame.open.address = address;
     frame.open.from = from.wire;
+    frame.open.allPartitions = ends == null && from.partition == Position.ALL;
     frame.open.credit = new Protocol.ConsumeCredit();
     frame.open.credit.messages = AHEAD_MESSAGES;
     frame.open.credit.bytes = AHEAD_BYTES;
