@@ -431,8 +431,6 @@ fn check_complete(status: &v1::LinkStatus) -> Result<(), Refusal> {
         .find(|it| it.stuck || !matches!(it.state(), Copying | Promoted | SourceMissing))
     {
         Some(stopped) => Err(invalid(&stopped.problem)),
-        // The consumers of Kafka may move first.
-        None if status.is_kafka() => Ok(()),
         None => status
             .busy_groups
             .first()

@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 use super::admin::{create, new_topic};
 use super::compaction::{keyed, offsets};
 use super::cursors::{commit, committed, cursor};
-use super::groups::coordinating;
+use super::groups::{coordinating, enter};
 use super::wire::{batch, name, records, values};
 use super::{address, connect, listening, node};
 use crate::access::using;
@@ -380,6 +380,21 @@ async fn a_topic_that_is_still_written_is_not_promoted() {
     };
     assert_eq!(refused.reason, "IN_USE");
     assert!(refused.message.contains("is still written"), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_link_is_not_promoted_while_members_here_keep_offsets_from_being_copied() {
+    let (kafka, here) = linked().await;
+    let (mut there, mut wire) = (connect(&kafka).await, coordinating(&here).await);
+    enter(&mut wire, 5, "split").await;
+    let request = commit("split", "events", &[(0, 2)]);
+    assert_eq!(committed(&there.call(8, &request).await), [0]);
+    shows(&here, "the group is named", |it| {
+        it.busy_groups == ["group/test/split"]
+    })
+    .await;
+    let refused = detail(&promote(&here, &[]).await.unwrap_err());
+    assert!(refused.message.contains("split has members"), "{refused:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

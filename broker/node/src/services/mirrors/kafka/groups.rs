@@ -50,13 +50,18 @@ impl LinkDriver {
         }
         let wanted = wanted(groups, &logs, self.mirrors.view().revision());
         let (present, now) = (self.own_groups().await?, self.now());
-        let (mut moved, mut changes) = (BTreeSet::new(), Vec::new());
+        let (mut moved, mut stale, mut changes) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
         for ((group, topic), mut cursors) in wanted.all {
             let known = present.get(&group).and_then(|it| it.get(&topic));
             if known.is_some_and(GroupCursor::has_moved) {
                 moved.insert(group.to_string());
                 continue;
             }
+            let is_stale = cursors.iter().any(|(index, new)| {
+                let old = known.and_then(|it| it.get(index));
+                old.is_none_or(|it| (it.log, it.offset) != (new.log, new.offset))
+            });
+            stale.extend(is_stale.then(|| group.to_string()));
             cursors.retain(|index, new| {
                 known.and_then(|it| it.get(index)).is_none_or(|old| {
                     (old.log, old.offset, &old.text) != (new.log, new.offset, &new.text)
@@ -67,7 +72,9 @@ impl LinkDriver {
                 (!cursors.is_empty()).then(|| (group, GroupCursors::from([(topic, cursors)]))),
             );
         }
-        let busy = self.set_cursors(changes).await?;
+        let mut busy = self.set_cursors(changes).await?;
+        // A group that only misses a refresh must not hold up a promotion.
+        busy.retain(|it| stale.contains(it));
         let kinds = [
             uncopied::counted(
                 "groups that may not be read",

@@ -17,6 +17,7 @@ use millrace_types::{ErrorCode, Refusal};
 use super::{is_switched, trail};
 use crate::services::mirrors::book::LogPair;
 use crate::services::mirrors::driver::LinkDriver;
+use crate::services::mirrors::promoting::busy;
 use crate::services::mirrors::remote::RemoteSource;
 use crate::services::mirrors::status::members;
 use crate::services::mirrors::wire::ObjectPage;
@@ -183,6 +184,9 @@ impl LinkDriver {
             }
         }
         self.copy_groups(&still.groups, &still.pairs).await?;
+        if let Some(group) = self.book.borrow().busy_groups.first() {
+            return Err(busy(group));
+        }
         tracing::info!(
             link = link.name,
             "Kafka stands still, and the link is promoted"
