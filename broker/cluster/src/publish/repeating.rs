@@ -11,6 +11,7 @@
 mod committing;
 mod confirmation;
 mod held_back;
+mod inboxes;
 mod lane;
 mod moved;
 mod round;
@@ -46,6 +47,7 @@ use to_memory::MemoryLanes;
 
 pub use committing::CommitMessage;
 pub use confirmation::Confirmation;
+pub use inboxes::is_for_inboxes_only;
 pub(crate) use round::PublishRound;
 pub use shortfall::{CopyCount, Shortfall};
 pub(super) use single::{Destinations, LiveTarget, Sending};

@@ -136,6 +136,7 @@ pub(crate) fn lasting_reason(refusal: &Refusal) -> Option<ReasonCode> {
     let is_of_queue = matches!(
         refusal.code,
         ErrorCode::QueueFull
+            | ErrorCode::DiskFull
             | ErrorCode::Paused
             | ErrorCode::MessageTooLarge
             | ErrorCode::LimitReached
@@ -188,7 +189,7 @@ mod tests {
         }
         let unknown = Refusal {
             applied: Applied::Unknown,
-            ..refused(ErrorCode::DiskFull)
+            ..refused(ErrorCode::QuotaExceeded)
         };
         assert_eq!(lasting_reason(&unknown), None);
     }

@@ -83,7 +83,7 @@ pub(crate) struct Destinations {
 pub(crate) struct LiveCopy {
     pub(super) exchange: LiveExchange,
     pub(crate) message: Arc<LiveMessage>,
-    /// A message that is due later reaches no subscriber.
+    /// A message that is due later, or kept back, reaches no subscriber now.
     pub(super) is_delayed: bool,
 }
 

@@ -16,12 +16,13 @@ use millrace_types::{Address, Applied, ErrorCode, Refusal};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use super::inboxes::InboxOffer;
 use super::{Destinations, RepeatingPublisher, Shortfall};
 use crate::publish::prepare::Prepared;
 
 /// The pause between two tries doubles from the first of these to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(2);
+pub(super) const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// How far a message of `LivePublisher::send_waiting` has come.
 pub enum LiveProgress {
@@ -29,20 +30,24 @@ pub enum LiveProgress {
     Final(LiveConfirm),
     /// The queues have not all answered.
     Routing(BoxFuture<'static, Self>),
-    /// Some queues have refused with this code. They are tried again while the confirm is polled,
+    /// Some targets have refused with this code. They are tried again while the confirm is polled,
     /// so poll only the oldest one of a publisher.
     Waiting(ErrorCode, LiveConfirm),
 }
 
 /// The queues that lack messages of one publisher. The set lives as long as one of these waits.
 #[derive(Debug, Default)]
-pub(crate) struct FullQueues(Mutex<Weak<QueueSet>>);
+pub(crate) struct FullQueues {
+    queues: Mutex<Weak<QueueSet>>,
+    /// Each message that waits for inboxes holds a clone.
+    inboxes: Arc<()>,
+}
 
 type QueueSet = Mutex<BTreeSet<Address>>;
 
 impl FullQueues {
     fn add(&self, queues: &[Address]) -> Arc<QueueSet> {
-        let mut shared = self.0.lock();
+        let mut shared = self.queues.lock();
         let set = shared.upgrade().unwrap_or_default();
         set.lock().extend(queues.iter().cloned());
         *shared = Arc::downgrade(&set);
@@ -51,7 +56,7 @@ impl FullQueues {
 
     /// Turns the copies for full queues into refusals. Returns the set if there were any.
     fn leave_out(&self, all: &mut Destinations) -> Option<Arc<QueueSet>> {
-        let set = self.0.lock().upgrade()?;
+        let set = self.queues.lock().upgrade()?;
         let (shards, mut result) = (&mut all.shards, Ok(0));
         for copy in std::mem::take(&mut shards.copies) {
             if set.lock().contains(&copy.log.address) {
@@ -81,9 +86,7 @@ impl RepeatingPublisher {
         if let Some(refusal) = all.refusal() {
             return LiveProgress::Final(LiveConfirm::ready(Err(refusal.clone())));
         }
-        if all.shards.copies.is_empty() {
-            return LiveProgress::Final(self.dispatch(Ok(prepared)).await.into_live());
-        }
+        let offer = InboxOffer::of(all, &full.inboxes);
         let left_out = full.leave_out(all);
         let (sender, stored) = oneshot::channel();
         all.shards.result = Some(sender);
@@ -91,20 +94,36 @@ impl RepeatingPublisher {
         let (publisher, exchange, full) = (self.clone(), exchange.clone(), Arc::clone(full));
         let routing = async move {
             let taken = others.await;
-            // There is no result if the message was refused before it was routed.
+            // There is no result if the message has no copies, or was refused before it was routed.
             let stored = stored.await.unwrap_or(Ok(0));
-            let result = match (taken, stored) {
-                (Ok(taken), Ok(copies)) => Ok(taken || copies > 0),
-                (Err(refusal), _) => Err(refusal.unknown()),
-                (Ok(_), Err(short)) if !lacks_room(&short) => Err(short.refusal.unknown()),
+            let offer = offer.filter(|it| it.is_owed(&taken));
+            let taken = if offer.is_some() { Ok(true) } else { taken };
+            let done = |result| LiveProgress::Final(LiveConfirm::ready(result));
+            let (code, queues) = match (taken, stored) {
+                (Ok(_), Ok(_)) if offer.is_some() => (ErrorCode::DiskFull, None),
+                (Ok(taken), Ok(copies)) => return done(Ok(taken || copies > 0)),
+                (Err(refusal), _) => return done(Err(refusal.unknown())),
+                (Ok(_), Err(short)) if !lacks_room(&short) => {
+                    return done(Err(short.refusal.unknown()));
+                }
                 (Ok(_), Err(short)) => {
                     let (code, set) = (short.refusal.code, full.add(&short.missing));
-                    drop(left_out);
-                    let rest = publisher.complete(exchange, message, short.missing, set);
-                    return LiveProgress::Waiting(code, LiveConfirm::after(rest));
+                    (code, Some((short.missing, set)))
                 }
             };
-            LiveProgress::Final(LiveConfirm::ready(result))
+            drop(left_out);
+            let waiting = offer.is_some().then(|| Arc::clone(&full.inboxes));
+            let rest = async move {
+                if let Some(offer) = offer {
+                    Box::pin(publisher.complete_offer(&exchange, offer)).await?;
+                }
+                drop(waiting);
+                let Some((missing, set)) = queues else {
+                    return Ok(true);
+                };
+                Box::pin(publisher.complete(exchange, message, missing, set)).await
+            };
+            LiveProgress::Waiting(code, LiveConfirm::after(rest))
         };
         LiveProgress::Routing(routing.boxed())
     }

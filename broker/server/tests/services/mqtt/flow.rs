@@ -181,3 +181,34 @@ async fn a_silent_client_is_disconnected_and_its_will_is_sent() {
     assert!(start.elapsed().as_millis() >= 1_500);
     assert_eq!(reader.receive().await.payload, "silent");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_disk_makes_no_publisher_repeat_what_subscribers_have() {
+    let (mut node, address) = node().await;
+    let mut absent = Device::connect(address, lasting("absent")).await;
+    absent.subscribe("a", AtLeastOnce).await;
+    absent.leave(ReasonCode::Success).await;
+    node.config.disk_reserve = Some(1 << 60);
+    node.restart().await;
+    node.has_every_feature().await;
+    let address = address_of(&node);
+    let mut reader = Device::connect(address, clean("reader")).await;
+    reader.subscribe("a", AtLeastOnce).await;
+    let older = Connect {
+        version: Version::V311,
+        ..clean("older")
+    };
+    let mut older = Device::connect(address, older).await;
+    let mut newer = Device::connect(address, clean("newer")).await;
+
+    older.publish(message_at("b", "0", AtLeastOnce)).await;
+    older.send([numbered(1, ExactlyOnce)]).await;
+    assert_eq!(reader.receive().await.payload, "1");
+    for payload in ["2", "3"] {
+        let reason = newer.publish(message_at("a", payload, AtLeastOnce)).await;
+        assert_eq!(reason, ReasonCode::QuotaExceeded);
+        assert_eq!(reader.receive().await.payload, payload);
+        older.ping().await;
+    }
+    reader.ping().await;
+}
