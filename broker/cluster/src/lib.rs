@@ -93,7 +93,6 @@ pub use publish::live::{LiveOptions, LivePublisher, SubjectWatch};
 pub use publish::publisher::{Decided, Decision, Publisher};
 pub use publish::repeating::{
     CommitMessage, Confirmation, CopyCount, LiveProgress, RepeatingPublisher, Shortfall,
-    is_for_inboxes_only,
 };
 pub use publish::replies::{AnswerEvent, AnswerStream, is_requester_behind};
 pub use publish::routed_counts::IfUnroutable;

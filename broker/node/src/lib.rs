@@ -118,6 +118,7 @@ pub use services::delays::delayed_record;
 pub use services::last_values::batch::{NAMESPACE_VALUE_BYTES_MAX, NAMESPACE_VALUES_MAX};
 pub use services::last_values::keeper::LastValueConfirm;
 pub use services::last_values::reader::LastValues;
+pub use services::live::arrears::InboxArrears;
 pub use services::live::confirm::LiveConfirm;
 pub use services::live::delivery::LiveDelivery;
 pub use services::live::figures::LiveFigures;

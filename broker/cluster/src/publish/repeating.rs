@@ -11,7 +11,6 @@
 mod committing;
 mod confirmation;
 mod held_back;
-mod inboxes;
 mod lane;
 mod moved;
 mod round;
@@ -47,7 +46,6 @@ use to_memory::MemoryLanes;
 
 pub use committing::CommitMessage;
 pub use confirmation::Confirmation;
-pub use inboxes::is_for_inboxes_only;
 pub(crate) use round::PublishRound;
 pub use shortfall::{CopyCount, Shortfall};
 pub(super) use single::{Destinations, LiveTarget, Sending};
@@ -258,10 +256,14 @@ impl RepeatingPublisher {
             let exchanges: Vec<&Address> = all.listened.iter().collect();
             taken = Box::pin(broker.pass_to_listeners(view, &exchanges, &message)).await;
         } else if let Some(live) = all.live.filter(|it| !it.is_delayed) {
-            taken = live.exchange.publish(view, Arc::clone(&live.message)).await;
+            let (message, arrears) = (&live.message, live.arrears.as_ref());
+            taken = live
+                .exchange
+                .publish(view, Arc::clone(message), arrears)
+                .await;
             for address in &all.listened {
                 let further = broker.live_exchange(address);
-                taken = taken.and(further.publish(view, Arc::clone(&live.message)).await);
+                taken = taken.and(further.publish(view, Arc::clone(message), arrears).await);
             }
         }
         confirmation.with_subscribers(taken)

@@ -46,7 +46,11 @@ impl Broker {
     /// As `LiveExchange::publish`, by the view that `routing_view` returns.
     pub async fn publish_live(&self, exchange: &Address, message: Arc<LiveMessage>) -> LiveConfirm {
         match self.routing_view().await {
-            Ok(view) => self.live_exchange(exchange).publish(&view, message).await,
+            Ok(view) => {
+                self.live_exchange(exchange)
+                    .publish(&view, message, None)
+                    .await
+            }
             Err(refusal) => LiveConfirm::ready(Err(refusal)),
         }
     }

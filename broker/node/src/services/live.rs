@@ -8,6 +8,7 @@
 //! Promises: the messages of one publisher arrive in order, and none twice. A watcher that misses
 //! a message which it should get with QoS 1 or 2 is ended. Nothing here touches a disk.
 
+pub(crate) mod arrears;
 mod backlog;
 pub(crate) mod confirm;
 pub(crate) mod delivery;

@@ -67,7 +67,8 @@ impl LivePublisher {
     }
 
     /// Like `send`, for a client that cannot be told of a refusal: the message waits for queues
-    /// that are full, paused or frozen, and all other targets get it at once.
+    /// that are full, paused or frozen, and for inboxes that lack disk space. All other targets get
+    /// it at once.
     #[crate::boxed]
     pub async fn send_waiting(
         &mut self,

@@ -10,7 +10,6 @@ use crate::auth::authorize::subjects::SubjectRights;
 use crate::base::caller::Caller;
 use crate::base::memory::Reservation;
 use crate::publish::PublishLayer;
-use crate::publish::repeating::is_for_inboxes_only;
 
 /// The messages of an exchange from now on, each with the QoS and the retain flag of its publish.
 /// It ends as a [`Watcher`] does, and when the right `consume` or the credential ends.
@@ -101,10 +100,6 @@ impl SubjectWatch {
         loop {
             if self.undecided.is_none() {
                 self.undecided = self.watcher.try_next()?;
-            }
-            if matches!(&self.undecided, Some(it) if is_for_inboxes_only(&it.message)) {
-                self.undecided = None;
-                continue;
             }
             let subject = self.undecided.as_ref().map(|it| &it.message.subject);
             match subject.and_then(|subject| self.rights.receives_now(subject)) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_node::{
-    CatalogueView, LiveExchange, LiveMessage, Reach, delayed_record, partition_of_id,
+    CatalogueView, InboxArrears, LiveExchange, LiveMessage, Reach, delayed_record, partition_of_id,
 };
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, NodeId, Refusal, ShardId};
@@ -83,8 +83,10 @@ pub(crate) struct Destinations {
 pub(crate) struct LiveCopy {
     pub(super) exchange: LiveExchange,
     pub(crate) message: Arc<LiveMessage>,
-    /// A message that is due later, or kept back, reaches no subscriber now.
+    /// A message that is due later reaches no subscriber.
     pub(super) is_delayed: bool,
+    /// Set if the message waits for inboxes that lack disk space.
+    pub(super) arrears: Option<InboxArrears>,
 }
 
 /// The copies of a message for queues and partitions.
@@ -337,6 +339,7 @@ impl LiveTarget {
             exchange: self.exchange.clone(),
             is_delayed: LiveMessage::is_delayed(message, live.published_at),
             message: Arc::new(live),
+            arrears: None,
         })
     }
 }

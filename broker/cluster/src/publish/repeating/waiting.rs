@@ -10,25 +10,24 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use millrace_node::LiveConfirm;
+use millrace_node::{InboxArrears, LiveConfirm};
 use millrace_proto::v1;
 use millrace_types::{Address, Applied, ErrorCode, Refusal};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::inboxes::InboxOffer;
 use super::{Destinations, RepeatingPublisher, Shortfall};
 use crate::publish::prepare::Prepared;
 
 /// The pause between two tries doubles from the first of these to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
-pub(super) const PAUSE_MAX: Duration = Duration::from_secs(2);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// How far a message of `LivePublisher::send_waiting` has come.
 pub enum LiveProgress {
     /// Nothing will be repeated.
     Final(LiveConfirm),
-    /// The queues have not all answered.
+    /// The targets have not all answered.
     Routing(BoxFuture<'static, Self>),
     /// Some targets have refused with this code. They are tried again while the confirm is polled,
     /// so poll only the oldest one of a publisher.
@@ -39,8 +38,7 @@ pub enum LiveProgress {
 #[derive(Debug, Default)]
 pub(crate) struct FullQueues {
     queues: Mutex<Weak<QueueSet>>,
-    /// Each message that waits for inboxes holds a clone.
-    inboxes: Arc<()>,
+    inboxes: InboxArrears,
 }
 
 type QueueSet = Mutex<BTreeSet<Address>>;
@@ -86,21 +84,35 @@ impl RepeatingPublisher {
         if let Some(refusal) = all.refusal() {
             return LiveProgress::Final(LiveConfirm::ready(Err(refusal.clone())));
         }
-        let offer = InboxOffer::of(all, &full.inboxes);
-        let left_out = full.leave_out(all);
-        let (sender, stored) = oneshot::channel();
-        all.shards.result = Some(sender);
-        let others = self.dispatch(Ok(prepared)).await.into_live();
+        let live = all.live.as_mut().map(|copy| {
+            copy.arrears = Some(full.inboxes.clone());
+            Arc::clone(&copy.message)
+        });
+        let has_copies = !all.shards.copies.is_empty();
+        let left_out = has_copies.then(|| full.leave_out(all));
+        let (sender, stored) = has_copies.then(oneshot::channel).unzip();
+        all.shards.result = sender;
+        let mut others = self.dispatch(Ok(prepared)).await.into_live();
+        if !has_copies && let Some(taken) = others.now() {
+            others = LiveConfirm::ready(taken);
+            if live.as_ref().is_none_or(|it| !full.inboxes.contains(it)) {
+                return LiveProgress::Final(others);
+            }
+        }
         let (publisher, exchange, full) = (self.clone(), exchange.clone(), Arc::clone(full));
         let routing = async move {
             let taken = others.await;
-            // There is no result if the message has no copies, or was refused before it was routed.
-            let stored = stored.await.unwrap_or(Ok(0));
-            let offer = offer.filter(|it| it.is_owed(&taken));
-            let taken = if offer.is_some() { Ok(true) } else { taken };
+            let stored = match stored {
+                // There is no result if the message was refused before it was routed.
+                Some(stored) => stored.await.unwrap_or(Ok(0)),
+                None => Ok(0),
+            };
+            let owed = live.filter(|it| full.inboxes.contains(it));
             let done = |result| LiveProgress::Final(LiveConfirm::ready(result));
             let (code, queues) = match (taken, stored) {
-                (Ok(_), Ok(_)) if offer.is_some() => (ErrorCode::DiskFull, None),
+                (Ok(_), Ok(_)) if owed.is_some() => {
+                    (ErrorCode::DiskFull, LiveConfirm::ready(Ok(true)))
+                }
                 (Ok(taken), Ok(copies)) => return done(Ok(taken || copies > 0)),
                 (Err(refusal), _) => return done(Err(refusal.unknown())),
                 (Ok(_), Err(short)) if !lacks_room(&short) => {
@@ -108,20 +120,16 @@ impl RepeatingPublisher {
                 }
                 (Ok(_), Err(short)) => {
                     let (code, set) = (short.refusal.code, full.add(&short.missing));
-                    (code, Some((short.missing, set)))
+                    let rest = publisher.complete(exchange, message, short.missing, set);
+                    (code, LiveConfirm::after(rest))
                 }
             };
             drop(left_out);
-            let waiting = offer.is_some().then(|| Arc::clone(&full.inboxes));
             let rest = async move {
-                if let Some(offer) = offer {
-                    Box::pin(publisher.complete_offer(&exchange, offer)).await?;
+                if let Some(owed) = owed {
+                    full.inboxes.deliver(&owed).await?;
                 }
-                drop(waiting);
-                let Some((missing, set)) = queues else {
-                    return Ok(true);
-                };
-                Box::pin(publisher.complete(exchange, message, missing, set)).await
+                queues.await
             };
             LiveProgress::Waiting(code, LiveConfirm::after(rest))
         };

@@ -5,9 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use std::task::{Context, Poll};
 
 use futures::FutureExt as _;
-use millrace_cluster::{
-    ClientConfirm, ClientSession, LiveDelivery, StoredDelivery, is_for_inboxes_only,
-};
+use millrace_cluster::{ClientConfirm, ClientSession, LiveDelivery, StoredDelivery};
 use millrace_types::{Qos, Wall};
 
 use super::aliases::OutboundAliases;
@@ -76,9 +74,6 @@ impl Deliveries {
         client: &Client,
         out: &mut Output,
     ) -> Option<u16> {
-        if is_for_inboxes_only(&delivery.message) {
-            return None;
-        }
         let packet_id = self.free_id(delivery.qos);
         let header = header(delivery, packet_id, client);
         let is_sent = self.send_cached(delivery, header, Source::Live, client, out);

@@ -9,10 +9,11 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use millrace_host::Host;
-use millrace_types::Refusal;
+use millrace_types::{ErrorCode, Refusal};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use super::arrears::InboxArrears;
 use super::hub::LiveOutcome;
 use crate::base::refusals::unanswered;
 
@@ -93,6 +94,8 @@ impl fmt::Debug for LiveConfirm {
 pub(super) struct LiveReceipt {
     answers: Mutex<ReceiptAnswers>,
     sender: Option<oneshot::Sender<ReceiptAnswers>>,
+    /// Keeps the message for shards that refuse it with `DISK_FULL`, which then is an answer.
+    pub(super) arrears: Option<InboxArrears>,
 }
 
 #[derive(Default)]
@@ -106,6 +109,13 @@ struct ReceiptAnswers {
 
 impl LiveReceipt {
     pub(super) fn new(host: &Arc<dyn Host>) -> (Arc<Self>, LiveConfirm) {
+        Self::with_arrears(host, None)
+    }
+
+    pub(super) fn with_arrears(
+        host: &Arc<dyn Host>,
+        arrears: Option<InboxArrears>,
+    ) -> (Arc<Self>, LiveConfirm) {
         let (sender, receiver) = oneshot::channel::<ReceiptAnswers>();
         let host = Arc::clone(host);
         let confirm = LiveConfirm::after(async move {
@@ -124,8 +134,12 @@ impl LiveReceipt {
             }
             Ok(answers.is_hit)
         });
-        let (answers, sender) = (Mutex::default(), Some(sender));
-        (Arc::new(Self { answers, sender }), confirm)
+        let receipt = Self {
+            answers: Mutex::default(),
+            sender: Some(sender),
+            arrears,
+        };
+        (Arc::new(receipt), confirm)
     }
 
     /// A reference for one who has to call `answer` or `refuse`.
@@ -146,6 +160,10 @@ impl LiveReceipt {
 
     pub(super) fn refuse(&self, refusal: &Refusal) {
         let mut answers = self.answers.lock();
+        if refusal.code == ErrorCode::DiskFull && self.arrears.is_some() {
+            answers.missing -= 1;
+            return;
+        }
         answers
             .refusal
             .get_or_insert_with(|| Box::new(refusal.clone()));

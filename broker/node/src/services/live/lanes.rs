@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use millrace_engine::catalogue::{ExchangeListener, Topology};
-use millrace_types::{LiveSource, NodeId, Qos, Refusal, ShardId};
+use millrace_types::{ErrorCode, LiveSource, NodeId, Qos, Refusal, ShardId};
 
 use super::backlog::weight;
 use super::confirm::LiveReceipt;
@@ -178,10 +178,20 @@ impl ExchangeHub {
 
     /// Refuses all messages of a lane. If later ones arrived, the target would skip the refused
     /// ones when an outbox repeats them.
-    pub(super) fn close_lane(&self, id: LaneId, refusal: &Refusal) {
-        let Some(lane) = self.lanes.lock().remove(&id) else {
+    pub(super) fn close_lane(self: &Arc<Self>, id: LaneId, refusal: &Refusal) {
+        let mut lanes = self.lanes.lock();
+        let Some(lane) = lanes.remove(&id) else {
             return;
         };
+        for entry in &lane.waiting {
+            if refusal.code == ErrorCode::DiskFull
+                && let Some(receipt) = &entry.receipt
+                && let Some(arrears) = &receipt.arrears
+            {
+                arrears.push(self, id, &entry.message);
+            }
+        }
+        drop(lanes);
         self.refuse(lane.waiting, refusal);
     }
 

@@ -10,6 +10,7 @@ use millrace_engine::catalogue::Topology;
 use millrace_proto::v1;
 use millrace_types::{Address, LiveSource, LogId, Qos, Refusal, Wall};
 
+use super::arrears::InboxArrears;
 use super::confirm::{LiveConfirm, LiveReceipt};
 use super::figures::count;
 use super::hub::ExchangeHub;
@@ -48,7 +49,13 @@ impl LiveExchange {
     /// full; a call that is dropped has sent the message to all or to none.
     ///
     /// With QoS 0 the confirm is decided at once, and is also true if another node has watchers.
-    pub async fn publish(&self, view: &CatalogueView, message: Arc<LiveMessage>) -> LiveConfirm {
+    /// With `arrears`, a full disk is no refusal: the message is kept there for the shard.
+    pub async fn publish(
+        &self,
+        view: &CatalogueView,
+        message: Arc<LiveMessage>,
+        arrears: Option<&InboxArrears>,
+    ) -> LiveConfirm {
         let (hub, live) = (&self.0, &self.0.live);
         let topology = match view.topology() {
             Ok(topology) => topology,
@@ -56,7 +63,8 @@ impl LiveExchange {
         };
         let has_targets = hub.targets(topology, message.qos).next().is_some();
         let is_awaited = has_targets && message.qos > Qos::AtMostOnce;
-        let mut awaited = is_awaited.then(|| LiveReceipt::new(&live.host));
+        let mut awaited =
+            is_awaited.then(|| LiveReceipt::with_arrears(&live.host, arrears.cloned()));
         if has_targets {
             let receipt = awaited.as_ref().map(|(receipt, _)| receipt);
             let enqueue = || hub.try_enqueue(topology, &message, receipt);
@@ -121,7 +129,12 @@ impl ExchangeHub {
             return false;
         }
         let number = self.live.last_number.fetch_add(1, Ordering::Relaxed) + 1;
+        let arrears = receipt.and_then(|it| it.arrears.as_ref());
         for id in ids() {
+            if let Some(arrears) = arrears.filter(|it| it.has_lane(self, id)) {
+                arrears.push(self, id, message);
+                continue;
+            }
             let entry = LaneEntry {
                 number,
                 message: Arc::clone(message),
@@ -204,7 +217,7 @@ impl Live {
         };
         for exchange in exchanges {
             let subscribers = LiveExchange(self.reviewed_hub(view, exchange));
-            confirm = confirm.and(subscribers.publish(view, Arc::clone(&live)).await);
+            confirm = confirm.and(subscribers.publish(view, Arc::clone(&live), None).await);
         }
         confirm
     }

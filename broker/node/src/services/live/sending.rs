@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_types::{LiveSource, NodeId, Refusal, ShardId};
+use millrace_types::{ErrorCode, LiveSource, NodeId, Refusal, ShardId};
 use tokio::sync::Semaphore;
 
 use super::hub::{ExchangeHub, LiveOutcome};
@@ -44,6 +44,11 @@ impl ExchangeHub {
         while let Some(batch) = self.next_batch(id) {
             let answers = self.live.host.within(PATIENCE, self.send_batch(id, &batch));
             let answers = answers.await;
+            let is_full = matches!(&answers, Some(Err(it)) if it.code == ErrorCode::DiskFull);
+            if is_full && batch.len() > 1 && matches!(id.source, LiveSource::Node { .. }) {
+                Box::pin(self.send_singly(id, batch)).await?;
+                continue;
+            }
             drop(batch);
             match (answers, id.source) {
                 (Some(answers), _) => self.settle(id, &answers?),
@@ -51,6 +56,18 @@ impl ExchangeHub {
                 (None, LiveSource::Outbox(_)) => return Err(unanswered()),
                 (None, LiveSource::DeadLetters(_)) => {}
             }
+        }
+        Ok(())
+    }
+
+    /// Settles the messages that a shard has stored before it refused the rest of their batch. They
+    /// would otherwise come again under new numbers.
+    async fn send_singly(&self, id: LaneId, batch: NumberedBatch) -> Result<(), Refusal> {
+        for message in batch {
+            let one = vec![message];
+            let answers = self.live.host.within(PATIENCE, self.send_batch(id, &one));
+            let answers = answers.await.ok_or_else(unanswered)??;
+            self.settle(id, &answers);
         }
         Ok(())
     }

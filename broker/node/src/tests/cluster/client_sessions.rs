@@ -148,7 +148,7 @@ impl Fleet {
             }
         };
         let subscribers = broker.live_exchange(&exchange());
-        let confirm = subscribers.publish(&view, Arc::new(message)).await;
+        let confirm = subscribers.publish(&view, Arc::new(message), None).await;
         confirm.await.unwrap();
     }
 

@@ -240,3 +240,41 @@ fn subscriptions_beyond_the_limit_are_refused_one_by_one_and_take_no_messages() 
         fleet.assert_quiet(&mut session).await;
     });
 }
+
+#[test]
+fn messages_that_waited_for_disk_space_arrive_once_and_in_order() {
+    let reserve = |options: &mut NodeOptions| options.disk_reserve_bytes = 64 << 10;
+    with_changed_fleet(429, reserve, |fleet| async move {
+        let [leader, full, _] = fleet.around("c").await;
+        let mut session = fleet
+            .subscriber(leader, lasting("c"), Qos::AtLeastOnce)
+            .await;
+        let watcher = fleet.watch(leader, "a.#").await;
+        let broker = fleet.broker(leader);
+        let view = broker.routing_view().await.unwrap();
+        let subscribers = broker.live_exchange(&exchange());
+        let (arrears, pause) = (crate::InboxArrears::default(), Duration::from_secs(10));
+        let texts = ["1", "2"];
+        let messages = texts.map(|it| Arc::new(fleet.live_message("a.x", it, Qos::AtLeastOnce)));
+        let send =
+            |at: usize| subscribers.publish(&view, Arc::clone(&messages[at]), Some(&arrears));
+
+        fleet.disk(full).set_capacity(Some(0));
+        fleet.host.sleep(pause).await;
+        send(0).await.await.unwrap();
+        let mut first = Box::pin(arrears.deliver(&messages[0]));
+        assert_eq!(fleet.within(pause, &mut first).await, None);
+        fleet.disk(full).set_capacity(None);
+        fleet.host.sleep(pause).await;
+        send(1).await.await.unwrap();
+        first.await.unwrap();
+        arrears.deliver(&messages[1]).await.unwrap();
+
+        for text in texts {
+            assert_eq!(seen(&fleet.stored(&mut session).await).2, text);
+            assert_eq!(fleet.watched(&watcher, pause).await.unwrap(), text);
+        }
+        fleet.assert_quiet(&mut session).await;
+        assert_eq!(fleet.watched(&watcher, pause).await, None);
+    });
+}

@@ -86,7 +86,7 @@ impl Site {
         let sent = Arc::new(LiveMessage::new(&sent, Qos::AtLeastOnce, false, None, now));
         let view = broker.routing_view().await.unwrap();
         let exchange = broker.live_exchange(&address(DEVICES));
-        exchange.publish(&view, sent).await.await.unwrap();
+        exchange.publish(&view, sent, None).await.await.unwrap();
     }
 
     /// Connects, acknowledges at most `count` messages, and leaves. Returns their texts.
