@@ -100,8 +100,17 @@ impl BackupsService {
     }
 }
 
-#[tonic::async_trait]
-impl Backups for BackupsService {
+millrace_grpc::serve! {
+    impl Backups for BackupsService {
+        fn start(v1::StartBackupRequest) -> v1::BackupRun;
+        fn check_bucket(v1::CheckBucketRequest) -> v1::CheckBucketResponse;
+        fn status(v1::BackupStatusRequest) -> v1::BackupStatus;
+        fn cancel(v1::CancelBackupRequest) -> v1::CancelBackupResponse;
+        fn resume(v1::ResumeClusterRequest) -> v1::ResumeClusterResponse;
+    }
+}
+
+impl BackupsService {
     async fn start(
         &self,
         request: Request<v1::StartBackupRequest>,

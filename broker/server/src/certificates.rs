@@ -119,8 +119,15 @@ impl CertificatesService {
     }
 }
 
-#[tonic::async_trait]
-impl Certificates for CertificatesService {
+millrace_grpc::serve! {
+    impl Certificates for CertificatesService {
+        fn describe(v1::DescribeCertificateRequest) -> v1::CertificateState;
+        fn install(v1::InstallCertificateRequest) -> v1::CertificateState;
+        fn require_encryption(v1::RequireEncryptionRequest) -> v1::CertificateState;
+    }
+}
+
+impl CertificatesService {
     async fn describe(
         &self,
         _request: Request<v1::DescribeCertificateRequest>,

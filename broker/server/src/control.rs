@@ -40,8 +40,27 @@ impl ClusterService {
     }
 }
 
-#[tonic::async_trait]
-impl Cluster for ClusterService {
+millrace_grpc::serve! {
+    impl Cluster for ClusterService {
+        fn metadata(v1::MetadataRequest) -> v1::MetadataResponse;
+        fn apply_topology(v1::ApplyTopologyRequest) -> v1::ApplyTopologyResponse;
+        fn nodes(v1::NodesRequest) -> v1::NodesResponse;
+        fn shards(v1::ShardsRequest) -> v1::ShardsResponse;
+        fn can_stop(v1::NodeRequest) -> v1::BlockersResponse;
+        fn caught_up(v1::NodeRequest) -> v1::BlockersResponse;
+        fn drain_node(v1::NodeRequest) -> v1::OrderedResponse;
+        fn undrain_node(v1::NodeRequest) -> v1::OrderedResponse;
+        fn cordon_node(v1::NodeRequest) -> v1::OrderedResponse;
+        fn uncordon_node(v1::NodeRequest) -> v1::OrderedResponse;
+        fn forget_node(v1::NodeRequest) -> v1::OrderedResponse;
+        fn transfer_leader(v1::TransferLeaderRequest) -> v1::OrderedResponse;
+        fn move_replica(v1::MoveReplicaRequest) -> v1::OrderedResponse;
+        fn set_replication(v1::SetReplicationRequest) -> v1::OrderedResponse;
+        fn set_shards(v1::SetShardsRequest) -> v1::OrderedResponse;
+    }
+}
+
+impl ClusterService {
     async fn metadata(
         &self,
         request: Request<v1::MetadataRequest>,

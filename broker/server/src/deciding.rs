@@ -52,8 +52,16 @@ impl DecidingService {
     }
 }
 
-#[tonic::async_trait]
-impl v1::access_server::Access for DecidingService {
+millrace_grpc::serve! {
+    impl v1::access_server::Access for DecidingService {
+        fn decide(v1::DecideRequest) -> v1::DecideResponse;
+        fn check_accounts(v1::CheckAccountsRequest) -> v1::CheckAccountsResponse;
+        fn review_tokens(v1::ReviewTokensRequest) -> v1::ReviewTokensResponse;
+        fn set_access_keys(v1::SetAccessKeysRequest) -> v1::SetAccessKeysResponse;
+    }
+}
+
+impl DecidingService {
     async fn decide(
         &self,
         request: Request<v1::DecideRequest>,

@@ -39,8 +39,21 @@ impl LinksService {
     }
 }
 
-#[tonic::async_trait]
-impl Links for LinksService {
+millrace_grpc::serve! {
+    impl Links for LinksService {
+        fn create(v1::CreateLinkRequest) -> v1::LinkStatus;
+        fn status(v1::LinkStatusRequest) -> v1::LinkStatusResponse;
+        fn delete(v1::DeleteLinkRequest) -> v1::DeleteLinkResponse;
+        fn promote(v1::PromoteLinkRequest) -> v1::LinkStatus;
+        fn discard(v1::DiscardLinkRequest) -> v1::LinkStatus;
+        fn read_held(v1::ReadHeldRequest) -> v1::ReadHeldResponse;
+        fn restore(v1::RestoreCopyRequest) -> v1::RestoreCopyResponse;
+        fn reclaim(v1::ReclaimRequest) -> v1::ReclaimResponse;
+        fn set_credentials(v1::LinkCredentials) -> v1::SetLinkCredentialsResponse;
+    }
+}
+
+impl LinksService {
     async fn create(&self, request: Request<v1::CreateLinkRequest>) -> LinkReply<v1::LinkStatus> {
         let mut request = request.into_inner();
         let spec = request.spec.get_or_insert_default();

@@ -20,8 +20,15 @@ pub(crate) struct ResourcePolicies {
     pub(crate) broker: Broker,
 }
 
-#[tonic::async_trait]
-impl Policies for ResourcePolicies {
+millrace_grpc::serve! {
+    impl Policies for ResourcePolicies {
+        fn list(v1::ListPoliciesRequest) -> v1::ListPoliciesResponse;
+        fn put(v1::PutPolicyRequest) -> v1::PolicyOutcome;
+        fn delete(v1::DeletePolicyRequest) -> v1::PolicyOutcome;
+    }
+}
+
+impl ResourcePolicies {
     async fn list(
         &self,
         request: Request<v1::ListPoliciesRequest>,

@@ -14,6 +14,7 @@ mod transport;
 
 pub use calls::{Ports, common};
 pub use convert::time::timestamp;
+pub use services::serve::ServiceCall;
 pub use services::{Front, client_routes, peer_routes};
 pub use status::status;
 pub use transport::{ClientPort, GRPC_MESSAGE_BYTES_MAX, Http2Connection, server};

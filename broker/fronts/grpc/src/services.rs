@@ -20,7 +20,7 @@ mod queues;
 pub(crate) mod rare;
 mod routing;
 pub(crate) mod scaler;
-mod serve;
+pub(crate) mod serve;
 mod shared_stream;
 mod stream;
 mod transactions;

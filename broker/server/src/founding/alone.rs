@@ -18,8 +18,20 @@ fn alone<T>() -> Result<Response<T>, Status> {
     Err(Status::unimplemented("this node has no others"))
 }
 
-#[tonic::async_trait]
-impl Membership for AloneService {
+millrace_grpc::serve! {
+    impl Membership for AloneService {
+        fn identify(wire::IdentifyRequest) -> wire::IdentifyResponse;
+        fn bootstrap(wire::BootstrapRequest) -> wire::BootstrapResponse;
+        fn register(wire::RegisterRequest) -> wire::RegisterResponse;
+        fn vouch(wire::VouchRequest) -> wire::VouchResponse;
+        fn recover(wire::RecoverRequest) -> wire::RecoverResponse;
+        fn begin_empty(wire::RecoverRequest) -> wire::RecoverResponse;
+        fn copies(wire::CopiesRequest) -> wire::CopiesResponse;
+        fn restore(wire::RestoreRequest) -> wire::RestoreResponse;
+    }
+}
+
+impl AloneService {
     async fn identify(
         &self,
         _request: Request<wire::IdentifyRequest>,

@@ -18,8 +18,20 @@ use millrace_grpc::status;
 #[derive(Clone)]
 pub(crate) struct MembershipService(pub(crate) Seat, pub(crate) Asking);
 
-#[tonic::async_trait]
-impl Membership for MembershipService {
+millrace_grpc::serve! {
+    impl Membership for MembershipService {
+        fn identify(wire::IdentifyRequest) -> wire::IdentifyResponse;
+        fn bootstrap(wire::BootstrapRequest) -> wire::BootstrapResponse;
+        fn register(wire::RegisterRequest) -> wire::RegisterResponse;
+        fn recover(wire::RecoverRequest) -> wire::RecoverResponse;
+        fn begin_empty(wire::RecoverRequest) -> wire::RecoverResponse;
+        fn copies(wire::CopiesRequest) -> wire::CopiesResponse;
+        fn restore(wire::RestoreRequest) -> wire::RestoreResponse;
+        fn vouch(wire::VouchRequest) -> wire::VouchResponse;
+    }
+}
+
+impl MembershipService {
     async fn identify(
         &self,
         _request: Request<wire::IdentifyRequest>,

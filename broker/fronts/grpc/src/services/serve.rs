@@ -7,21 +7,23 @@
 use futures::future::BoxFuture;
 use tonic::{Response, Status};
 
-pub(super) type Call<'a, T> = BoxFuture<'a, Result<Response<T>, Status>>;
+/// The future of a call in [`serve!`](crate::serve).
+pub type ServiceCall<'a, T> = BoxFuture<'a, Result<Response<T>, Status>>;
 
 /// Takes the trait, the type, the trait's streams, and each call with its request and response.
+#[macro_export]
 macro_rules! serve {
-    (impl $trait:ident for $service:ty {
+    (impl $($trait:ident)::+ for $service:ty {
         $(type $stream:ident = $frames:ty;)*
         $(fn $call:ident($request:ty) -> $response:ty;)*
     }) => {
-        impl $trait for $service {
+        impl $($trait)::+ for $service {
             $(type $stream = $frames;)*
 
             $(fn $call<'service, 'call>(
                 &'service self,
                 request: tonic::Request<$request>,
-            ) -> $crate::services::serve::Call<'call, $response>
+            ) -> $crate::ServiceCall<'call, $response>
             where
                 'service: 'call,
                 Self: 'call,
@@ -29,7 +31,7 @@ macro_rules! serve {
                 fn boxed(
                     service: &$service,
                     request: tonic::Request<$request>,
-                ) -> $crate::services::serve::Call<'_, $response> {
+                ) -> $crate::ServiceCall<'_, $response> {
                     Box::pin(service.$call(request))
                 }
                 boxed(self, request)
