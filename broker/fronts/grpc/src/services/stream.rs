@@ -24,7 +24,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::Front;
 use super::consumer::{Client, answer_bytes};
 use super::outbox::outbox;
-use super::serve::Call;
+use super::serve::ServiceCall;
 use crate::convert;
 use crate::status::status;
 use crate::traffic::holding;
@@ -57,7 +57,7 @@ struct StreamReaderService(Front);
 
 impl UnaryService<v1::ReadRequest> for StreamReaderService {
     type Response = encoded::ReadResponse;
-    type Future = Call<'static, encoded::ReadResponse>;
+    type Future = ServiceCall<'static, encoded::ReadResponse>;
 
     fn call(&mut self, request: Request<v1::ReadRequest>) -> Self::Future {
         let service = self.clone();
