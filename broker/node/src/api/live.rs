@@ -99,6 +99,13 @@ impl Broker {
         store.keep_last_value(exchange, message).await
     }
 
+    /// Waits while the shard of a last value is known to lack disk space. Only an attempt tells
+    /// when that ends, so the value may be stored afterwards.
+    pub async fn wait_to_keep(&self, exchange: &Address, message: &Arc<LiveMessage>) {
+        let store = &self.services().last_values;
+        store.wait_to_keep(exchange, message).await;
+    }
+
     /// The figures of the shards that this node leads. A shard that does not answer is left out.
     pub async fn last_value_figures(&self) -> Vec<LastValueFigures> {
         let shards = (1..=self.core.data_shards()).map(ShardId::new);

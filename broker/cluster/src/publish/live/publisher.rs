@@ -68,7 +68,7 @@ impl LivePublisher {
 
     /// Like `send`, for a client that cannot be told of a refusal: the message waits for queues
     /// that are full, paused or frozen, and for inboxes that lack disk space. All other targets get
-    /// it at once.
+    /// it at once. This call itself waits if the last values are known to lack disk space.
     #[crate::boxed]
     pub async fn send_waiting(
         &mut self,

@@ -88,6 +88,10 @@ impl RepeatingPublisher {
             copy.arrears = Some(full.inboxes.clone());
             Arc::clone(&copy.message)
         });
+        // A refusal would make the client send all its open messages again, with each connection.
+        if let Some(value) = live.as_ref().filter(|it| it.retain) {
+            Box::pin(self.0.cluster.broker().wait_to_keep(exchange, value)).await;
+        }
         let has_copies = !all.shards.copies.is_empty();
         let left_out = has_copies.then(|| full.leave_out(all));
         let (sender, stored) = has_copies.then(oneshot::channel).unzip();

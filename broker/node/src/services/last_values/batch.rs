@@ -42,9 +42,9 @@ pub(super) type NumberedMessages = [(u64, Arc<LiveMessage>)];
 
 /// One command with its records, which can be proposed again.
 pub(super) struct ValueBatch {
-    shard: ShardId,
+    pub(super) shard: ShardId,
     command: Command,
-    body: Bytes,
+    pub(super) body: Bytes,
 }
 
 /// A `v1::Message` without its other fields.

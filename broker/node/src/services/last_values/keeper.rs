@@ -2,7 +2,7 @@
 //! batch is under way, and is repeated until it is decided. What arrives meanwhile is the next one.
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -30,6 +30,8 @@ pub(super) const WAITING_BYTES_MAX: u32 = 32 << 20;
 const OVERHEAD_BYTES: usize = 256;
 /// How long a value is repeated: several elections.
 const REPEAT_MAX: Duration = Duration::from_secs(20);
+/// Pause before a value is sent again to a shard that lacks disk space.
+const FULL_PAUSE: Duration = Duration::from_secs(1);
 
 const NEEDS: Needs = Needs {
     level: LIVE_LEVEL,
@@ -48,6 +50,8 @@ pub(super) struct KeeperState {
     last_number: u64,
     /// A key is here as long as its task runs.
     lanes: BTreeMap<LaneKey, VecDeque<Waiting>>,
+    /// The shards that have refused a value for lack of disk space, and have stored none since.
+    full: BTreeSet<ShardId>,
 }
 
 type LaneKey = (ShardId, Arc<ExchangeLife>);
@@ -87,6 +91,26 @@ impl LastValueStore {
             confirm.send(Err(refusal)).ok();
             LastValueConfirm(confirmed)
         })
+    }
+
+    /// See [`crate::Broker::wait_to_keep`].
+    pub(crate) async fn wait_to_keep(
+        self: &Arc<Self>,
+        exchange: &Address,
+        message: &Arc<LiveMessage>,
+    ) {
+        while self.is_full_for(&message.subject) {
+            let kept = self.keep_last_value(exchange, Arc::clone(message)).await;
+            if !kept.await.is_err_and(|it| it.code == ErrorCode::DiskFull) {
+                return;
+            }
+            self.host.sleep(FULL_PAUSE).await;
+        }
+    }
+
+    fn is_full_for(&self, subject: &str) -> bool {
+        self.ordinary_shards()
+            .is_ok_and(|shards| self.lock().full.contains(&shard_of(subject, shards)))
     }
 
     async fn queue_value(
@@ -153,6 +177,11 @@ impl ValueLane {
             let batch = ValueBatch::new(&life, self.source, self.shards, &Vec::from_iter(numbered));
             let since = taken.first().map_or(self.store.host.now(), |it| it.since);
             let results = self.decide(&batch, since + REPEAT_MAX).await;
+            if matches!(&results, Err(it) if it.code == ErrorCode::DiskFull) {
+                self.store.lock().full.insert(batch.shard);
+            } else if results.is_ok() && !batch.body.is_empty() {
+                self.store.lock().full.remove(&batch.shard);
+            }
             let results = results.unwrap_or_else(|refusal| vec![Err(refusal); taken.len()]);
             for (waiting, result) in taken.into_iter().zip(results) {
                 // The publisher may have gone away.

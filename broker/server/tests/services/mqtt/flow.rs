@@ -210,5 +210,16 @@ async fn a_full_disk_makes_no_publisher_repeat_what_subscribers_have() {
         assert_eq!(reader.receive().await.payload, payload);
         older.ping().await;
     }
+    let kept = || Publish {
+        retain: true,
+        packet_id: 2,
+        ..message_at("a", "kept", AtLeastOnce)
+    };
+    assert_eq!(newer.publish(kept()).await, ReasonCode::QuotaExceeded);
+    older.send([Packet::Publish(kept())]).await;
+    for _ in 0..3 {
+        assert_eq!(newer.publish(kept()).await, ReasonCode::QuotaExceeded);
+        older.ping().await;
+    }
     reader.ping().await;
 }
