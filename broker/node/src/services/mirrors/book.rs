@@ -54,6 +54,8 @@ pub(super) struct LinkBook {
     pub(super) holes: u64,
     /// Number of times that a pass has gone on without something.
     pub(super) skips: u64,
+    /// Set when a full disk refuses an append, until `trim_for_space` has seen it.
+    pub(super) needs_space: bool,
     /// The messages in the source's outboxes that are late, by their targets.
     pub(super) waiting: BTreeMap<Address, (u64, Stall)>,
     /// How many of them this cluster has copied.

@@ -298,7 +298,7 @@ fn a_trim_waits_for_what_its_consumer_has_published() {
 }
 
 #[test]
-fn a_trim_waits_while_a_full_disk_refuses_the_results() {
+fn a_trim_reaches_a_standby_whose_disk_is_full() {
     sites(4, |east, west| async move {
         west.follows().await;
         (0..3).for_each(|node| west.0.disk(node).set_capacity(Some(0)));
@@ -310,7 +310,7 @@ fn a_trim_waits_while_a_full_disk_refuses_the_results() {
         broker.trim(&input, 0, Some(Offset::new(1))).await.unwrap();
 
         west.pass_seconds(10).await;
-        assert_eq!(west.records().await.len(), 2);
+        assert_eq!(west.records().await.len(), 1);
     });
 }
 
