@@ -80,7 +80,7 @@ impl RepeatingPublisher {
     ) -> LiveProgress {
         let all = prepared.plan_mut();
         // No wait helps a message that exceeds the limits of a queue. Its client sends it again
-        // with each connection, so nobody else may get it.
+        // with each connection, so other queues and subscribers must not get it.
         if let Some(refusal) = all.refusal() {
             return LiveProgress::Final(LiveConfirm::ready(Err(refusal.clone())));
         }
