@@ -8,7 +8,7 @@ use std::time::Instant;
 use millrace_engine::catalogue::{SourceObject, Topology};
 use millrace_engine::mirror::{MirrorFault, SourceMark};
 use millrace_proto::v1::UncopiedState;
-use millrace_types::{Address, LogId, Offset, ShardId, Wall};
+use millrace_types::{Address, ErrorCode, LogId, Offset, ShardId, Wall};
 use tokio::sync::watch;
 
 use super::kafka::KafkaBook;
@@ -54,8 +54,6 @@ pub(super) struct LinkBook {
     pub(super) holes: u64,
     /// Number of times that a pass has gone on without something.
     pub(super) skips: u64,
-    /// Set when a full disk refuses an append, until `trim_for_space` has seen it.
-    pub(super) needs_space: bool,
     /// The messages in the source's outboxes that are late, by their targets.
     pub(super) waiting: BTreeMap<Address, (u64, Stall)>,
     /// How many of them this cluster has copied.
@@ -114,8 +112,8 @@ pub(super) struct LogCopy {
     pub(super) problem: Option<String>,
     /// The end at which the problem arose, if only a person can solve it.
     pub(super) blocked: Option<Offset>,
-    /// Set while this cluster refuses the messages of just this object or namespace.
-    pub(super) refused: Option<Stall>,
+    /// Set while this cluster refuses the messages for a reason that waiting does not end.
+    pub(super) refused: Option<(ErrorCode, Stall)>,
     /// The first offset of the oldest transaction that is open at the source.
     pub(super) open: Option<(Offset, Stall)>,
     /// The mirror may follow the source's trims up to this offset.

@@ -48,7 +48,6 @@ impl LinkDriver {
                 }
                 self.mirrors.host.sleep(PAUSE).await;
             }
-            Box::pin(self.trim_for_space()).await;
         }
     }
 
@@ -155,8 +154,6 @@ impl LinkDriver {
             if let Err(refusal) = self.store(pair, chunk).await {
                 if refusal.code == ErrorCode::DeclaredDifferently {
                     self.doubt.notify_one();
-                } else if refusal.code == ErrorCode::DiskFull {
-                    self.book.send_modify(|it| it.needs_space = true);
                 }
                 let now = self.mirrors.host.now();
                 self.note(pair, |it| it.note_refusal(refusal, now));

@@ -305,9 +305,14 @@ impl LinkDriver {
     ) -> Result<Vec<ProgressStep>, Refusal> {
         let pairs = BTreeMap::from_iter(pairs.iter().map(|it| (it.there.1, it)));
         let (epoch, round, mut steps) = (self.source.link.epoch, 0, Vec::new());
+        let book = self.book.borrow();
+        let full = book.logs.values().filter(|it| it.lacks_space());
+        let full = BTreeMap::from_iter(full.map(|it| (it.pair.there.1, it)));
         for mut page in pages.into_iter().flatten() {
-            let Some((shard, log)) = pairs.get(&page.source.log).map(|it| it.here) else {
-                continue;
+            let (shard, log) = match (pairs.get(&page.source.log), full.get(&page.source.log)) {
+                (Some(pair), _) => pair.here,
+                (None, Some(copy)) if copy.keep_settlements(&mut page) => copy.pair.here,
+                _ => continue,
             };
             page.bindings.retain(|it| pairs.contains_key(&it.partition));
             for binding in &mut page.bindings {

@@ -131,10 +131,12 @@ pub(super) fn status(
     objects.truncate(OBJECTS_SHOWN_MAX);
     // The first copy lacks messages that are older than the link.
     let behind = book.logs.values().filter(|it| it.lag() > 0);
-    let behind = behind.filter(|it| !it.is_refused() && it.long_transaction().is_none());
+    let behind = behind.filter(|it| it.long_transaction().is_none());
+    let awaited = behind.clone().filter(|it| !it.is_refused());
     let since = |time| Duration::from_millis(core.time_of_day().wall.millis_since(time));
     let backlog = behind.filter_map(|it| it.reached).min().map(since);
-    let age = |known: Option<Instant>| {
+    let awaited = awaited.filter_map(|it| it.reached).min().map(since);
+    let age = |known: Option<Instant>, backlog: Option<Duration>| {
         // The time of day only adds to the lag, since it can be set back.
         let passed = known.or(book.started).map(|it| core.host.now() - it);
         let recorded = known.is_none().then(|| since(link.synced_at));
@@ -162,8 +164,8 @@ pub(super) fn status(
         forced: link.stage == LinkStage::Promoted(Promotion::Forced),
         problem: problem(link, book, &objects).unwrap_or_default(),
         lag_messages,
-        lag: age(book.synced.min(book.state.synced)),
-        progress_lag: age(book.progressed.min(book.state.synced)),
+        lag: age(book.synced.min(book.state.synced), backlog),
+        progress_lag: age(book.progressed.min(book.state.synced), awaited),
         last_contact: book.contact.map(encoded_time),
         objects,
         object_count,

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use millrace_engine::mirror::MirrorFacts;
+use millrace_engine::mirror::{MirrorFacts, ProgressPage};
 use millrace_types::{Address, ErrorCode, Offset, Refusal};
 
 use super::book::{LinkBook, LogCopy};
@@ -37,26 +37,29 @@ impl Stall {
     }
 }
 
-/// True if a refusal to store concerns one object or namespace, and not the whole cluster.
-fn is_of_object(refusal: &Refusal) -> bool {
-    matches!(refusal.code, ErrorCode::QuotaExceeded | ErrorCode::Orphaned)
+/// True if waiting does not end a refusal to store. Only rounds free a quota or the disk.
+fn is_lasting(refusal: &Refusal) -> bool {
+    use ErrorCode::{DiskFull, Orphaned, QuotaExceeded};
+    matches!(refusal.code, QuotaExceeded | DiskFull | Orphaned)
 }
 
 impl LogCopy {
     pub(super) fn note_refusal(&mut self, refusal: Refusal, now: Instant) {
-        if is_of_object(&refusal) {
-            self.refused = Some(Stall::seen(self.refused, now));
+        if is_lasting(&refusal) {
+            // Among many refused logs, the attempts of one can be far apart.
+            let since = self.refused.map_or(now, |it| it.1.since);
+            self.refused = Some((refusal.code, Stall { since, seen: now }));
         }
         self.blocked = (refusal.code == ErrorCode::InvalidArgument).then_some(self.end);
         self.problem = Some(refusal.message);
     }
 
-    /// A quota that lets a batch through now and then does not end the wait.
+    /// A quota or disk that lets a batch through now and then does not end the wait.
     pub(super) fn note_stored(&mut self, now: Instant) {
         let is_behind = self.end < self.source.end;
         self.refused = self
             .refused
-            .filter(|it| is_behind && now < it.seen + UNSEEN_MAX);
+            .filter(|it| is_behind && now < it.1.seen + UNSEEN_MAX);
     }
 
     pub(super) fn note_transactions(&mut self, there: &MirrorFacts, now: Instant) {
@@ -68,7 +71,26 @@ impl LogCopy {
 
     /// True if this cluster has long refused to store the log.
     pub(super) fn is_refused(&self) -> bool {
-        self.refused.is_some_and(Stall::is_stuck)
+        self.refused.is_some_and(|it| it.1.is_stuck())
+    }
+
+    /// True if the log is refused for a quota or a full disk. An orphaned one takes no acks either.
+    pub(super) fn lacks_space(&self) -> bool {
+        self.is_refused() && self.refused.is_some_and(|it| it.0 != ErrorCode::Orphaned)
+    }
+
+    /// Cuts a page down to the messages that have arrived, since their acks free the space that the
+    /// others need. A binding's cursor would pass those. False if nothing of the page applies.
+    pub(super) fn keep_settlements(&self, page: &mut ProgressPage) -> bool {
+        let end = page.offsets.end.min(self.end);
+        page.offsets.end = end;
+        page.alive.retain_mut(|it| {
+            it.end = it.end.min(end);
+            !it.is_empty()
+        });
+        page.failed.retain(|it| it.offset < end);
+        page.bindings.clear();
+        self.life == Some(page.source.life) && !page.offsets.is_empty()
     }
 
     /// The first offset of a transaction that has long been open at the source.
@@ -105,7 +127,7 @@ impl LinkBook {
     ) -> Result<(), Refusal> {
         let before = self.refused_delays.remove(exchange).map(|it| it.1);
         match copied {
-            Err(refusal) if is_of_object(&refusal) => {
+            Err(refusal) if is_lasting(&refusal) => {
                 let (stall, why) = (Stall::seen(before, now), refusal.message.clone());
                 self.refused_delays.insert(exchange.clone(), (why, stall));
                 self.skips += 1;

@@ -9,7 +9,7 @@ use millrace_engine::mirror::{MirrorAppend, MirrorChange, SourceMark};
 use millrace_engine::outcome::Outcome;
 use millrace_types::Offset;
 
-use super::book::{LinkBook, LogPair};
+use super::book::LogPair;
 use super::driver::LinkDriver;
 use super::following::PROPOSALS_MAX;
 
@@ -52,14 +52,6 @@ impl LinkDriver {
                 applying.push(self.apply_trim(pair, mark));
             }
             join_all(applying).await;
-        }
-    }
-
-    /// No round ends while the disk is full, so the trims that would free it cannot wait for one.
-    pub(super) async fn trim_for_space(&self) {
-        let take = |book: &mut LinkBook| std::mem::take(&mut book.needs_space);
-        if self.book.send_if_modified(take) {
-            self.apply_trims(self.held_trims()).await;
         }
     }
 

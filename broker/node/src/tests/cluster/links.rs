@@ -4,6 +4,7 @@ mod calls;
 mod deleted;
 mod diverged;
 mod exchanges;
+mod full;
 mod members;
 mod promotions;
 mod replication;
@@ -393,25 +394,6 @@ fn a_settlement_waits_for_what_its_worker_has_published() {
             .await;
 
         west.promote(Mode::Forced).await.unwrap();
-
-        assert_eq!(west.take(JOBS).await, ["1", "2"]);
-    });
-}
-
-#[test]
-fn a_full_disk_stops_the_copying_but_not_a_forced_promotion() {
-    sites(4, |east, west| async move {
-        west.follows().await;
-        (0..3).for_each(|node| west.0.disk(node).set_capacity(Some(0)));
-        west.synced().await;
-        east.publish(JOBS, "3").await.unwrap();
-        west.shows(|it| it.problem.contains("disk") && it.lag_messages == 1)
-            .await;
-
-        assert_eq!(
-            west.promote(Mode::Forced).await.unwrap().stage(),
-            Stage::Promoted
-        );
 
         assert_eq!(west.take(JOBS).await, ["1", "2"]);
     });

@@ -337,22 +337,37 @@ async fn a_source_serves_again_after_a_cancel_and_after_the_loss_of_its_successo
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_standby_with_a_full_disk_says_so_and_is_promoted_by_force() -> Result<()> {
+async fn a_standby_with_a_full_disk_catches_up_by_itself_and_is_promoted_by_force() -> Result<()> {
     let (_east, east) = given::broker().await?;
     let mut node = Node::new("")?.with(["--memory-limit", "32Mi"]);
     node.set(["--journal-file-size", "4Mi"]);
     let _disk = SmallDisk::mount(&node.data_dir(), &node.file("image"), 128)?;
     let (west, client) = (node.start().await?, east.client()?);
     link(&east, &west, "east").await?;
-    for _ in 0..300 {
-        given::publish(&client, QUEUE, &"x".repeat(512 << 10)).await?;
+    let fill = async || {
+        for _ in 0..300 {
+            given::publish(&client, QUEUE, &"x".repeat(512 << 10)).await?;
+        }
+        soon_says(&west, "link show east", "disk").await
+    };
+    fill().await?;
+
+    // The last message stays, and does not fit until the acks of the others have arrived.
+    for _ in 0..299 {
+        let taken = given::take(&client, QUEUE).await?;
+        given::settle(&client, QUEUE, &taken, Settle::Accept).await??;
     }
-    soon_says(&west, "link show east", "disk").await?;
+    let standby = west.client()?;
+    until("the last message at the standby", LIMIT, async || {
+        let (page, _) = standby.peek(QUEUE, 0, 1).await?;
+        Ok(page.first().filter(|it| it.offset == 299).map(drop))
+    })
+    .await?;
+    fill().await?;
     east.kill();
 
     says(&west, "link promote east --force").await?;
-    let client = west.client()?;
-    let first = given::take(&client, QUEUE).await?;
-    assert_eq!(first.offset, 0);
-    Ok(given::settle(&client, QUEUE, &first, Settle::Accept).await??)
+    let first = given::take(&standby, QUEUE).await?;
+    assert_eq!(first.offset, 299);
+    Ok(given::settle(&standby, QUEUE, &first, Settle::Accept).await??)
 }

@@ -96,7 +96,9 @@ fn a_used_up_quota_holds_up_no_other_object_and_moves_no_cursor_past_what_is_mis
         west.follows().await;
         east.set(Fault::QuotaOf(BOUND));
         east.publish(TOPIC, "3").await.unwrap();
+        west.shows(|it| it.problem.contains("quota")).await;
         east.accept_one(JOBS).await;
+        east.accept_one(BOUND).await;
 
         west.shows(|it| shown(it, BOUND).stuck).await;
         assert_eq!(west.synced().await.lag_messages, 1);
@@ -106,9 +108,9 @@ fn a_used_up_quota_holds_up_no_other_object_and_moves_no_cursor_past_what_is_mis
         east.set(Fault::Cut);
         west.promote(Mode::Forced).await.unwrap();
         assert_eq!(west.take(JOBS).await, ["2"]);
-        // The binding has not been told that the source has made the copy.
+        // The ack has freed quota. The binding has not been told that the source has made the copy.
         west.pass_seconds(5).await;
-        assert_eq!(west.take(BOUND).await, ["1", "2", "3"]);
+        assert_eq!(west.take(BOUND).await, ["2", "3"]);
     });
 }
 
@@ -294,41 +296,6 @@ fn a_trim_waits_for_what_its_consumer_has_published() {
         west.synced().await;
         west.pass_seconds(10).await;
         assert_eq!(west.records().await.len(), 1);
-    });
-}
-
-#[test]
-fn a_trim_reaches_a_standby_whose_disk_is_full() {
-    sites(4, |east, west| async move {
-        west.follows().await;
-        (0..3).for_each(|node| west.0.disk(node).set_capacity(Some(0)));
-        west.synced().await;
-        east.publish(JOBS, "3").await.unwrap();
-        west.shows(|it| it.problem.contains("disk")).await;
-        let (broker, input) = (east.0.broker(east.leader(TOPIC).await), address(TOPIC));
-
-        broker.trim(&input, 0, Some(Offset::new(1))).await.unwrap();
-
-        west.pass_seconds(10).await;
-        assert_eq!(west.records().await.len(), 1);
-    });
-}
-
-#[test]
-fn retention_goes_on_while_a_full_disk_holds_up_the_rounds() {
-    sites(4, |east, west| async move {
-        let brief = topic_with(TOPIC, 1, |spec| spec.age_ms_max = Some(40_000));
-        east.0.declare(vec![brief]).await;
-        west.follows().await;
-        (0..3).for_each(|node| west.0.disk(node).set_capacity(Some(0)));
-        west.synced().await;
-        east.publish(JOBS, "3").await.unwrap();
-        west.shows(|it| it.problem.contains("disk")).await;
-        assert_eq!(west.records().await.len(), 2);
-
-        west.pass_seconds(50).await;
-
-        assert_eq!(west.records().await.len(), 0);
     });
 }
 
