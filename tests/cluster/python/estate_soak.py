@@ -34,12 +34,13 @@ LEVEL_MINUTES = 120
 SAMPLE_SECONDS = 3
 MIB = 1 << 20
 # How much each figure may grow in the second half. That hour has 20 faults, and about 30 000
-# connections to broker 0. So a descriptor or file for each fault is too much, and so are 150 bytes
-# of memory for each connection.
+# connections to broker 0. So a descriptor, task or file for each fault is too much, and so are 150
+# bytes of memory for each connection.
 TOLERANCES = {
     "memory, MiB": 4,
     "descriptors": 8,
     "threads": 2,
+    "tasks": 16,
     "connections": 8,
     "sessions": 8,
     "disk, MiB": 8,
@@ -50,6 +51,7 @@ TOLERANCES = {
 GAUGES = {
     "descriptors": "process_open_fds",
     "threads": "process_threads",
+    "tasks": "millrace_runtime_tasks",
     "connections": "millrace_connections",
     "sessions": "millrace_(?:shard|client)_sessions",
 }
@@ -166,7 +168,6 @@ def judge(samples: list[tuple[float, dict[str, float]]], seconds: float) -> list
         print(f"{name:18}{line}{growth:+9.1f}{tolerance:9}  {verdict}")
         if growth > tolerance:
             failures.append(f"{name}: {growth:+.1f} in the second half")
-    print("The broker has no metric of async tasks. Connections and sessions stand in for them.")
     return failures
 
 

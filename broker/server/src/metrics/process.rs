@@ -1,5 +1,5 @@
 //! Metrics of the process, under the names that all client libraries of Prometheus use, and of its
-//! certificate for clients. Both come from files. What cannot be read has no series.
+//! certificate for clients. What cannot be read has no series.
 
 use std::fmt;
 use std::fs;
@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
+use tokio::runtime::Handle;
 
 use super::tables::{Metric, count, counter, gauge};
 use super::{Labels, family, seconds_until};
@@ -15,7 +16,7 @@ use super::{Labels, family, seconds_until};
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// These names have no common prefix.
-const PROCESS: [Metric<ProcessFigures>; 10] = [
+const PROCESS: [Metric<ProcessFigures>; 11] = [
     counter(
         "process_cpu_seconds",
         "Processor time of the process, in user mode and in the kernel",
@@ -46,6 +47,11 @@ const PROCESS: [Metric<ProcessFigures>; 10] = [
         |p| p.started_at,
     ),
     gauge(
+        "millrace_runtime_tasks",
+        "Asynchronous tasks that have not ended",
+        |p| p.tasks,
+    ),
+    gauge(
         "millrace_memory_used_bytes",
         "Resident memory that the kernel cannot take back: without the pages of files",
         |p| p.anonymous_bytes,
@@ -71,6 +77,7 @@ pub(super) struct ProcessFigures {
     virtual_bytes: Option<f64>,
     available_bytes: Option<f64>,
     threads: Option<f64>,
+    tasks: Option<f64>,
     open_files: Option<f64>,
     open_files_max: Option<f64>,
     started_at: Option<f64>,
@@ -83,7 +90,9 @@ impl ProcessFigures {
         let ends = certificates.iter().filter_map(|path| {
             millrace_peers::expires_at(crate::tls::certificates(path).ok()?.first()?).ok()
         });
+        let runtime = Handle::try_current().ok();
         Self {
+            tasks: runtime.and_then(|it| count(it.metrics().num_alive_tasks() as u64)),
             available_bytes: crate::memory::available().and_then(count),
             certificate_seconds: ends.min().map(seconds_until),
             ..Self::in_proc(Path::new("/proc"))
@@ -166,6 +175,14 @@ mod tests {
             ..ProcessFigures::default()
         };
         assert_eq!(ProcessFigures::in_proc(proc.path()), expected);
+    }
+
+    #[tokio::test]
+    async fn tasks_count_until_they_end() {
+        let task = tokio::spawn(async {});
+        assert_eq!(ProcessFigures::read(&[]).tasks, Some(1.0));
+        task.await.unwrap();
+        assert_eq!(ProcessFigures::read(&[]).tasks, Some(0.0));
     }
 
     #[test]
