@@ -172,7 +172,7 @@ def judge(samples: list[tuple[float, dict[str, float]]], seconds: float) -> list
 
 
 class Soak:
-    def __init__(self, binary: str, folder: Path, seed: int) -> None:
+    def __init__(self, binary: str, folder: Path, seed: int, slower: float) -> None:
         rows = [Row(kind(), "kept", False) for kind in LASTING.values()]
         self.estate, self.random = Estate(binary, folder, rows), random.Random(seed)
         # Caches are shares of this limit. A large one that is still filling looks like a leak.
@@ -186,6 +186,8 @@ class Soak:
         for it in self.ledgers:
             self.clients |= {f"{it.kind.name} sender": it.sender}
             self.clients |= {f"{it.kind.name} reader": it.reader}
+        for client in self.clients.values():
+            client.pause *= slower
         self.samples: list[tuple[float, dict[str, float]]] = []
         self.began, self.crashes = time.monotonic(), 0
 
@@ -308,6 +310,7 @@ def main() -> bool:
     parser.add_argument("--minutes", type=float, default=LEVEL_MINUTES)
     parser.add_argument("--fault-every", type=float, default=180, metavar="SECONDS")
     parser.add_argument("--seed", type=int, default=random.randrange(1_000_000))
+    parser.add_argument("--slower", type=float, default=1, help="multiplies the clients' pauses")
     options = parser.parse_args()
     if not 0 < options.fault_every <= options.minutes * 60:
         parser.error("--fault-every has to be positive, and no longer than the run")
@@ -315,7 +318,7 @@ def main() -> bool:
     os.environ["MALLOC_MMAP_THRESHOLD_"] = "131072"
     folder, failures = Path(tempfile.mkdtemp(prefix="estate-soak-")), []
     print(f"seed {options.seed}; data and logs are in {folder}, and stay after a failure")
-    soak = Soak(options.binary, folder, options.seed)
+    soak = Soak(options.binary, folder, options.seed, options.slower)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         soak.start()
