@@ -13232,6 +13232,12 @@ pub struct SubscribeOpen {
     /// `partitions` is empty, and by brokers before 0.5.0.
     #[prost(bool, tag = "11")]
     pub all_partitions: bool,
+    /// `SubscribeOpened.topic_id` of the reader's last stream, when it continues at its offsets. If that
+    /// topic was deleted, the stream ends with `NO_SUCH_TOPIC`, also if another one has its name now.
+    /// Ignored in a group, by brokers before 0.5.0, and if the id comes from another cluster, as after
+    /// a promotion or a restore from a backup.
+    #[prost(string, tag = "12")]
+    pub topic_id: ::prost::alloc::string::String,
     /// The client takes `stored_batch` replies besides `messages`. They cost the broker less.
     #[prost(bool, tag = "1500")]
     pub stored_batches: bool,
@@ -13350,6 +13356,9 @@ pub struct SubscribeOpened {
     /// Empty in a group.
     #[prost(message, repeated, tag = "1")]
     pub partitions: ::prost::alloc::vec::Vec<PartitionOpened>,
+    /// Opaque; for `SubscribeOpen.topic_id`. Empty in a group, and from brokers before 0.5.0.
+    #[prost(string, tag = "2")]
+    pub topic_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PartitionOpened {

@@ -51,8 +51,11 @@ async fn after_a_lost_stream_each_partition_goes_on_where_it_was() {
         assert_eq!(starts(&opening), [(1, Some(At::Offset(10)))]);
         let partitions =
             [(0, 5), (1, 10)].map(|(partition, start)| PartitionOpened { partition, start });
-        let partitions = partitions.to_vec();
-        say(&stream, Reply::Opened(SubscribeOpened { partitions })).await;
+        let opened = SubscribeOpened {
+            partitions: partitions.to_vec(),
+            topic_id: "first".to_owned(),
+        };
+        say(&stream, Reply::Opened(opened)).await;
         let message = StreamMessage {
             partition: 1,
             offset: 10,

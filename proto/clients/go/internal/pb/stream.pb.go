@@ -575,6 +575,11 @@ type SubscribeOpen struct {
 	// their beginning. A reader of a whole topic sets it when it continues at its offsets. Ignored if
 	// `partitions` is empty, and by brokers before 0.5.0.
 	AllPartitions bool `protobuf:"varint,11,opt,name=all_partitions,json=allPartitions,proto3" json:"all_partitions,omitempty"`
+	// `SubscribeOpened.topic_id` of the reader's last stream, when it continues at its offsets. If that
+	// topic was deleted, the stream ends with `NO_SUCH_TOPIC`, also if another one has its name now.
+	// Ignored in a group, by brokers before 0.5.0, and if the id comes from another cluster, as after
+	// a promotion or a restore from a backup.
+	TopicId string `protobuf:"bytes,12,opt,name=topic_id,json=topicId,proto3" json:"topic_id,omitempty"`
 	// The client takes `stored_batch` replies besides `messages`. They cost the broker less.
 	StoredBatches bool `protobuf:"varint,1500,opt,name=stored_batches,json=storedBatches,proto3" json:"stored_batches,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -686,6 +691,13 @@ func (x *SubscribeOpen) GetAllPartitions() bool {
 		return x.AllPartitions
 	}
 	return false
+}
+
+func (x *SubscribeOpen) GetTopicId() string {
+	if x != nil {
+		return x.TopicId
+	}
+	return ""
 }
 
 func (x *SubscribeOpen) GetStoredBatches() bool {
@@ -1313,7 +1325,9 @@ func (x *Revoke) GetLost() bool {
 type SubscribeOpened struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty in a group.
-	Partitions    []*PartitionOpened `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	Partitions []*PartitionOpened `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	// Opaque; for `SubscribeOpen.topic_id`. Empty in a group, and from brokers before 0.5.0.
+	TopicId       string `protobuf:"bytes,2,opt,name=topic_id,json=topicId,proto3" json:"topic_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1353,6 +1367,13 @@ func (x *SubscribeOpened) GetPartitions() []*PartitionOpened {
 		return x.Partitions
 	}
 	return nil
+}
+
+func (x *SubscribeOpened) GetTopicId() string {
+	if x != nil {
+		return x.TopicId
+	}
+	return ""
 }
 
 type PartitionOpened struct {
@@ -1723,7 +1744,7 @@ const file_millrace_go_client_v1_stream_proto_rawDesc = "" +
 	"\x06commit\x18\x04 \x01(\v2\x1d.millrace_go_client.v1.CommitH\x00R\x06commit\x12=\n" +
 	"\breleased\x18\x05 \x01(\v2\x1f.millrace_go_client.v1.ReleasedH\x00R\breleased\x124\n" +
 	"\x05leave\x18\x06 \x01(\v2\x1c.millrace_go_client.v1.LeaveH\x00R\x05leaveB\a\n" +
-	"\x05frame\"\x94\x04\n" +
+	"\x05frame\"\xaf\x04\n" +
 	"\rSubscribeOpen\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12E\n" +
 	"\n" +
@@ -1738,7 +1759,8 @@ const file_millrace_go_client_v1_stream_proto_rawDesc = "" +
 	"\x04held\x18\t \x03(\v2$.millrace_go_client.v1.HeldPartitionR\x04held\x12B\n" +
 	"\x0fsession_timeout\x18\n" +
 	" \x01(\v2\x19.google.protobuf.DurationR\x0esessionTimeout\x12%\n" +
-	"\x0eall_partitions\x18\v \x01(\bR\rallPartitions\x12&\n" +
+	"\x0eall_partitions\x18\v \x01(\bR\rallPartitions\x12\x19\n" +
+	"\btopic_id\x18\f \x01(\tR\atopicId\x12&\n" +
 	"\x0estored_batches\x18\xdc\v \x01(\bR\rstoredBatches\"W\n" +
 	"\rHeldPartition\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x14\n" +
@@ -1772,11 +1794,12 @@ const file_millrace_go_client_v1_stream_proto_rawDesc = "" +
 	"\x05epoch\x18\x03 \x01(\rR\x05epoch\":\n" +
 	"\x06Revoke\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x12\n" +
-	"\x04lost\x18\x02 \x01(\bR\x04lost\"Y\n" +
+	"\x04lost\x18\x02 \x01(\bR\x04lost\"t\n" +
 	"\x0fSubscribeOpened\x12F\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2&.millrace_go_client.v1.PartitionOpenedR\n" +
-	"partitions\"E\n" +
+	"partitions\x12\x19\n" +
+	"\btopic_id\x18\x02 \x01(\tR\atopicId\"E\n" +
 	"\x0fPartitionOpened\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\x04R\x05start\"R\n" +

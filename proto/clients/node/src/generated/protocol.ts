@@ -4064,6 +4064,7 @@ export interface SubscribeOpen {
   held: HeldPartition[];
   sessionTimeout: Duration | undefined;
   allPartitions: boolean;
+  topicId: string;
   storedBatches: boolean;
 }
 
@@ -4080,6 +4081,7 @@ export function readSubscribeOpen(from: Reader, end: number): SubscribeOpen {
     held: [],
     sessionTimeout: undefined,
     allPartitions: false,
+    topicId: "",
     storedBatches: false,
   };
   while (from.at < end) {
@@ -4118,6 +4120,9 @@ export function readSubscribeOpen(from: Reader, end: number): SubscribeOpen {
       case 88:
         made.allPartitions = from.boolean();
         break;
+      case 98:
+        made.topicId = from.string();
+        break;
       case 12000:
         made.storedBatches = from.boolean();
         break;
@@ -4132,6 +4137,9 @@ export function readSubscribeOpen(from: Reader, end: number): SubscribeOpen {
 export function writeSubscribeOpen(to: Writer, message: Draft<SubscribeOpen>): void {
   if (message.storedBatches) {
     to.boolean(12000, message.storedBatches);
+  }
+  if (message.topicId) {
+    to.string(98, message.topicId);
   }
   if (message.allPartitions) {
     to.boolean(88, message.allPartitions);
@@ -4180,17 +4188,22 @@ export function writeSubscribeOpen(to: Writer, message: Draft<SubscribeOpen>): v
 
 export interface SubscribeOpened {
   partitions: PartitionOpened[];
+  topicId: string;
 }
 
 export function readSubscribeOpened(from: Reader, end: number): SubscribeOpened {
   const made: SubscribeOpened = {
     partitions: [],
+    topicId: "",
   };
   while (from.at < end) {
     const tag = from.number();
     switch (tag) {
       case 10:
         made.partitions.push(readPartitionOpened(from, from.end()));
+        break;
+      case 18:
+        made.topicId = from.string();
         break;
       default:
         from.skip(tag);
@@ -4201,6 +4214,9 @@ export function readSubscribeOpened(from: Reader, end: number): SubscribeOpened 
 }
 
 export function writeSubscribeOpened(to: Writer, message: Draft<SubscribeOpened>): void {
+  if (message.topicId) {
+    to.string(18, message.topicId);
+  }
   for (const one of (message.partitions ?? []).toReversed()) {
     const before = to.length;
     writePartitionOpened(to, one);

@@ -100,6 +100,7 @@ async fn open<'a>(
     });
     let opened = v1::SubscribeOpened {
         partitions: starts.collect(),
+        topic_id: String::new(),
     };
     let stream = TopicStream {
         subscription,

@@ -2919,6 +2919,7 @@ final class Protocol {
     final List<HeldPartition> held = new ArrayList<>();
     Duration sessionTimeout;
     boolean allPartitions;
+    String topicId = "";
     boolean storedBatches;
 
     static SubscribeOpen read(WireReader from, int end) {
@@ -2937,6 +2938,7 @@ final class Protocol {
           case 74 -> made.held.add(HeldPartition.read(from, from.end()));
           case 82 -> made.sessionTimeout = from.duration();
           case 88 -> made.allPartitions = from.bool();
+          case 98 -> made.topicId = from.string();
           case 12000 -> made.storedBatches = from.bool();
           default -> from.skip(tag);
         }
@@ -2949,6 +2951,9 @@ final class Protocol {
     public void write(WireWriter to) {
       if (storedBatches) {
         to.bool(12000, storedBatches);
+      }
+      if (!topicId.isEmpty()) {
+        to.string(98, topicId);
       }
       if (allPartitions) {
         to.bool(88, allPartitions);
@@ -2988,6 +2993,7 @@ final class Protocol {
 
   static final class SubscribeOpened implements WireWriter.Part {
     final List<PartitionOpened> partitions = new ArrayList<>();
+    String topicId = "";
 
     static SubscribeOpened read(WireReader from, int end) {
       SubscribeOpened made = new SubscribeOpened();
@@ -2995,6 +3001,7 @@ final class Protocol {
         int tag = from.integer();
         switch (tag) {
           case 10 -> made.partitions.add(PartitionOpened.read(from, from.end()));
+          case 18 -> made.topicId = from.string();
           default -> from.skip(tag);
         }
       }
@@ -3004,6 +3011,9 @@ final class Protocol {
 
     @Override
     public void write(WireWriter to) {
+      if (!topicId.isEmpty()) {
+        to.string(18, topicId);
+      }
       for (int place = partitions.size() - 1; place >= 0; place--) {
         to.message(10, partitions.get(place));
       }
