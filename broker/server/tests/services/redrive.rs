@@ -169,6 +169,44 @@ async fn a_task_needs_the_right_to_manage_its_queues_for_as_long_as_it_runs() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn no_message_overtakes_one_of_its_key_that_a_consumer_holds() {
+    let ordered = queue_with("orders", |spec| {
+        let rules = spec.rules.get_or_insert_default();
+        rules.set_ordering(v1::queue_rules::Ordering::Key);
+    });
+    let node = Node::declaring(vec![ordered, queue("other")]).await;
+    node.has_every_feature().await;
+    let keyed = |body: &str| v1::Message {
+        key: body[..1].to_owned(),
+        ..message(body)
+    };
+    node.publish(QUEUE, ["a1", "b1", "a2", "b2"].map(keyed).to_vec())
+        .await;
+    let held = node.receive(QUEUE, 1).await;
+
+    start(&node, order(QUEUE, OTHER, 0)).await.unwrap();
+
+    let ended = newest(&node, QUEUE, has_ended).await;
+    assert_eq!((ended.state(), ended.targets[0].sent), (State::Failed, 2));
+    assert_eq!(ended.error.unwrap().reason, "IN_USE");
+
+    let request = v1::SettleRequest {
+        address: QUEUE.to_owned(),
+        settlements: vec![settlement(Outcome::Release, &held)],
+    };
+    node.consumer().await.settle(request).await.unwrap();
+    start(&node, order(QUEUE, OTHER, 0)).await.unwrap();
+    let ended = newest(&node, QUEUE, has_ended).await;
+    assert_eq!(ended.state(), State::Completed);
+    let mut bodies = Vec::new();
+    while bodies.len() < 4 {
+        let arrived = node.receive(OTHER, 4).await.into_iter();
+        bodies.extend(arrived.map(|it| it.message.unwrap().payload));
+    }
+    assert_eq!(bodies, ["b1", "b2", "a1", "a2"]);
+}
+
 /// Removes the declaration of a queue.
 pub(crate) async fn remove(node: &Node, address: &str) {
     let mut cluster = node.cluster().await;

@@ -1,7 +1,10 @@
 //! Chooses the messages of a redrive and their targets. This runs at the leader of the queue, so
 //! that no body travels to the node that has the task.
 
-use millrace_node::{MESSAGES_MAX, Peek, Peeked, PeekedState};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
+use millrace_engine::spec::Ordering;
+use millrace_node::{MESSAGES_MAX, ObjectKind, Peek, Peeked, PeekedState};
 use millrace_proto::v1;
 use millrace_types::{Offset, Refusal};
 use prost::Message;
@@ -43,6 +46,12 @@ pub(super) struct Letter {
     /// The queue that gets the message; unset if it stays.
     #[prost(string, optional, tag = "2")]
     pub(super) to: Option<String>,
+    /// A hash of the key, if the queue is ordered and the message passes the filters.
+    #[prost(fixed64, optional, tag = "3")]
+    pub(super) key: Option<u64>,
+    /// True if a consumer holds the message.
+    #[prost(bool, tag = "4")]
+    pub(super) is_held: bool,
 }
 
 impl Operation for ChooseLetters {
@@ -57,25 +66,29 @@ impl Operation for ChooseLetters {
         caller: &Caller,
         request: PageRequest,
     ) -> Result<Page, Refusal> {
+        let address = argument::address(&request.redrive.address)?;
         let peek = Peek {
-            address: argument::address(&request.redrive.address)?,
+            address: address.clone(),
             from: Offset::new(request.from),
             messages_max: MESSAGES_MAX,
             bytes_max: PAGE_BYTES,
         };
         let page = cluster.peek(caller, peek).await?;
+        let view = cluster.broker().catalogue().borrow().clone();
+        let ordering = match view.require(&address)?.kind {
+            ObjectKind::Queue { ordering, .. } => ordering,
+            ObjectKind::Topic { .. } => Ordering::None,
+        };
         let is_covered =
             |offset: &Offset| request.redrive.before.is_none_or(|it| offset.get() < it);
         let covered = page
             .messages
             .into_iter()
             .filter(|it| is_covered(&it.offset));
-        let letter = |peeked: Peeked| Letter {
-            offset: peeked.offset.get(),
-            to: target(&request.redrive, peeked),
-        };
         Ok(Page {
-            letters: covered.map(letter).collect(),
+            letters: covered
+                .map(|it| letter(&request.redrive, ordering, it))
+                .collect(),
             next: page.next.filter(is_covered).map(Offset::get),
         })
     }
@@ -87,9 +100,21 @@ pub(crate) const fn is_movable(state: PeekedState) -> bool {
     matches!(state, Ready | Delayed | Blocked)
 }
 
-/// The queue that gets a message; `None` if it stays.
-fn target(wanted: &v1::StartRedriveRequest, peeked: Peeked) -> Option<String> {
-    let message = v1::Message::decode(peeked.message).ok()?;
+fn letter(wanted: &v1::StartRedriveRequest, ordering: Ordering, peeked: Peeked) -> Letter {
+    let (message, state) = (v1::Message::decode(peeked.message).ok(), peeked.state);
+    let key = message.as_ref().and_then(v1::Message::key_bytes);
+    let key = key.map(|it| BuildHasherDefault::<DefaultHasher>::new().hash_one(it));
+    let to = message.and_then(|it| target(wanted, it));
+    Letter {
+        offset: peeked.offset.get(),
+        key: key.filter(|_| ordering == Ordering::Key && to.is_some()),
+        to: to.filter(|_| is_movable(state)),
+        is_held: state == PeekedState::InFlight,
+    }
+}
+
+/// The queue that gets a message; `None` if the filters leave it out.
+fn target(wanted: &v1::StartRedriveRequest, message: v1::Message) -> Option<String> {
     let death = message.death.unwrap_or_default();
     let is_any_or =
         |filter: &Option<String>, text: &str| filter.as_ref().is_none_or(|it| it == text);
@@ -97,8 +122,7 @@ fn target(wanted: &v1::StartRedriveRequest, peeked: Peeked) -> Option<String> {
         true => death.note == wanted.note(),
         false => death.note.contains(wanted.note()),
     };
-    let is_chosen = is_movable(peeked.state)
-        && is_any_or(&wanted.died_in, &death.queue)
+    let is_chosen = is_any_or(&wanted.died_in, &death.queue)
         && is_any_or(&wanted.subject, &message.subject)
         && wanted.reason.is_none_or(|reason| reason == death.reason)
         && has_note;
@@ -144,13 +168,13 @@ mod tests {
     fn a_free_letter_that_passes_all_filters_goes_to_where_it_died() {
         type Change = fn(&mut v1::StartRedriveRequest);
         let (back, ready) = (Some("queue/a/orders"), PeekedState::Ready);
-        let route = |change: Change, letter| {
+        let route = |change: Change, peeked| {
             let mut wanted = v1::StartRedriveRequest {
                 address: "queue/a/failed".into(),
                 ..Default::default()
             };
             change(&mut wanted);
-            target(&wanted, letter)
+            letter(&wanted, Ordering::None, peeked).to
         };
         let cases: [(Change, Option<&str>); 10] = [
             (|_| {}, back),

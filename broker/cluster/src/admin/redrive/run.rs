@@ -4,7 +4,7 @@
 //! Letters of one queue can have many targets. A target that refuses its first letters is skipped,
 //! so that it does not hold back the others. Any other refusal ends the task.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,7 +70,7 @@ impl Run {
     async fn send_all(&mut self) -> Result<(), Refusal> {
         let mut unseen = self.task.update(|report| report.total);
         let mut left = self.request.messages_max.unwrap_or(u64::MAX);
-        let mut next = Some(0);
+        let (mut next, mut held_keys, mut blocked) = (Some(0), BTreeSet::new(), 0_u64);
         while let Some(from) = next.filter(|_| unseen > 0 && left > 0)
             && !self.task.cancelled.is_cancelled()
         {
@@ -82,7 +82,12 @@ impl Run {
                     break;
                 }
                 unseen -= 1;
-                match letter.to.filter(|to| self.targets.get(to) != Some(&None)) {
+                held_keys.extend(letter.key.filter(|_| letter.is_held));
+                let would_overtake =
+                    letter.to.is_some() && letter.key.is_some_and(|it| held_keys.contains(&it));
+                blocked += u64::from(would_overtake);
+                let to = letter.to.filter(|_| !would_overtake);
+                match to.filter(|to| self.targets.get(to) != Some(&None)) {
                     Some(to) => {
                         routes
                             .entry(to)
@@ -98,6 +103,14 @@ impl Run {
                 self.send_paced(&to, &offsets).await?;
             }
             next = page.next.filter(|next| *next > from);
+        }
+        if blocked > 0 {
+            let text = format!(
+                "{blocked} messages stay in {}, because a consumer holds an earlier one with their \
+                 key; run the redrive again when that lease has ended",
+                self.source
+            );
+            return Err(Refusal::new(ErrorCode::InUse, text));
         }
         Ok(())
     }
