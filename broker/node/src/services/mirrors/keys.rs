@@ -19,6 +19,7 @@ use super::delays::checked_size;
 use super::invalid;
 use super::state::StatePass;
 use super::state_calls::{KeyKind, KeyPage, KeyRange, KeyRead, ListedKeys, StateCall, StateQuery};
+use super::stuck::is_lack_of_space;
 use super::wire::NAMES_MAX;
 use crate::base::partition::shard_of;
 
@@ -141,16 +142,27 @@ impl StatePass<'_> {
         }
     }
 
+    /// False if a quota or the disk is full. The pass goes on, since later keys may free space.
     async fn store(
         &self,
         (shard, exchange): (ShardId, &Address),
         step: CopyStep,
         body: Vec<u8>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<bool, Refusal> {
         let transport = self.driver.source.transport()?;
-        let _memory = transport.admit(exchange.clone(), body.len() as u64).await?;
-        self.apply(shard, step, body.into_boxed_slice().into())
-            .await
+        let stored = async {
+            let _memory = transport.admit(exchange.clone(), body.len() as u64).await?;
+            self.apply(shard, step, body.into_boxed_slice().into())
+                .await
+        };
+        match stored.await {
+            Err(it) if is_lack_of_space(it.code) => {
+                let message = format!("{exchange}: {}", it.message);
+                self.shortage.get_or_init(|| Refusal { message, ..it });
+                Ok(false)
+            }
+            stored => stored.map(|()| true),
+        }
     }
 
     async fn change_keys(&self, range: &KeyRange, changes: KeyChanges) -> Result<(), Refusal> {
@@ -302,8 +314,12 @@ impl StatePass<'_> {
             } else if is_stored {
                 return Ok(());
             }
-            self.store((home, &new.exchange), CopyStep::Sessions(change), body)
-                .await?;
+            let step = CopyStep::Sessions(change);
+            if !self.store((home, &new.exchange), step, body).await? {
+                // Without new bodies, the sessions still drop what their clients have acknowledged.
+                let step = CopyStep::Sessions(new);
+                return self.apply(home, step, Bytes::new()).await;
+            }
             is_stored = true;
         }
     }

@@ -2,7 +2,7 @@
 //! ids, the sequences of producers, last values, sessions, and the deletions of groups' cursors.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use super::book::LogPair;
 use super::driver::{LinkDriver, PAUSE};
 use super::remote::{RemoteSource, named, sliced};
 use super::state_calls::{CursorNames, Inventory, KeyKind, StateCall, StateQuery};
+use super::stuck::is_lack_of_space;
 use super::uncopied;
 use super::wire::{NAMES_MAX, SourceCall};
 use crate::base::refusals::not_yet;
@@ -27,7 +28,7 @@ use crate::base::refusals::not_yet;
 /// The pause after a pass grows by this for each key, so that comparing takes a small part of a
 /// processor however many devices there are.
 const PAUSE_PER_KEY: Duration = Duration::from_micros(20);
-/// How often a source of an older version is asked again.
+/// How often a source of an older version is asked again, and bodies that did not fit are fetched.
 const SELDOM: Duration = Duration::from_secs(5);
 
 /// What the passes have found, for the status.
@@ -54,6 +55,8 @@ pub(super) struct StatePass<'a> {
     pub(super) is_promoting: bool,
     /// As in the `Inventory`.
     pub(super) life: u64,
+    /// The first refusal for lack of space, with which the pass fails at its end.
+    pub(super) shortage: OnceLock<Refusal>,
 }
 
 /// What earlier passes have done, so that idle objects cost no calls.
@@ -113,6 +116,10 @@ impl LinkDriver {
             self.await_book(|book| book.revision.is_some()).await;
             let start = host.now();
             let done = self.state_pass(&mut memory).await;
+            let pause = match &done {
+                Err(it) if is_lack_of_space(it.code) => SELDOM,
+                _ => Duration::ZERO,
+            };
             self.book.send_modify(|book| {
                 (book.state.tried, book.state.has_keys) = (Some(start), memory.keys > 0);
                 book.state.problem = done.err().map(|it| it.message);
@@ -120,7 +127,7 @@ impl LinkDriver {
                     book.state.synced = Some(start);
                 }
             });
-            let until = host.now() + PAUSE_PER_KEY * memory.keys;
+            let until = host.now() + pause + PAUSE_PER_KEY * memory.keys;
             host.sleep(PAUSE).await;
             while host.now() < until && !self.is_promoting() {
                 host.sleep(PAUSE).await;
@@ -160,11 +167,13 @@ impl LinkDriver {
                 number: self.next_pass(),
                 is_promoting,
                 life: inventory.life,
+                shortage: OnceLock::new(),
             };
             let ids = pass.copy_ids(inventory, &mut memory.ids);
             let keys = pass.copy_all_keys(inventory, &mut memory.keyed, &mut uncopied);
             let (ids, keys, groups) = join3(ids, keys, pass.follow_groups()).await;
             result = keys.map(|it| memory.keys = it).and(ids).and(groups);
+            result = result.and(pass.shortage.into_inner().map_or(Ok(()), Err));
         }
         self.book.send_modify(|book| {
             (book.state.uncopied, book.state.is_older) = (Some(uncopied), inventory.is_none());

@@ -37,10 +37,13 @@ impl Stall {
     }
 }
 
-/// True if waiting does not end a refusal to store. Only rounds free a quota or the disk.
+pub(super) const fn is_lack_of_space(code: ErrorCode) -> bool {
+    matches!(code, ErrorCode::QuotaExceeded | ErrorCode::DiskFull)
+}
+
+/// True if waiting does not end a refusal to store. Only the source's acks free space here.
 fn is_lasting(refusal: &Refusal) -> bool {
-    use ErrorCode::{DiskFull, Orphaned, QuotaExceeded};
-    matches!(refusal.code, QuotaExceeded | DiskFull | Orphaned)
+    is_lack_of_space(refusal.code) || refusal.code == ErrorCode::Orphaned
 }
 
 impl LogCopy {
@@ -76,7 +79,7 @@ impl LogCopy {
 
     /// True if the log is refused for a quota or a full disk. An orphaned one takes no acks either.
     pub(super) fn lacks_space(&self) -> bool {
-        self.is_refused() && self.refused.is_some_and(|it| it.0 != ErrorCode::Orphaned)
+        self.is_refused() && self.refused.is_some_and(|it| is_lack_of_space(it.0))
     }
 
     /// Cuts a page down to the messages that have arrived, since their acks free the space that the

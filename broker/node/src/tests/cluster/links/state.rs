@@ -268,6 +268,40 @@ fn sessions_go_on_after_a_planned_promotion_with_what_they_have_not_acknowledged
 }
 
 #[test]
+fn a_full_standby_drops_what_sessions_have_acknowledged_and_says_that_it_lacks_more() {
+    sites(44, |east, west| async move {
+        east.0.has_exchanges().await;
+        let clients = ["a", "b", "c", "d"];
+        for client_id in clients {
+            let session = east.enrol(client_id, HOUR).await;
+            session.disconnect(Farewell::Normal, None).await;
+        }
+        east.command("1").await;
+        east.command("2").await;
+        west.follows_all_topics().await;
+        (0..3).for_each(|node| west.0.disk(node).set_capacity(Some(0)));
+        west.synced().await;
+        east.command("3").await;
+        west.shows(|it| it.problem.contains("disk")).await;
+
+        for client_id in clients {
+            assert_eq!(east.fetch(client_id, 1).await, ["1"]);
+        }
+
+        west.pass_seconds(15).await;
+        let status = west.shows(|_| true).await;
+        assert!(status.problem.starts_with(DEVICES), "{status:?}");
+        assert!(status.lag.unwrap().seconds >= 15, "{status:?}");
+        (0..3).for_each(|node| west.0.disk(node).set_capacity(None));
+        east.set(Fault::Cut);
+        west.promote(Mode::Forced).await.unwrap();
+        for client_id in clients {
+            assert_eq!(west.fetch(client_id, 9).await, ["2"]);
+        }
+    });
+}
+
+#[test]
 fn the_time_of_a_copied_session_begins_with_the_promotion() {
     sites(45, |east, west| async move {
         east.0.has_exchanges().await;
