@@ -245,3 +245,46 @@ async fn the_delay_of_a_message_replaces_that_of_its_queue() {
     }
     assert!(visible(&node, &url).await.is_empty());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_entry_that_is_too_large_for_a_subscribed_queue_fails_alone() {
+    let node = node().await;
+    let url = create(&node, "small", json!({"MaximumMessageSize": "1024"})).await;
+    let sns = async |fields: &str| {
+        let head = "POST / HTTP/1.1\r\ncontent-type: application/x-www-form-urlencoded";
+        let answer = ask(&node, head, &format!("Version=2010-03-31&{fields}")).await;
+        assert!(answer.head.starts_with("http/1.1 200"), "{}", answer.body);
+        answer.body
+    };
+    let topic = "TopicArn=arn:aws:sns:us-east-1:test:news";
+    let queue = "Protocol=sqs&Endpoint=arn:aws:sqs:us-east-1:test:small";
+    sns("Action=CreateTopic&Name=news").await;
+    sns(&format!("Action=Subscribe&{topic}&{queue}")).await;
+    let large = "x".repeat(100_000);
+    let mut request = format!("Action=PublishBatch&{topic}");
+    for (number, text) in (1..).zip([&large, "first", &large, "second"]) {
+        let entry = format!("&PublishBatchRequestEntries.member.{number}");
+        request += &[
+            &entry,
+            ".Id=",
+            &number.to_string(),
+            &entry,
+            ".Message=",
+            text,
+        ]
+        .concat();
+    }
+
+    let answer = sns(&request).await;
+
+    let (_, failed) = answer.split_once("<Failed>").unwrap();
+    let (failed, _) = failed.split_once("</Failed>").unwrap();
+    let has_failed = [1, 2, 3, 4].map(|id| failed.contains(&format!("<Id>{id}</Id>")));
+    assert_eq!(has_failed, [true, false, true, false], "{answer}");
+    assert!(failed.contains("<Code>InvalidParameter</Code>"), "{failed}");
+    for text in ["first", "second"] {
+        let got = receive(&node, &url, json!({"MaxNumberOfMessages": 1})).await;
+        let envelope: Value = serde_json::from_str(got[0]["Body"].as_str().unwrap()).unwrap();
+        assert_eq!(envelope["Message"], text);
+    }
+}

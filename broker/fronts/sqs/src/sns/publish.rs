@@ -11,7 +11,7 @@ use millrace_front::Purpose;
 use millrace_proto::v1;
 use millrace_proto::v1::header::Value as HeaderValue;
 use millrace_types::sns::ENVELOPE_KEY;
-use millrace_types::{ErrorCode, HEADER_ENTRIES_MAX};
+use millrace_types::{Applied, ErrorCode, HEADER_ENTRIES_MAX, Refusal};
 use prost::Message as _;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -69,10 +69,13 @@ pub(super) async fn batch(call: &Call, request: Batch) -> Result<Value, Fault> {
         request.entries.iter().map(|it| it.id.as_str()),
     )?;
     let (mut publishes, mut results, trace) = (Vec::new(), Vec::new(), send::trace(call).await);
+    // For each publish, the index of its result.
+    let mut places = Vec::new();
     for entry in request.entries {
         let id = entry.id.clone();
         match prepare(call, &topic, &settings, entry, trace) {
             Ok(prepared) => {
+                places.push(results.len());
                 results.push((id, Ok(json!({"MessageId": prepared.message.id}))));
                 publishes.push(prepared);
             }
@@ -81,8 +84,14 @@ pub(super) async fn batch(call: &Call, request: Batch) -> Result<Value, Fault> {
             Err(fault) => results.push((id, Err(translated(fault)))),
         }
     }
-    if !publishes.is_empty() {
-        commit(call, &topic, publishes).await?;
+    while !publishes.is_empty()
+        && let Err(refusal) = commit(call, &topic, publishes.clone()).await
+    {
+        let Some(at) = too_large(&refusal).filter(|at| *at < publishes.len()) else {
+            return Err(refusal.into());
+        };
+        publishes.remove(at);
+        results[places.remove(at)].1 = Err(translated(refusal.into()));
     }
     let mut answer = batch::answer(call, results)?;
     for list in ["Successful", "Failed"] {
@@ -93,7 +102,20 @@ pub(super) async fn batch(call: &Call, request: Batch) -> Result<Value, Fault> {
     Ok(answer)
 }
 
-async fn commit(call: &Call, topic: &TopicArn, publishes: Vec<CommitMessage>) -> Result<(), Fault> {
+/// The index of the message whose size has made a subscribed queue refuse the commit.
+fn too_large(refusal: &Refusal) -> Option<usize> {
+    if refusal.code != ErrorCode::MessageTooLarge || refusal.applied != Applied::No {
+        return None;
+    }
+    let part = refusal.metadata.get("part")?.strip_prefix("publishes[")?;
+    part.strip_suffix(']')?.parse().ok()
+}
+
+async fn commit(
+    call: &Call,
+    topic: &TopicArn,
+    publishes: Vec<CommitMessage>,
+) -> Result<(), Refusal> {
     let (count, since) = (publishes.len() as u64, Instant::now());
     // The memory of the request covers only the raw messages.
     let envelope_bytes = |it: &CommitMessage| it.substitute.as_ref().map(|it| it.1.encoded_len());
