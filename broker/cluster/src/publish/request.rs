@@ -72,6 +72,12 @@ impl Publishable for Publish {
         router: &mut Router<'_>,
     ) -> Result<(RequestPlan, Amount), Refusal> {
         let (fanout, tally) = Fanout::new(router, &self);
+        let listened = fanout.listened.iter().flat_map(|it| &it.messages);
+        let mut exchanges = Vec::from_iter(listened.flat_map(|it| &it.exchanges));
+        exchanges.dedup();
+        if !exchanges.is_empty() {
+            cluster.broker().check_inboxes(&exchanges)?;
+        }
         let mut amount = fanout.amount();
         for (target, messages) in fanout.routes() {
             amount.bytes += cluster.copied_bytes(target, messages);

@@ -1,6 +1,6 @@
 //! The calls for the sessions of MQTT's clients, their inboxes and their shared subscriptions.
 
-use millrace_types::{Address, Refusal, ShardId};
+use millrace_types::{Address, ErrorCode, Refusal, ShardId};
 
 use super::Broker;
 use crate::services::client_sessions::api::ConnectClient;
@@ -108,20 +108,29 @@ impl Broker {
         sessions.delete_client(exchange, client_id).await
     }
 
-    /// Refuses a message for exchanges with lasting sessions while this node's disk is full. Once
-    /// watchers have the message, it cannot be sent again for the inboxes alone.
+    /// Refuses a message for exchanges with lasting sessions while this node's disk is full, or an
+    /// earlier message waits for that of another node. Once watchers have the message, it cannot
+    /// be refused any more.
     ///
     /// # Errors
     /// `DISK_FULL`.
     pub fn check_inboxes(&self, exchanges: &[&Address]) -> Result<(), Refusal> {
         let view = self.core.view();
         let topology = view.topology()?;
-        let homes = exchanges.iter().filter_map(|it| topology.session_homes(it));
-        let mut shards = homes.flat_map(|it| self.core.listed_homes(it));
-        match shards.next().is_some() && self.core.is_disk_short() {
-            true => self.core.check_room_of(ShardId::METADATA),
-            false => Ok(()),
+        for exchange in exchanges {
+            let homes = topology.session_homes(exchange);
+            if homes.is_none_or(|it| self.core.listed_homes(it).next().is_none()) {
+                continue;
+            }
+            if self.core.is_disk_short() {
+                self.core.check_room_of(ShardId::METADATA)?;
+            }
+            if self.services().live.has_arrears(exchange) {
+                let text = format!("the persistent sessions of {exchange} lack disk space");
+                return Err(Refusal::new(ErrorCode::DiskFull, text));
+            }
         }
+        Ok(())
     }
 
     /// The shards that each message with QoS 1 or 2 needs, if an exchange has lasting sessions.

@@ -56,7 +56,8 @@ impl Broker {
     }
 
     /// Gives a message of another protocol to the subscribers of the exchanges that it has passed,
-    /// with QoS 1. A message that is due later reaches none.
+    /// with QoS 1. A message that is due later reaches none. The confirm waits for inboxes that
+    /// lack disk space, so the caller has to pass `check_inboxes` first, or bound its messages.
     pub async fn pass_to_listeners(
         &self,
         view: &CatalogueView,

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 
 use super::Live;
+use super::arrears::InboxArrears;
 use super::backlog::{Appended, BacklogBudget};
 use super::figures::count;
 use super::index::WatcherIndex;
@@ -30,6 +31,9 @@ pub(super) struct ExchangeHub {
     pub(super) lanes: Mutex<LiveLanes>,
     /// Notified when messages have left a lane.
     pub(super) lane_room: Notify,
+    /// The messages of other protocols that wait for disk space. `Broker::check_inboxes` bounds
+    /// them: it refuses further ones meanwhile.
+    pub(super) arrears: InboxArrears,
     /// For each source, the number of the last message that the watchers have got from it.
     pub(super) passed: Mutex<BTreeMap<LiveSource, u64>>,
 }
@@ -68,6 +72,7 @@ impl ExchangeHub {
             registration: watch::Sender::new(ListenerState::Idle),
             lanes: Mutex::default(),
             lane_room: Notify::new(),
+            arrears: InboxArrears::default(),
             passed: Mutex::default(),
         });
         hubs.insert(exchange.clone(), Arc::downgrade(&hub));

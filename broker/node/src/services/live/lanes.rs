@@ -188,7 +188,7 @@ impl ExchangeHub {
                 && let Some(receipt) = &entry.receipt
                 && let Some(arrears) = &receipt.arrears
             {
-                arrears.push(self, id, &entry.message);
+                arrears.push(self, id, &entry.message, receipt);
             }
         }
         drop(lanes);

@@ -129,10 +129,12 @@ impl ExchangeHub {
             return false;
         }
         let number = self.live.last_number.fetch_add(1, Ordering::Relaxed) + 1;
-        let arrears = receipt.and_then(|it| it.arrears.as_ref());
         for id in ids() {
-            if let Some(arrears) = arrears.filter(|it| it.has_lane(self, id)) {
-                arrears.push(self, id, message);
+            if let Some(receipt) = receipt
+                && let Some(arrears) = &receipt.arrears
+                && arrears.has_lane(self, id)
+            {
+                arrears.push(self, id, message, receipt);
                 continue;
             }
             let entry = LaneEntry {
@@ -217,7 +219,8 @@ impl Live {
         };
         for exchange in exchanges {
             let subscribers = LiveExchange(self.reviewed_hub(view, exchange));
-            confirm = confirm.and(subscribers.publish(view, Arc::clone(&live), None).await);
+            let arrears = Some(&subscribers.0.arrears);
+            confirm = confirm.and(subscribers.publish(view, Arc::clone(&live), arrears).await);
         }
         confirm
     }
@@ -282,6 +285,11 @@ impl Live {
     /// True if a shard with sessions has left messages of an exchange unanswered for so long.
     pub(crate) fn is_stalled(self: &Arc<Self>, exchange: &Address, time: Duration) -> bool {
         ExchangeHub::of(self, exchange).is_stalled(time)
+    }
+
+    /// True if a message of `pass_to_listeners` waits for a shard that lacks disk space.
+    pub(crate) fn has_arrears(self: &Arc<Self>, exchange: &Address) -> bool {
+        !ExchangeHub::of(self, exchange).arrears.is_empty()
     }
 
     /// The source of the messages that this node numbers.

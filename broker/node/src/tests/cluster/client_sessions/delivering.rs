@@ -278,3 +278,39 @@ fn messages_that_waited_for_disk_space_arrive_once_and_in_order() {
         assert_eq!(fleet.watched(&watcher, pause).await, None);
     });
 }
+
+#[test]
+fn messages_of_other_protocols_wait_for_disk_space_also_without_their_publisher() {
+    let reserve = |options: &mut NodeOptions| options.disk_reserve_bytes = 64 << 10;
+    with_changed_fleet(430, reserve, |fleet| async move {
+        let [leader, full, other] = fleet.around("c").await;
+        let mut session = fleet
+            .subscriber(leader, lasting("c"), Qos::AtLeastOnce)
+            .await;
+        let watcher = fleet.watch(leader, "a.#").await;
+        let (broker, pause) = (fleet.broker(other), Duration::from_secs(100));
+        fleet.disk(full).set_capacity(Some(0));
+        fleet.host.sleep(pause).await;
+        let (view, exchange) = (broker.routing_view().await.unwrap(), exchange());
+        let (texts, exchanges) = (["1", "2", "3"], [&exchange]);
+        let messages = texts.map(|it| message(it, "a.x"));
+        let send = |at: usize| broker.pass_to_listeners(&view, &exchanges, &messages[at]);
+
+        drop(send(0).await);
+        let mut second = send(1).await;
+        assert_eq!(fleet.within(pause, &mut second).await, None);
+        let refusal = broker.check_inboxes(&exchanges).unwrap_err();
+        assert_eq!(refusal.code, ErrorCode::DiskFull);
+        let third = send(2).await;
+        fleet.disk(full).set_capacity(None);
+
+        assert_eq!((second.await, third.await), (Ok(true), Ok(true)));
+        assert_eq!(broker.check_inboxes(&exchanges), Ok(()));
+        for text in texts {
+            assert_eq!(seen(&fleet.stored(&mut session).await).2, text);
+            assert_eq!(fleet.watched(&watcher, pause).await.unwrap(), text);
+        }
+        fleet.assert_quiet(&mut session).await;
+        assert_eq!(fleet.watched(&watcher, pause).await, None);
+    });
+}
