@@ -249,6 +249,12 @@ impl ClientSession {
         self.session.publish_once(packet_id, message).await
     }
 
+    /// True while `publish_once` is refused with `DISK_FULL`.
+    #[must_use]
+    pub fn lacks_disk_space(&self) -> bool {
+        self.session.lacks_disk_space()
+    }
+
     /// Frees a packet id of `publish_once`. Confirms with false if the session does not have it.
     pub fn release(&mut self, packet_id: u16) -> ClientConfirm {
         self.session.release(packet_id)

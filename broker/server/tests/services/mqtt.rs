@@ -4,6 +4,7 @@
 mod bridges;
 mod device;
 mod flow;
+mod full_disk;
 mod leaderless;
 mod neighbours;
 mod sessions;

@@ -8,25 +8,33 @@
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use millrace_node::{LastValueConfirm, LiveConfirm};
-use millrace_types::Refusal;
+use millrace_types::{ErrorCode, Refusal};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
+use super::single::LiveCopy;
 use super::{Allowance, Confirmation, Destinations, PUBLISHER_BYTES_MAX, RepeatingPublisher};
 use crate::base::tasks::{Kind, draining};
 use crate::publish::unanswered;
 
 /// What a message takes besides its texts and its record.
 const MESSAGE_OVERHEAD_BYTES: usize = 512;
+/// Pause before a last value is sent again to a shard that lacks disk space.
+const FULL_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct HeldBack {
     pub(super) memory: Allowance<PUBLISHER_BYTES_MAX>,
     /// `None` while no task runs.
     waiting: Mutex<Option<VecDeque<HeldMessage>>>,
+    /// True if a last value is stored late, and may replace those behind it. They are then stored
+    /// again, one by one, and new messages wait until all are done.
+    is_late: AtomicBool,
 }
 
 struct HeldMessage {
@@ -41,6 +49,10 @@ impl RepeatingPublisher {
     /// Waits for memory, begins the commit if the message is a last value, and appends it.
     pub(super) async fn hold_back(&self, mut all: Destinations) -> Confirmation {
         let (cluster, held_back) = (&self.0.cluster, self.0.held_back.get_or_init(Box::default));
+        if held_back.is_late.load(Ordering::Relaxed) {
+            held_back.memory.emptied().await;
+            held_back.is_late.store(false, Ordering::Relaxed);
+        }
         let live = all.live.as_ref();
         let bytes = live.map_or(0, |it| it.message.size())
             + all.message.as_ref().map_or(0, |it| it.encoded_len())
@@ -87,7 +99,7 @@ impl RepeatingPublisher {
                 let routed = tokio::select! {
                     biased;
                     () = cluster.tasks().stop().ended() => Err(draining().unknown()),
-                    routed = self.release(held.all, held.kept) => routed,
+                    routed = self.release(held.all, held.kept, &held.routed) => routed,
                 };
                 let confirmation = routed.unwrap_or_else(Confirmation::refused);
                 // The client may not want a confirmation.
@@ -102,10 +114,11 @@ impl RepeatingPublisher {
         &self,
         all: Destinations,
         kept: Option<LastValueConfirm>,
+        reply: &oneshot::Sender<Confirmation>,
     ) -> Result<Confirmation, Refusal> {
         let is_kept = kept.is_some();
-        if let Some(kept) = kept {
-            kept.await?;
+        if let Some((kept, live)) = kept.zip(all.live.as_ref()) {
+            self.until_kept(kept, live, reply).await?;
         }
         let cluster = &self.0.cluster;
         let view = if all.live.is_some() {
@@ -121,6 +134,32 @@ impl RepeatingPublisher {
         // The last value is stored, whatever a queue says.
         let taken = async { routed.into_live().await.map_err(Refusal::unknown) };
         Ok(Confirmation::default().with_subscribers(LiveConfirm::after(taken)))
+    }
+
+    /// Waits for the commit of a last value. For a client that cannot be told of a refusal, this
+    /// outlasts a full disk, as long as the client waits for the `reply`.
+    async fn until_kept(
+        &self,
+        first: LastValueConfirm,
+        live: &LiveCopy,
+        reply: &oneshot::Sender<Confirmation>,
+    ) -> Result<(), Refusal> {
+        let is_late = &self.0.held_back.get_or_init(Box::default).is_late;
+        let (broker, exchange) = (self.0.cluster.broker(), live.exchange.address());
+        let keep = || broker.keep_last_value(exchange, Arc::clone(&live.message));
+        let mut kept = first.await;
+        if is_late.load(Ordering::Relaxed) {
+            kept = keep().await.await;
+        }
+        while matches!(&kept, Err(it) if it.code == ErrorCode::DiskFull)
+            && live.arrears.is_some()
+            && !reply.is_closed()
+        {
+            is_late.store(true, Ordering::Relaxed);
+            tokio::time::sleep(FULL_PAUSE).await;
+            kept = keep().await.await;
+        }
+        kept
     }
 
     /// All messages that wait; after `None`, the task has to end.

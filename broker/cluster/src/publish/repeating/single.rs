@@ -85,7 +85,7 @@ pub(crate) struct LiveCopy {
     pub(crate) message: Arc<LiveMessage>,
     /// A message that is due later reaches no subscriber.
     pub(super) is_delayed: bool,
-    /// Set if the message waits for inboxes that lack disk space.
+    /// Set if the message waits for inboxes and last values that lack disk space.
     pub(super) arrears: Option<InboxArrears>,
 }
 

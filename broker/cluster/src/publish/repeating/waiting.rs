@@ -88,7 +88,7 @@ impl RepeatingPublisher {
             copy.arrears = Some(full.inboxes.clone());
             Arc::clone(&copy.message)
         });
-        // A refusal would make the client send all its open messages again, with each connection.
+        // A value that is held back takes memory which all publishers of the node share.
         if let Some(value) = live.as_ref().filter(|it| it.retain) {
             Box::pin(self.0.cluster.broker().wait_to_keep(exchange, value)).await;
         }

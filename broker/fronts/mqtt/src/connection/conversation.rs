@@ -247,7 +247,13 @@ impl Conversation {
     }
 
     async fn call(&mut self, call: SessionCall) -> Result<(), Fault> {
+        let is_older = self.traffic.socket.output.dialect.version != Version::V5;
         let reply = match call {
+            // A refusal would make the client send all its open messages again.
+            SessionCall::PublishOnce(..) if is_older && self.session.lacks_disk_space() => {
+                self.traffic.requests.postpone(call);
+                return Ok(());
+            }
             SessionCall::Subscribe(request) => {
                 Packet::SubAck(Box::pin(self.subscriptions().subscribe(request)).await?)
             }

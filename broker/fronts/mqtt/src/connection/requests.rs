@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -17,7 +18,7 @@ use millrace_cluster::{
 use millrace_front::{Purpose, Reservation};
 use millrace_proto::v1;
 use millrace_types::{ErrorCode, Qos, Refusal, SUBJECT_BYTES_MAX};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::aliases::InboundAliases;
 use super::client::Client;
@@ -31,6 +32,8 @@ use crate::{message, reserved};
 /// its window with publishes and releases, and is still heard.
 const WAITING_MAX: usize = 2 * RECEIVE_MAX as usize;
 const WAITING_BYTES_MAX: usize = 4 << 20;
+/// Pause before a postponed call is due again.
+const POSTPONED_FOR: Duration = Duration::from_secs(1);
 
 /// Where the ids of the client's publishes with QoS 2 are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,6 +145,13 @@ impl Requests {
 
     pub(super) fn call(&mut self, call: SessionCall, bytes: usize) {
         self.push(Request::Session(call), bytes);
+    }
+
+    /// Takes back the call that `advance` has just returned. Later requests wait behind it.
+    pub(super) fn postpone(&mut self, call: SessionCall) {
+        let publisher = self.publisher.take();
+        let due = sleep(POSTPONED_FOR).map(|()| (publisher, Admitted::Checked(call)));
+        self.admitting = Some(due.boxed());
     }
 
     /// Does all that needs no wait, up to a request that needs the session. The caller carries that

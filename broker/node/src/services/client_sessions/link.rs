@@ -112,20 +112,23 @@ impl HomeLink {
     ) -> Result<Option<OwnedSemaphorePermit>, Refusal> {
         let until = core.host.now() + PUBLISH_WAIT_MAX;
         loop {
-            // A poll tells of the leader a moment later; a replica on this node knows at once.
-            let own = core
-                .hosts(self.shard)
-                .then(|| core.check_room_of(self.shard));
-            let shortage = own
-                .and_then(Result::err)
-                .or_else(|| self.state().shortage.clone());
-            match shortage {
+            match self.shortage(core) {
                 None => return Ok(self.reserve(bytes).await),
                 Some(it) if it.code == ErrorCode::Overloaded && core.host.now() < until => {}
                 Some(refusal) => return Err(refusal),
             }
             core.host.sleep(Duration::from_millis(RETRY_AFTER_MS)).await;
         }
+    }
+
+    /// Why the shard has no room for a publish.
+    pub(super) fn shortage(&self, core: &Core) -> Option<Refusal> {
+        // A poll tells of the leader a moment later; a replica on this node knows at once.
+        let own = core
+            .hosts(self.shard)
+            .then(|| core.check_room_of(self.shard));
+        own.and_then(Result::err)
+            .or_else(|| self.state().shortage.clone())
     }
 
     /// Queues a change. One of a connection that the link has closed is refused.

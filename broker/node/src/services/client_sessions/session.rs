@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use millrace_engine::client_sessions::{ClientChange, Farewell, RetainedPlaces, packet_id};
-use millrace_types::{Address, Refusal, SubjectSubscription};
+use millrace_types::{Address, ErrorCode, Refusal, SubjectSubscription};
 use tokio::sync::oneshot;
 
 use super::api::{ClientConfirm, ClientEvent, ConnectClient, SessionEnd, StoredDelivery, Want};
@@ -185,6 +185,13 @@ impl ClientSession {
             Err(refusal) => link.state().orders.refuse_publishes(vec![(order, refusal)]),
         }
         confirm
+    }
+
+    /// True while `publish_once` is refused with `DISK_FULL`.
+    #[must_use]
+    pub fn lacks_disk_space(&self) -> bool {
+        let shortage = self.attachment.link.shortage(&self.attachment.sessions);
+        shortage.is_some_and(|it| it.code == ErrorCode::DiskFull)
     }
 
     /// Frees a packet id of `publish_once`. Confirms with false if the session does not have it.

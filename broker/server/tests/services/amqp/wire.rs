@@ -49,8 +49,12 @@ pub(super) fn publish_method(queue: &str) -> Vec<u8> {
 }
 
 pub(crate) fn publish(queue: &str, body: &[u8]) -> Vec<u8> {
-    let (method, header) = (publish_method(queue), header(body.len() as u64));
-    [method, header, frame(3, 1, body)].concat()
+    publish_to("", queue, body)
+}
+
+pub(crate) fn publish_to(exchange: &str, key: &str, body: &[u8]) -> Vec<u8> {
+    let method = method((60, 40), &[&[0, 0], &short(exchange), &short(key), &[0]]);
+    [method, header(body.len() as u64), frame(3, 1, body)].concat()
 }
 
 pub(super) fn ack(tag: u64) -> Vec<u8> {
@@ -95,7 +99,7 @@ impl Wire {
     }
 
     /// Sends a method and waits for its `-ok`.
-    pub(super) async fn call(&mut self, id: Id, fields: &[&[u8]]) {
+    pub(crate) async fn call(&mut self, id: Id, fields: &[&[u8]]) {
         self.send(&method(id, fields)).await;
         self.expect((id.0, id.1 + 1)).await;
     }
@@ -111,7 +115,7 @@ impl Wire {
     }
 
     /// The fields of the next method, which has to be this one.
-    pub(super) async fn expect(&mut self, id: Id) -> Vec<u8> {
+    pub(crate) async fn expect(&mut self, id: Id) -> Vec<u8> {
         loop {
             if let (1, payload) = self.frame().await.expect("the connection has ended") {
                 let (own, text) = (&payload[..4], String::from_utf8_lossy(&payload));
