@@ -120,7 +120,11 @@ fn a_permission_becomes_the_names_that_it_matches() {
     let words: Vec<&str> = yaml.split_whitespace().filter(|it| *it != "-").collect();
     let expected = "users: shop verbs: publish topics: shop/events shop/work \
                     users: shop verbs: consume browse queues: shop/orders shop/orders.retry";
-    assert!(words.join(" ").ends_with(expected), "{yaml}");
+    let home = "homeNamespaces: namespace: shop users: shop";
+    assert!(
+        words.join(" ").ends_with(&format!("{expected} {home}")),
+        "{yaml}"
+    );
     assert!(yaml.contains("billing-eu/*") && !yaml.contains("guest"));
     assert!(list.contains("not carried: topic permission"), "{list}");
 

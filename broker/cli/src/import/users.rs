@@ -1,8 +1,7 @@
 //! Turns users and their permissions into Kubernetes' RBAC, or into an access file. A pattern
 //! becomes the names of the file that it matches, and is never widened.
 
-use millrace_crds::GROUP;
-use millrace_crds::NamePattern;
+use millrace_crds::{DEFAULT_NAMESPACE, GROUP, NamePattern};
 use millrace_types::rabbitmq::{BUILT_IN, STREAM_SUFFIX};
 use serde_json::{Value, json};
 
@@ -15,6 +14,8 @@ const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
 const EVERYTHING: [&str; 6] = [".*", "^.*", ".*$", "^.*$", ".+", "^.+$"];
 /// RabbitMQ checks the right to write to this name for the default exchange.
 const DEFAULT_EXCHANGE: &str = "amq.default";
+/// Upper bound for the users in one entry of `homeNamespaces`.
+const HOME_USERS_MAX: usize = 256;
 
 /// Verbs for some queues or topics of a namespace.
 #[derive(Debug)]
@@ -93,12 +94,13 @@ pub(super) fn access_file(
     namespaces: &Namespaces,
     findings: &mut Findings,
 ) -> Value {
-    let (mut accounts, mut rights) = (Vec::new(), Vec::new());
+    let (mut accounts, mut rights, mut in_root) = (Vec::new(), Vec::new(), Vec::new());
     for (user, permissions) in users(definitions, findings) {
         let (subject, file) = (format!("user {user:?}"), format!("{}.token", label(user)));
         let text = format!("its password is a hash: write the password to the file {file}");
         findings.note(&subject, text);
         accounts.push(json!({"name": user, "tokenFile": file}));
+        in_root.extend(permissions.iter().any(|it| it.vhost == "/").then_some(user));
         for permission in permissions {
             let namespace = namespaces.of(&permission.vhost);
             for grant in grants(definitions, permission, findings) {
@@ -120,7 +122,19 @@ pub(super) fn access_file(
             }
         }
     }
-    json!({"users": accounts, "rights": rights})
+    let mut file = json!({"users": accounts, "rights": rights});
+    if !in_root.is_empty() {
+        set_home(&mut file, namespaces.of("/"), &in_root);
+    }
+    file
+}
+
+/// Makes a namespace the one that these users of an access file mean when they name none.
+pub(super) fn set_home(file: &mut Value, namespace: &str, users: &[&str]) {
+    if namespace != DEFAULT_NAMESPACE {
+        let entry = |users| json!({"namespace": namespace, "users": users});
+        file["homeNamespaces"] = users.chunks(HOME_USERS_MAX).map(entry).collect();
+    }
 }
 
 /// The users that have permissions, each with these. Reports what else users have.

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::import::findings::Findings;
 use crate::import::names::label;
-use crate::import::users::bound_role;
+use crate::import::users::{bound_role, set_home};
 
 /// Kafka's names for the numbers of the protocol, from 2 on.
 const RESOURCES: &str = "Topic Group Cluster TransactionalId DelegationToken User";
@@ -195,7 +195,8 @@ pub(super) fn access_file(
         let (subject, file) = (format!("user {user:?}"), format!("{}.token", label(user)));
         findings.note(&subject, format!("write its password to {file}"));
         if user.contains("CN=") {
-            let why = "a certificate is the user tls:NAME with its CN alone; rename it in `rights`";
+            let why = "a certificate is the user tls:NAME with its CN alone; rename it in `rights` \
+                       and `homeNamespaces`";
             findings.lose(&subject, why);
         }
         users.push(json!({"name": user, "tokenFile": file}));
@@ -218,7 +219,10 @@ pub(super) fn access_file(
             rights.push(json!({"users": [user], "verbs": verbs, field: [pattern]}));
         }
     }
-    json!({"users": users, "rights": rights})
+    let mut file = json!({"users": users, "rights": rights});
+    let names = Vec::from_iter(grants.keys().map(String::as_str));
+    set_home(&mut file, namespace, &names);
+    file
 }
 
 /// A ServiceAccount for each user, and a Role with its binding.
@@ -312,6 +316,18 @@ mod tests {
             let verbs = grants.values().flat_map(BTreeMap::values).flatten();
             assert_eq!(Vec::from_iter(verbs.copied()).join(" "), wanted, "{rules}");
         }
+    }
+
+    #[test]
+    fn users_are_at_home_in_the_namespace_of_their_permissions() {
+        let grants = granted("+ a * Write Topic t, + b * Read Group g");
+        let homes = |namespace| {
+            let file = access_file(&grants, namespace, &mut Findings::default());
+            file.get("homeNamespaces").cloned()
+        };
+        let home = json!({"namespace": "shop", "users": ["a", "b"]});
+        assert_eq!(homes("shop"), Some(json!([home])));
+        assert_eq!(homes("default"), None);
     }
 
     #[test]
