@@ -5,7 +5,7 @@ use std::path::Path;
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
-use kafka_protocol::messages::{DeleteRecordsRequest, DeleteTopicsRequest};
+use kafka_protocol::messages::{DeleteGroupsRequest, DeleteRecordsRequest, DeleteTopicsRequest};
 use millrace_proto::v1;
 use millrace_proto::v1::linked_object::State;
 use millrace_proto::v1::links_client::LinksClient;
@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 use super::admin::{create, new_topic};
 use super::compaction::{keyed, offsets};
 use super::cursors::{commit, committed, cursor};
-use super::groups::{coordinating, enter};
+use super::groups::{coordinating, enter, id};
 use super::wire::{batch, name, records, values};
 use super::{address, connect, listening, node};
 use crate::access::using;
@@ -150,6 +150,29 @@ async fn records_and_groups_follow_and_a_queue_can_bind_to_the_copy() {
     })
     .await;
     assert_eq!(cursor(&mut wire, 7, "early", 0).await, (0, 2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_moved_group_outlasts_its_deletion_in_kafka_and_follows_again_after_one_here() {
+    let (kafka, here) = linked().await;
+    let (mut there, mut wire) = (connect(&kafka).await, coordinating(&here).await);
+    for group in ["stays", "back"] {
+        let request = commit(group, "events", &[(0, 1)]);
+        assert_eq!(committed(&there.call(8, &request).await), [0]);
+        follows(&here, group, 1).await;
+        let request = commit(group, "events", &[(0, 2)]);
+        assert_eq!(committed(&wire.call(8, &request).await), [0]);
+    }
+
+    let delete = |group| DeleteGroupsRequest::default().with_groups_names(vec![id(group)]);
+    let deleted = there.call(2, &delete("stays")).await;
+    assert_eq!(deleted.results[0].error_code, 0);
+    let deleted = wire.call(2, &delete("back")).await;
+    assert_eq!(deleted.results[0].error_code, 0);
+    follows(&here, "back", 1).await;
+
+    promote(&here, &["test/events"]).await.unwrap();
+    assert_eq!(cursor(&mut wire, 7, "stays", 0).await, (0, 2));
 }
 
 #[tokio::test(flavor = "multi_thread")]
