@@ -79,6 +79,7 @@ type reading struct {
 	from      Position
 	partition *uint32
 	next      map[uint32]uint64
+	topicID   string            // the topic in which these offsets count
 	ends      map[uint32]uint64 // nil if the loop has no end
 }
 
@@ -217,6 +218,7 @@ func (reading *reading) attempt(
 		frame := &pb.SubscribeFrame{}
 		switch kind := reply.GetReply().(type) {
 		case *pb.SubscribeReply_Opened:
+			reading.topicID = kind.Opened.GetTopicId()
 			for _, partition := range kind.Opened.GetPartitions() {
 				if _, isKnown := reading.next[partition.GetPartition()]; !isKnown {
 					reading.next[partition.GetPartition()] = partition.GetStart()
@@ -277,7 +279,7 @@ func (client *Client) logGap(address string, gap *pb.Gap) {
 func (reading *reading) opening() *pb.SubscribeFrame {
 	open := &pb.SubscribeOpen{
 		Address: reading.address, From: reading.from.wire, AllPartitions: reading.partition == nil && reading.ends == nil,
-		Credit: &pb.ConsumeCredit{Messages: readAheadMessages, Bytes: readAheadBytes},
+		Credit: &pb.ConsumeCredit{Messages: readAheadMessages, Bytes: readAheadBytes}, TopicId: reading.topicID,
 	}
 	for partition, offset := range reading.next {
 		open.Partitions = append(open.Partitions, &pb.PartitionStart{Partition: partition, From: Offset(offset).wire})

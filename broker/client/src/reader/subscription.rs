@@ -90,6 +90,8 @@ pub struct Subscription {
     options: SubscribeOptions,
     /// Offset at which each partition continues, as far as it is known.
     next: BTreeMap<u32, u64>,
+    /// The topic in which these offsets count.
+    topic_id: String,
     stream: Option<SubscribeStream>,
     /// Route of the stream, or of the last attempt to open one.
     route: Option<Route>,
@@ -114,6 +116,7 @@ impl Subscription {
             address,
             options,
             next: BTreeMap::new(),
+            topic_id: String::new(),
             stream: None,
             route: None,
             leader_watch: None,
@@ -129,8 +132,8 @@ impl Subscription {
     }
 
     /// Waits for the next message or gap. Returns `None` after an error. An error ends the
-    /// subscription: the topic does not exist, or the server was unreachable for longer than
-    /// `give_up_after`. The future can be dropped without losing a message.
+    /// subscription: the topic is missing or was deleted, or the server was unreachable for longer
+    /// than `give_up_after`. The future can be dropped without losing a message.
     pub async fn next(&mut self) -> Option<Result<Event, Error>> {
         if self.waiting.is_empty()
             && let Err(error) = self.fill().await
@@ -255,6 +258,7 @@ impl Subscription {
                 bytes: self.options.prefetch_bytes,
             }),
             all_partitions: self.options.partitions.is_empty(),
+            topic_id: self.topic_id.clone(),
             stored_batches: true,
             ..SubscribeOpen::default()
         };
@@ -279,6 +283,7 @@ impl Subscription {
     fn reply(&mut self, reply: SubscribeReply) -> Result<(), Error> {
         match reply.reply {
             Some(Reply::Opened(opened)) => {
+                self.topic_id = opened.topic_id;
                 for partition in opened.partitions {
                     self.next.insert(partition.partition, partition.start);
                 }

@@ -85,6 +85,7 @@ async fn after_a_lost_stream_each_partition_goes_on_where_it_was() {
     let expected = [(1, Some(At::Offset(11))), (0, Some(At::Offset(5)))];
     assert_eq!(starts(&opening), expected);
     assert!(!opening.all_partitions);
+    assert_eq!(opening.topic_id, "first");
     let missing = v1::OffsetRange { first: 5, end: 8 };
     let gap = Event::Gap {
         partition: 0,

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use millrace_node::{CatalogueView, Position, Read, ReadAnswer, Record};
-use millrace_types::{Address, ErrorCode, Offset, Refusal};
+use millrace_types::{Address, ErrorCode, LogId, Offset, Refusal};
 use tokio::sync::watch;
 
 use crate::auth::authorize::{Lapse, READING};
@@ -38,6 +38,8 @@ pub struct Subscription {
     caller: Caller,
     address: Arc<Address>,
     catalogue: watch::Receiver<Arc<CatalogueView>>,
+    /// The log of partition 0. A topic that is deleted and declared again gets a higher one.
+    first_log: LogId,
     /// False if the reader wants only the partitions that it has named.
     reads_all: bool,
     /// Next position, by partition.
@@ -77,6 +79,22 @@ impl ConsumeLayer {
         caller: &Caller,
         wanted: Subscribe,
     ) -> Result<(Subscription, Vec<(u32, Offset)>), Refusal> {
+        self.resubscribe(caller, wanted, "").await
+    }
+
+    /// As `subscribe`, for a reader whose offsets count in the topic with this
+    /// `Subscription::topic_id`. An id of another cluster is ignored, because offsets stay valid
+    /// across a promotion or a restore.
+    ///
+    /// # Errors
+    /// `NO_SUCH_TOPIC` if that topic was deleted; any other refusal.
+    #[crate::boxed]
+    pub async fn resubscribe(
+        &self,
+        caller: &Caller,
+        wanted: Subscribe,
+        topic_id: &str,
+    ) -> Result<(Subscription, Vec<(u32, Offset)>), Refusal> {
         let caller = &self.admit_by(caller, &READING, &wanted.address).await?;
         let catalogue = self.broker().catalogue();
         let address = Arc::new(wanted.address);
@@ -87,6 +105,14 @@ impl ConsumeLayer {
             Err(refusal) if refusal.code == ErrorCode::NoSuchPartition => {}
             found => found?,
         }
+        let first_log = match topic_id.rsplit_once('/') {
+            Some((cluster, log)) if cluster == self.cluster_id() => {
+                let wrong = |_| invalid("topic_id", "is not one that a broker has sent");
+                LogId::new(log.parse().map_err(wrong)?)
+            }
+            _ => catalogue.borrow().require_partition(&address, 0)?.1,
+        };
+        check_not_replaced(&catalogue, &address, first_log)?;
         let partitions = partitions(&catalogue, &address)?;
         let starts = starts(&address, &wanted.partitions, wanted.from, partitions)?;
         let mut subscription = Subscription {
@@ -95,6 +121,7 @@ impl ConsumeLayer {
             caller: Caller::clone(caller),
             address,
             catalogue,
+            first_log,
             reads_all: wanted.partitions.is_empty(),
             places: BTreeMap::new(),
             due: VecDeque::new(),
@@ -116,6 +143,20 @@ fn partitions(
     let view = catalogue.borrow();
     let partitions = view.require_topic(address)?.len();
     Ok(u32::try_from(partitions).unwrap_or(u32::MAX))
+}
+
+/// Refuses if a later topic has the address. An earlier one only means that this node is behind.
+fn check_not_replaced(
+    catalogue: &watch::Receiver<Arc<CatalogueView>>,
+    address: &Address,
+    first_log: LogId,
+) -> Result<(), Refusal> {
+    let now = catalogue.borrow().require_partition(address, 0);
+    if now.is_ok_and(|(_, log)| log > first_log) {
+        let text = format!("{address} was deleted; the topic of that name is a new one");
+        return Err(Refusal::new(ErrorCode::NoSuchTopic, text).with("address", address.to_string()));
+    }
+    Ok(())
 }
 
 /// Start of each partition that is read.
@@ -162,6 +203,12 @@ impl Subscription {
         self.places.insert(partition, Position::Offset(place));
         self.due.push_back(partition);
         Ok(start)
+    }
+
+    /// Tells the topic from earlier and later ones of its name, for `resubscribe`.
+    #[must_use]
+    pub fn topic_id(&self) -> String {
+        format!("{}/{}", self.cluster.cluster_id(), self.first_log.get())
     }
 
     /// Also reads the partitions that were not named, and later ones, from their beginning.
@@ -224,8 +271,9 @@ impl Subscription {
                     self.due.push_back(partition);
                     return Ok(());
                 }
-                Ok(()) = self.catalogue.changed(), if self.reads_all => {
-                    if self.grow()? {
+                Ok(()) = self.catalogue.changed() => {
+                    check_not_replaced(&self.catalogue, &self.address, self.first_log)?;
+                    if self.reads_all && self.grow()? {
                         return Ok(());
                     }
                 }
@@ -272,7 +320,9 @@ impl Subscription {
         let place = self.places.get(&partition).copied();
         let place = place.unwrap_or(Position::Earliest);
         let wanted = self.wanted(partition, place, (messages_max, bytes_max));
-        let answer = self.cluster.read_on(&self.caller, wanted).await?;
+        let answer = self.cluster.read_on(&self.caller, wanted).await;
+        check_not_replaced(&self.catalogue, &self.address, self.first_log)?;
+        let answer = answer?;
         // Messages in the middle can be missing, too, but only those at the beginning were trimmed.
         let kept = answer.available.start;
         let missing = match place {

@@ -9,7 +9,7 @@ use tonic::{Code, Streaming};
 
 use crate::support::{
     Node, assert_refused, batch, detail, ending, frames, message, next, payload, publish_request,
-    queue, topic, within,
+    queue, topic, topology, within,
 };
 
 const TOPIC: &str = "topic/test/t";
@@ -273,6 +273,61 @@ async fn a_subscription_takes_on_partitions_that_are_added() {
     let mut resumed_after = Subscription::open(&node, resuming(2)).await;
     resumed_after.opened().await;
     resumed_after.messages(40).await;
+}
+
+#[tokio::test]
+async fn a_reader_does_not_go_on_in_a_new_topic_of_the_same_name() {
+    let mut deletable = topic("t", 1);
+    if let Some(v1::topology_object::Spec::Topic(spec)) = &mut deletable.spec {
+        spec.deletion_policy = v1::DeletionPolicy::Delete.into();
+    }
+    let node = Node::declaring(vec![deletable.clone()]).await;
+    node.publish(TOPIC, numbered(0..3)).await;
+    let resuming = |offset, topic_id: &str| v1::SubscribeOpen {
+        partitions: vec![v1::PartitionStart {
+            partition: 0,
+            from: at(At::Offset(offset)),
+        }],
+        topic_id: topic_id.to_owned(),
+        ..open(1)
+    };
+    let mut slow = Subscription::open(&node, resuming(0, "")).await;
+    let old = slow.opened().await.topic_id;
+    slow.messages(1).await;
+    let mut again = Subscription::open(&node, resuming(1, &old)).await;
+    assert_eq!(again.opened().await.topic_id, old);
+
+    let mut cluster = node.cluster().await;
+    let removal = v1::ApplyTopologyRequest {
+        base_revision: topology(&mut cluster).await.revision,
+        removals: vec![v1::Removal {
+            address: TOPIC.to_owned(),
+            uid: deletable.uid,
+        }],
+        ..Default::default()
+    };
+    cluster.apply_topology(removal).await.unwrap();
+    node.declare(vec![topic("t", 1)]).await;
+    node.publish(TOPIC, numbered(10..12)).await;
+
+    let more = Some(Frame::Credit(credit(1)));
+    // The stream may have ended already.
+    drop(slow.sender.try_send(v1::SubscribeFrame { frame: more }));
+    let within_log = Subscription::open(&node, resuming(1, &old)).await;
+    let beyond_log = Subscription::open(&node, resuming(3, &old)).await;
+    let mut reasons = Vec::new();
+    for mut reader in [slow, within_log, beyond_log] {
+        let reply = within(reader.replies.message()).await;
+        reasons.push(reply.err().map(|status| detail(&status).reason));
+    }
+    assert_eq!(reasons, vec![Some("NO_SUCH_TOPIC".to_owned()); 3]);
+
+    // Older clients send no id, and after a promotion it is that of another cluster.
+    for id in [String::new(), format!("other-{old}")] {
+        let mut reader = Subscription::open(&node, resuming(1, &id)).await;
+        assert_ne!(reader.opened().await.topic_id, old);
+        assert_eq!(payload(&reader.messages(1).await[0].message), "11");
+    }
 }
 
 #[tokio::test]

@@ -60,6 +60,8 @@ export class Reader {
   /** For each partition, the next offset to read, and the offset at which reading ends. */
   readonly #next = new Map<number, bigint>();
   readonly #ends = new Map<number, bigint>();
+  /** The topic in which these offsets count. */
+  #topicId = "";
   readonly #backoff = new Backoff();
   #stream: Stream<protocol.SubscribeFrame, protocol.SubscribeReply> | undefined;
   #expected = 0;
@@ -174,7 +176,7 @@ export class Reader {
     const credit = { messages: AHEAD_MESSAGES, bytes: AHEAD_BYTES };
     const allPartitions = this.#reading.isFollowing && partition === undefined;
     const open = { address: this.#address, from: this.#from, partitions, allPartitions, credit };
-    this.#stream.send({ open });
+    this.#stream.send({ open: { ...open, topicId: this.#topicId } });
   }
 
   #lost(error: MillraceError | undefined): void {
@@ -221,6 +223,7 @@ export class Reader {
     } else if (ping !== undefined) {
       this.#stream?.send({ pong: {} });
     } else if (opened !== undefined) {
+      this.#topicId = opened.topicId;
       for (const { partition, start } of opened.partitions) {
         this.#next.set(partition, this.#next.get(partition) ?? start);
       }

@@ -255,6 +255,33 @@ def test_a_reader_gets_a_partition_that_was_added_while_it_was_away(
     run(story())
 
 
+def test_a_reader_learns_that_its_topic_was_deleted_while_it_was_away(
+    broker: Broker, tmp_path: Path
+) -> None:
+    async def story() -> None:
+        async with Client(broker.url) as client:
+            await client.publish("topic/orders", "old")
+            events = client.read("topic/orders", start="earliest")
+            assert (await anext(events)).payload == b"old"
+            broker.kill()
+            elsewhere = Broker(tmp_path)
+            topology = tmp_path / "topology.yaml"
+            whole = topology.read_text().replace(
+                "partitions: 3", "partitions: 3, deletionPolicy: Delete"
+            )
+            for text in [whole, whole.replace("name: orders", "name: other")]:
+                topology.write_text(text)
+                elsewhere.start()
+                elsewhere.kill()
+            topology.write_text(whole)
+            broker.start()
+            with pytest.raises(MillraceError) as ended:
+                await anext(events)
+            assert ended.value.reason == "NO_SUCH_TOPIC"
+
+    run(story())
+
+
 def test_a_publisher_names_what_was_refused(broker: Broker) -> None:
     async def story() -> None:
         async with Client(broker.url) as client:

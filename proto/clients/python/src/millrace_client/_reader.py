@@ -40,6 +40,7 @@ class Reading:
         self._partition = partition
         self._follow = follow
         self._next: dict[int, int] = {}
+        self._topic_id = ""
         self._ends: dict[int, int] = {}
         self._changed: asyncio.Event | None = None
         self._task: asyncio.Task[None] | None = None
@@ -147,6 +148,7 @@ class Reading:
     def _opening(self) -> Any:
         frame = _wire.SubscribeFrame()
         frame.open.address = self._address
+        frame.open.topic_id = self._topic_id
         frame.open.all_partitions = self._follow and self._partition is None
         set_position(getattr(frame.open, "from"), self._start)
         for partition, offset in self._next.items():
@@ -194,6 +196,7 @@ class Reading:
     def _hear(self, reply: Any) -> None:
         kind = reply.WhichOneof("reply") if reply is not None else None
         if kind == "opened":
+            self._topic_id = reply.opened.topic_id
             for partition in reply.opened.partitions:
                 self._next.setdefault(partition.partition, partition.start)
         elif kind == "messages":

@@ -88,9 +88,9 @@ async fn open<'a>(
     let mut credit = Balance::default();
     credit.add(open.credit.map(convert::credit).unwrap_or_default());
     let lender = open.stored_batches.then_some(lender);
-    let reads_all = open.all_partitions;
-    let wanted = wanted(open)?;
-    let (mut subscription, starts) = cluster.subscribe(&client.caller, wanted).await?;
+    let (reads_all, topic_id) = (open.all_partitions, open.topic_id.clone());
+    let subscribed = cluster.resubscribe(&client.caller, wanted(open)?, &topic_id);
+    let (mut subscription, starts) = subscribed.await?;
     if reads_all {
         subscription.include_all_partitions();
     }
@@ -100,7 +100,7 @@ async fn open<'a>(
     });
     let opened = v1::SubscribeOpened {
         partitions: starts.collect(),
-        topic_id: String::new(),
+        topic_id: subscription.topic_id(),
     };
     let stream = TopicStream {
         subscription,

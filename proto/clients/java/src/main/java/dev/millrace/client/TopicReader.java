@@ -37,6 +37,9 @@ final class TopicReader implements Stream.Listener<Protocol.SubscribeReply> {
   /** For each partition, the next offset to read. */
   private final Map<Integer, Long> next = new TreeMap<>();
 
+  /** The topic in which these offsets count. */
+  private String topicId = "";
+
   /**
    * For each partition, the offset at which reading ends; null if the reader waits for new
    * messages.
@@ -137,6 +140,7 @@ final class TopicReader implements Stream.Listener<Protocol.SubscribeReply> {
     Protocol.SubscribeFrame frame = new Protocol.SubscribeFrame();
     frame.open = new Protocol.SubscribeOpen();
     frame.open.address = address;
+    frame.open.topicId = topicId;
     frame.open.from = from.wire;
     frame.open.allPartitions = ends == null && from.partition == Position.ALL;
     frame.open.credit = new Protocol.ConsumeCredit();
@@ -184,6 +188,7 @@ final class TopicReader implements Stream.Listener<Protocol.SubscribeReply> {
       frame.pong = new Protocol.Pong();
       stream.send(frame);
     } else if (reply.opened != null) {
+      topicId = reply.opened.topicId;
       for (Protocol.PartitionOpened partition : reply.opened.partitions) {
         next.putIfAbsent(partition.partition, partition.start);
       }
