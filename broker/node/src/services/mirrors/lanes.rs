@@ -16,7 +16,7 @@ use millrace_storage::records::{RECORD_BYTES_MAX, push_record};
 use millrace_types::{Address, Refusal, ShardId};
 use prost::Message as _;
 
-use super::book::LogPair;
+use super::book::{LogCopy, LogPair};
 use super::delays::PAGE_MESSAGES_MAX;
 use super::driver::LinkDriver;
 use super::remote::{named, sliced};
@@ -77,14 +77,21 @@ impl LinkDriver {
         Ok(removals)
     }
 
-    /// Applies the removals of `copy_lanes` for these logs.
+    /// Applies the removals of `copy_lanes` for these logs, and for those that need the space.
     pub(super) async fn remove_arrived(
         &self,
         removals: Vec<LaneStep>,
         pairs: &[LogPair],
     ) -> Result<(), Refusal> {
         for step in removals {
-            if pairs.iter().any(|it| it.here.1 == step.key.target.log) {
+            let log = step.key.target.log;
+            let is_full = self
+                .book
+                .borrow()
+                .logs
+                .get(&log)
+                .is_some_and(LogCopy::lacks_space);
+            if is_full || pairs.iter().any(|it| it.here.1 == log) {
                 while let Outcome::Cursor(_) = self.change_lane(step.clone(), Bytes::new()).await? {
                 }
             }

@@ -16,7 +16,7 @@ use millrace_engine::outcome::Outcome;
 use millrace_types::{Address, ErrorCode, LogId, Offset, Refusal, ShardId, Wall, mutant};
 use serde::Serialize;
 
-use super::book::{LinkBook, LogPair};
+use super::book::{LinkBook, LogCopy, LogPair};
 use super::driver::LinkDriver;
 use super::following::PROPOSALS_MAX;
 use super::invalid;
@@ -62,6 +62,9 @@ enum ProgressKey {
     Queue(LogId, Offset),
     Group(GroupName, Address),
 }
+
+/// The logs that get progress, by their ids at the source. One that lacks space has its copy.
+type LogsBySource<'a> = BTreeMap<LogId, (&'a LogPair, Option<&'a LogCopy>)>;
 
 /// A change without its round.
 struct ProgressStep {
@@ -296,28 +299,41 @@ impl LinkDriver {
         Ok(facts)
     }
 
-    /// Replaces the source's log ids, and leaves out what concerns other logs.
+    /// Replaces the source's log ids, and leaves out what concerns other logs. In a log that lacks
+    /// space, no cursor passes the end of the copy.
     fn translate(
         &self,
         pairs: &[LogPair],
         pages: Vec<Vec<ProgressPage>>,
         groups: GroupPage,
     ) -> Result<Vec<ProgressStep>, Refusal> {
-        let pairs = BTreeMap::from_iter(pairs.iter().map(|it| (it.there.1, it)));
-        let (epoch, round, mut steps) = (self.source.link.epoch, 0, Vec::new());
-        let book = self.book.borrow();
+        let (book, epoch) = (self.book.borrow(), self.source.link.epoch);
         let full = book.logs.values().filter(|it| it.lacks_space());
-        let full = BTreeMap::from_iter(full.map(|it| (it.pair.there.1, it)));
+        let mut logs =
+            LogsBySource::from_iter(full.map(|it| (it.pair.there.1, (&it.pair, Some(it)))));
+        logs.extend(pairs.iter().map(|it| (it.there.1, (it, None))));
+        let (round, mut steps) = (0, Vec::new());
         for mut page in pages.into_iter().flatten() {
-            let (shard, log) = match (pairs.get(&page.source.log), full.get(&page.source.log)) {
-                (Some(pair), _) => pair.here,
-                (None, Some(copy)) if copy.keep_settlements(&mut page) => copy.pair.here,
-                _ => continue,
+            let Some(&(pair, full)) = logs.get(&page.source.log) else {
+                continue;
             };
-            page.bindings.retain(|it| pairs.contains_key(&it.partition));
-            for binding in &mut page.bindings {
-                binding.partition = pairs[&binding.partition].here.1;
+            if full.is_some_and(|it| !it.keep_settlements(&mut page)) {
+                continue;
             }
+            page.bindings.retain_mut(|binding| {
+                let Some(&(topic, full_topic)) = logs.get(&binding.partition) else {
+                    return false;
+                };
+                binding.partition = topic.here.1;
+                binding.cursor = binding.cursor.map(|at| within(full_topic, at));
+                // The queue may still need its topic's records, until the source has trimmed them.
+                full.is_none()
+                    || book
+                        .logs
+                        .get(&topic.here.1)
+                        .is_some_and(LogCopy::is_trimmed)
+            });
+            let (shard, log) = pair.here;
             let key = ProgressKey::Queue(log, page.offsets.start);
             let change = MirrorChange::Queue(QueueProgress {
                 log,
@@ -327,24 +343,32 @@ impl LinkDriver {
             });
             steps.push(ProgressStep { key, shard, change });
         }
+        steps.extend(self.group_steps(&logs, groups)?);
+        Ok(steps)
+    }
+
+    fn group_steps(
+        &self,
+        logs: &LogsBySource<'_>,
+        groups: GroupPage,
+    ) -> Result<Vec<ProgressStep>, Refusal> {
+        let (epoch, round, mut steps) = (self.source.link.epoch, 0, Vec::new());
         for (name, topics) in groups.groups {
             let group = GroupName::new(name.namespace(), name.name())?;
             let shard = group.shard(self.mirrors.disk.data_dir.data_shards());
             for (topic, cursors) in topics {
                 let translated = |(index, cursor): (u32, GroupCursor)| {
-                    let pair = pairs.get(&cursor.log)?;
+                    let &(pair, full) = logs.get(&cursor.log)?;
                     let is_sound = (&*pair.address, pair.index) == (&topic, index)
                         && !topic.is_queue()
                         && cursor.text.len() <= CURSOR_TEXT_BYTES_MAX;
-                    let (log, committed) = (pair.here.1, Wall::default());
-                    is_sound.then_some((
-                        index,
-                        GroupCursor {
-                            log,
-                            committed,
-                            ..cursor
-                        },
-                    ))
+                    let cursor = GroupCursor {
+                        log: pair.here.1,
+                        offset: within(full, cursor.offset),
+                        committed: Wall::default(),
+                        ..cursor
+                    };
+                    is_sound.then_some((index, cursor))
                 };
                 let cursors = BTreeMap::from_iter(cursors.into_iter().filter_map(translated));
                 if !cursors.is_empty() {
@@ -423,6 +447,10 @@ impl LinkDriver {
         {}
         Ok(())
     }
+}
+
+fn within(full: Option<&LogCopy>, cursor: Offset) -> Offset {
+    full.map_or(cursor, |it| cursor.min(it.end))
 }
 
 fn check_hidden(hidden: u64) -> Result<(), Refusal> {

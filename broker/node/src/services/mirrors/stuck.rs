@@ -83,7 +83,7 @@ impl LogCopy {
     }
 
     /// Cuts a page down to the messages that have arrived, since their acks free the space that the
-    /// others need. A binding's cursor would pass those. False if nothing of the page applies.
+    /// others need. False if nothing of the page applies.
     pub(super) fn keep_settlements(&self, page: &mut ProgressPage) -> bool {
         let end = page.offsets.end.min(self.end);
         page.offsets.end = end;
@@ -92,8 +92,12 @@ impl LogCopy {
             !it.is_empty()
         });
         page.failed.retain(|it| it.offset < end);
-        page.bindings.clear();
-        self.life == Some(page.source.life) && !page.offsets.is_empty()
+        self.life == Some(page.source.life) && page.offsets.start <= end
+    }
+
+    /// True if the source has trimmed all records that the copy has.
+    pub(super) fn is_trimmed(&self) -> bool {
+        self.first_allowed >= self.end
     }
 
     /// The first offset of a transaction that has long been open at the source.

@@ -1,5 +1,9 @@
-//! A standby whose disk is full. It has to follow what frees space at the source.
+//! A standby whose disk or quota is full. It has to follow what frees space at the source.
 
+use millrace_engine::command::Change;
+use millrace_engine::spec::Paused;
+
+use super::exchanges::DUE;
 use super::*;
 
 impl Site {
@@ -39,6 +43,64 @@ fn a_full_disk_holds_back_acks_and_trims_only_until_the_status_names_what_is_mis
         assert_eq!(status.stage(), Stage::Promoted);
         assert_eq!(west.take(JOBS).await, ["2"]);
         assert_eq!(west.take(BOUND).await, ["2"]);
+    });
+}
+
+#[test]
+fn cursors_in_a_topic_that_lacks_space_go_to_the_end_of_its_copy_and_hold_up_no_trim() {
+    sites(4, |east, west| async move {
+        let paused = Change::Pause(Paused::Publishing);
+        let (queue, topic) = (address(BOUND), address(TOPIC));
+        let leader = async |of| east.0.broker(east.leader(of).await);
+        east.pass_seconds(2).await;
+        leader(BOUND).await.manage(&queue, paused).await.unwrap();
+        east.publish(TOPIC, "3").await.unwrap();
+        west.fills_up_behind(&east).await;
+        east.publish(TOPIC, "4").await.unwrap();
+        let resumed = Change::Pause(Paused::Nothing);
+        leader(BOUND).await.manage(&queue, resumed).await.unwrap();
+        east.pass_seconds(2).await;
+        let group = GroupName::new("shop", "readers").unwrap();
+        let cursors = vec![NewCursor {
+            topic: topic.clone(),
+            partition: 0,
+            offset: Some(Offset::new(4)),
+            text: String::new(),
+        }];
+        let broker = east.broker();
+        broker.commit_cursors(&group, None, cursors).await.unwrap();
+
+        let end_of_copy = Some(Offset::new(3));
+        let broker = leader(TOPIC).await;
+        broker.trim(&topic, 0, end_of_copy).await.unwrap();
+
+        west.shows(|it| shown(it, TOPIC).stuck && shown(it, BOUND).stuck)
+            .await;
+        west.pass_seconds(15).await;
+        assert_eq!(west.records().await.len(), 0);
+        let coordinator = west.0.leader(group.shard(SHARDS), &[0, 1, 2]).await;
+        let copied = west.0.broker(coordinator).group(&group).await.unwrap();
+        assert_eq!(copied.group.cursors()[&topic][&0].offset, Offset::new(3));
+    });
+}
+
+#[test]
+fn what_has_waited_for_a_queue_makes_room_for_its_messages() {
+    sites(37, |east, west| async move {
+        east.declare_delayed().await;
+        west.follows().await;
+        east.pause_due(Paused::Publishing).await;
+        east.delay(&[100]).await.unwrap();
+        west.shows(|it| shown(it, DUE).stuck).await;
+        west.synced().await;
+        assert_eq!(west.sound_bodies().await, 1);
+        east.set(Fault::QuotaOf(DUE));
+
+        east.pause_due(Paused::Nothing).await;
+
+        west.pass_seconds(30).await;
+        assert_eq!(shown(&west.synced().await, DUE).lag_messages, 1);
+        assert_eq!(west.sound_bodies().await, 0);
     });
 }
 
