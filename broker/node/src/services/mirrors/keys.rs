@@ -157,8 +157,7 @@ impl StatePass<'_> {
         };
         match stored.await {
             Err(it) if is_lack_of_space(it.code) => {
-                let message = format!("{exchange}: {}", it.message);
-                self.shortage.get_or_init(|| Refusal { message, ..it });
+                self.shortage.get_or_init(|| (exchange.clone(), it.message));
                 Ok(false)
             }
             stored => stored.map(|()| true),

@@ -20,7 +20,6 @@ use super::book::LogPair;
 use super::driver::{LinkDriver, PAUSE};
 use super::remote::{RemoteSource, named, sliced};
 use super::state_calls::{CursorNames, Inventory, KeyKind, StateCall, StateQuery};
-use super::stuck::is_lack_of_space;
 use super::uncopied;
 use super::wire::{NAMES_MAX, SourceCall};
 use crate::base::refusals::not_yet;
@@ -39,6 +38,8 @@ pub(super) struct StateBook {
     /// The same, also if it has failed.
     tried: Option<Instant>,
     pub(super) problem: Option<String>,
+    /// As in the last `StatePass`.
+    pub(super) shortage: Option<(Address, String)>,
     /// True if sessions or last values are copied.
     pub(super) has_keys: bool,
     /// `None` until the source has been asked.
@@ -55,8 +56,8 @@ pub(super) struct StatePass<'a> {
     pub(super) is_promoting: bool,
     /// As in the `Inventory`.
     pub(super) life: u64,
-    /// The first refusal for lack of space, with which the pass fails at its end.
-    pub(super) shortage: OnceLock<Refusal>,
+    /// The first exchange that lacks space, and the refusal's text. The pass then fails at its end.
+    pub(super) shortage: OnceLock<(Address, String)>,
 }
 
 /// What earlier passes have done, so that idle objects cost no calls.
@@ -116,10 +117,7 @@ impl LinkDriver {
             self.await_book(|book| book.revision.is_some()).await;
             let start = host.now();
             let done = self.state_pass(&mut memory).await;
-            let pause = match &done {
-                Err(it) if is_lack_of_space(it.code) => SELDOM,
-                _ => Duration::ZERO,
-            };
+            let pause = SELDOM * u32::from(self.book.borrow().state.shortage.is_some());
             self.book.send_modify(|book| {
                 (book.state.tried, book.state.has_keys) = (Some(start), memory.keys > 0);
                 book.state.problem = done.err().map(|it| it.message);
@@ -160,7 +158,7 @@ impl LinkDriver {
         let asked = self.source.state_if_known(StateCall::Inventory);
         let inventory: Option<Inventory> = asked.await?;
         let mut uncopied = uncopied::of_state(&self.source.link, inventory.as_ref());
-        let mut result = Ok(());
+        let (mut result, mut shortage) = (Ok(()), None);
         if let Some(inventory) = &inventory {
             let pass = StatePass {
                 driver: self,
@@ -173,10 +171,14 @@ impl LinkDriver {
             let keys = pass.copy_all_keys(inventory, &mut memory.keyed, &mut uncopied);
             let (ids, keys, groups) = join3(ids, keys, pass.follow_groups()).await;
             result = keys.map(|it| memory.keys = it).and(ids).and(groups);
-            result = result.and(pass.shortage.into_inner().map_or(Ok(()), Err));
+            shortage = pass.shortage.into_inner();
+        }
+        if let Some((exchange, why)) = &shortage {
+            result = result.and(Err(not_yet(format!("{exchange}: {why}"))));
         }
         self.book.send_modify(|book| {
             (book.state.uncopied, book.state.is_older) = (Some(uncopied), inventory.is_none());
+            book.state.shortage = shortage;
         });
         result
     }

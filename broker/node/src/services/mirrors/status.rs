@@ -351,6 +351,11 @@ fn add_stuck(all: &mut BTreeMap<Address, v1::LinkedObject>, book: &LinkBook) {
             object.lag_messages = object.lag_messages.saturating_add(missing);
         }
     }
+    // A built-in exchange has no row otherwise.
+    if let Some((exchange, _)) = &book.state.shortage {
+        all.entry(exchange.clone())
+            .or_insert_with(|| object(exchange, State::Copying, ""));
+    }
     let stuck = book.stuck();
     for (address, problem) in book.left_out() {
         if let Some(object) = all.get_mut(&address) {

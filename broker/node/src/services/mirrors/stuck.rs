@@ -167,6 +167,10 @@ impl LinkBook {
         for (address, why) in logs.chain(delays.map(|(exchange, it)| (exchange, it.0.as_str()))) {
             all.insert(address.clone(), format!("{address} is left out: {why}"));
         }
+        if let Some((exchange, why)) = &self.state.shortage {
+            let text = format!("{exchange} lacks messages of sessions, or retained ones: {why}");
+            all.insert(exchange.clone(), text);
+        }
         for (address, to) in &self.cautions.handed_over {
             let text = format!("the source hands {address} over to cluster {to}; link to that one");
             all.insert(address.clone(), text);

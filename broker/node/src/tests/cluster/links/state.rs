@@ -292,6 +292,9 @@ fn a_full_standby_drops_what_sessions_have_acknowledged_and_says_that_it_lacks_m
         let status = west.shows(|_| true).await;
         assert!(status.problem.starts_with(DEVICES), "{status:?}");
         assert!(status.lag.unwrap().seconds >= 15, "{status:?}");
+        assert!(shown(&status, DEVICES).stuck);
+        let refusal = west.promote(Mode::Planned).await.unwrap_err();
+        assert!(refusal.message.contains(DEVICES), "{refusal}");
         (0..3).for_each(|node| west.0.disk(node).set_capacity(None));
         east.set(Fault::Cut);
         west.promote(Mode::Forced).await.unwrap();
