@@ -135,7 +135,10 @@ impl LinkDriver {
             book.rounds += 1;
             book.rounds_at_limit += u64::from(is_at_limit);
         });
-        let is_complete = self.book.borrow().synced >= Some(start);
+        let is_complete = {
+            let LinkBook { synced, state, .. } = &*self.book.borrow();
+            *synced >= Some(start) && state.synced.is_some() && state.problem.is_none()
+        };
         if has_passed(applied.recorded, RECORD_EVERY) && is_complete {
             self.source
                 .record(&self.source.link.source_cluster, wall)
