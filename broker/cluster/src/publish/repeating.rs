@@ -49,8 +49,8 @@ pub use confirmation::Confirmation;
 pub(crate) use round::PublishRound;
 pub use shortfall::{CopyCount, Shortfall};
 pub(super) use single::{Destinations, LiveTarget, Sending};
-pub(super) use waiting::FullQueues;
 pub use waiting::LiveProgress;
+pub(super) use waiting::{FullQueues, PAUSE_MAX, PAUSE_MIN};
 
 /// Upper bound of the messages in one buffer of a publisher, in bytes. A larger one goes alone.
 const PUBLISHER_BYTES_MAX: u32 = 4 << 20;

@@ -5,6 +5,7 @@ mod bridges;
 mod device;
 mod flow;
 mod full_disk;
+mod full_quota;
 mod leaderless;
 mod neighbours;
 mod sessions;

@@ -268,7 +268,7 @@ impl QuotaBook {
                 "the queues, topics and sessions of namespace {namespace} keep {used} bytes, and \
                  its quota is {limit}: consume or delete messages, or raise the quota"
             );
-            exceeded(text, namespace, ("bytes", used, limit))
+            exceeded(text, namespace, ("bytes", used, limit)).with("requested", bytes.to_string())
         }))
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use millrace_node::{LiveConfirm, LiveMessage};
 use millrace_proto::v1;
-use millrace_types::{Address, Refusal};
+use millrace_types::{Address, ErrorCode, Qos, Refusal};
 
 use super::LiveOptions;
 use crate::auth::quotas::Payment;
@@ -16,7 +16,8 @@ use crate::base::caller::Caller;
 use crate::publish::PublishLayer;
 use crate::publish::prepare::Prepared;
 use crate::publish::repeating::{
-    Destinations, FullQueues, LiveProgress, LiveTarget, RepeatingPublisher, Sending,
+    Destinations, FullQueues, LiveProgress, LiveTarget, PAUSE_MAX, PAUSE_MIN, RepeatingPublisher,
+    Sending,
 };
 
 /// Publishes single messages to the subscribers and bindings of an exchange.
@@ -25,7 +26,11 @@ pub struct LivePublisher {
     publisher: RepeatingPublisher,
     target: LiveTarget,
     full: Arc<FullQueues>,
+    /// Set if messages wait for quotas.
+    on_quota_wait: Option<OnWait>,
 }
+
+struct OnWait(Box<dyn Fn() + Send + Sync>);
 
 impl PublishLayer {
     /// Creates a publisher. Rights are checked for each message.
@@ -40,6 +45,7 @@ impl PublishLayer {
                 is_found: false,
             },
             full: Arc::default(),
+            on_quota_wait: None,
         }
     }
 }
@@ -50,6 +56,15 @@ impl LivePublisher {
     #[must_use]
     pub const fn with_epoch(mut self, epoch: u64) -> Self {
         self.target.epoch = Some(epoch);
+        self
+    }
+
+    /// For a client that cannot be told of a refusal: from QoS 1 on, each call waits until the
+    /// quotas admit its message, and nobody gets it before. `on_wait` is called once for each
+    /// message that waits. A message that exceeds the whole quota of bytes is still refused.
+    #[must_use]
+    pub fn waiting_for_quotas(mut self, on_wait: impl Fn() + Send + Sync + 'static) -> Self {
+        self.on_quota_wait = Some(OnWait(Box::new(on_wait)));
         self
     }
 
@@ -117,11 +132,40 @@ impl LivePublisher {
         options: LiveOptions,
     ) -> Result<Prepared<Destinations>, Refusal> {
         let (publisher, exchange) = (&self.publisher, self.target.exchange.address());
-        let sending = Sending::Live(&self.target, options);
-        let prepared = publisher
-            .prepare(exchange, message, sending, Payment::InParts)
-            .await?;
-        self.target.is_found = true;
-        Ok(prepared)
+        let payment = Payment::InParts;
+        let on_wait = (self.on_quota_wait.as_ref()).filter(|_| options.qos != Qos::AtMostOnce);
+        let mut pause = PAUSE_MIN;
+        // Each try checks and routes anew, since rights and bindings can change during a long wait.
+        loop {
+            let sending = Sending::Live(&self.target, options.clone());
+            let tried = publisher.prepare(exchange, message, sending, payment).await;
+            match tried {
+                Ok(prepared) => {
+                    self.target.is_found = true;
+                    return Ok(prepared);
+                }
+                Err(refusal) => match on_wait.filter(|_| may_fit_later(&refusal)) {
+                    None => return Err(refusal),
+                    Some(on_wait) if pause == PAUSE_MIN => (on_wait.0)(),
+                    Some(_) => {}
+                },
+            }
+            message.published_to.clear();
+            tokio::time::sleep(pause).await;
+            pause = PAUSE_MAX.min(pause * 2);
+        }
+    }
+}
+
+/// True if a quota has refused a message that it would admit in an idle and empty namespace.
+fn may_fit_later(refusal: &Refusal) -> bool {
+    let number = |key: &str| refusal.metadata.get(key)?.parse::<u64>().ok();
+    let sizes = number("requested").zip(number("limit"));
+    refusal.code == ErrorCode::QuotaExceeded && sizes.is_none_or(|(bytes, limit)| bytes <= limit)
+}
+
+impl std::fmt::Debug for OnWait {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("OnWait").finish_non_exhaustive()
     }
 }

@@ -20,8 +20,8 @@ use super::{Destinations, RepeatingPublisher, Shortfall};
 use crate::publish::prepare::Prepared;
 
 /// The pause between two tries doubles from the first of these to the second.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(2);
+pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(50);
+pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// How far a message of `LivePublisher::send_waiting` has come.
 pub enum LiveProgress {

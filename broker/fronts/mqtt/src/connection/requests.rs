@@ -324,7 +324,12 @@ impl Admission {
         let publisher = match &mut self.publisher {
             Some(publisher) => publisher,
             none => {
-                let publisher = cluster.live_publisher(caller, exchange).await;
+                let mut publisher = cluster.live_publisher(caller, exchange).await;
+                if self.version != Version::V5 {
+                    let link = link.clone();
+                    let count = move || link.count_refusals(ErrorCode::QuotaExceeded, 1);
+                    publisher = publisher.waiting_for_quotas(count);
+                }
                 none.insert(Box::new(publisher.with_epoch(self.epoch)))
             }
         };

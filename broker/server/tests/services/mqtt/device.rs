@@ -38,6 +38,13 @@ pub(super) fn lasting(client_id: &str) -> Connect {
     }
 }
 
+pub(super) fn older(connect: Connect) -> Connect {
+    Connect {
+        version: Version::V311,
+        ..connect
+    }
+}
+
 /// The payload of the will is the client id.
 pub(super) fn with_will(mut connect: Connect, topic: &str) -> Connect {
     connect.will = Some(Will {

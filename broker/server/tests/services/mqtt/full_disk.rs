@@ -27,13 +27,6 @@ fn probe() -> Publish {
     message_at("probe", "x", AtLeastOnce)
 }
 
-fn older(connect: Connect) -> Connect {
-    Connect {
-        version: Version::V311,
-        ..connect
-    }
-}
-
 async fn until_refused(node: &Node, connect: Connect, publish: Publish) {
     let mut device = Device::connect(address_of(node), connect).await;
     within(async {
