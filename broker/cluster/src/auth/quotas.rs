@@ -67,6 +67,9 @@ pub(crate) enum Payment {
     /// As `InParts`, for temporary queues, which may exceed the limit of bytes a little. Workers
     /// that would drain a namespace send their greetings and replies there.
     Temporary,
+    /// As `Temporary`, for the deletion of a last value, which frees space. If no queue gets a
+    /// copy, the limit of bytes does not apply.
+    Deletion,
     /// It pays after it is stored, and is refused if an earlier one is still unpaid at this time.
     Afterwards(tokio::time::Instant),
     /// Whatever its size, it was charged before, for a queue in memory that has not taken it.
@@ -289,7 +292,12 @@ impl AuthLayer {
             Payment::Afterwards(until) => {
                 return self.charge_afterwards(caller, address, amount, until).await;
             }
-            Payment::Temporary => {
+            Payment::Deletion if amount.bytes == 0 => {
+                return quotas
+                    .pace(namespace, amount.messages, patience(caller))
+                    .await;
+            }
+            Payment::Temporary | Payment::Deletion => {
                 let keep =
                     |book: &mut QuotaBook, known| book.keep_extra(namespace, amount.bytes, known);
                 quotas.decide(patience(caller), keep).await?;

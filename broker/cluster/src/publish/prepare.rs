@@ -160,7 +160,9 @@ impl PublishLayer {
             let mut router = Router::open(&view, address, scope.as_deref())?;
             let (planned, counts) = (messages.route(self, &mut router)?, router.counts);
             // An exchange neither refuses a large publish nor lets it pay afterwards.
-            payment = Payment::InParts;
+            if !matches!(payment, Payment::Deletion) {
+                payment = Payment::InParts;
+            }
             (view, planned, Some(counts))
         } else {
             let view = self.broker().catalogue().borrow().clone();

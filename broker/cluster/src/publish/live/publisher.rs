@@ -9,6 +9,7 @@ use std::sync::Arc;
 use millrace_node::{LiveConfirm, LiveMessage};
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Qos, Refusal};
+use prost::Message as _;
 
 use super::LiveOptions;
 use crate::auth::quotas::Payment;
@@ -19,6 +20,9 @@ use crate::publish::repeating::{
     Destinations, FullQueues, LiveProgress, LiveTarget, PAUSE_MAX, PAUSE_MIN, RepeatingPublisher,
     Sending,
 };
+
+/// A larger deletion of a last value needs room in the quota, since inboxes keep its headers.
+const DELETION_BYTES_MAX: usize = 4 << 10;
 
 /// Publishes single messages to the subscribers and bindings of an exchange.
 #[derive(Debug)]
@@ -132,7 +136,11 @@ impl LivePublisher {
         options: LiveOptions,
     ) -> Result<Prepared<Destinations>, Refusal> {
         let (publisher, exchange) = (&self.publisher, self.target.exchange.address());
-        let payment = Payment::InParts;
+        let is_deletion = options.retain && message.payload.is_empty();
+        let payment = match is_deletion && message.encoded_len() <= DELETION_BYTES_MAX {
+            true => Payment::Deletion,
+            false => Payment::InParts,
+        };
         let on_wait = (self.on_quota_wait.as_ref()).filter(|_| options.qos != Qos::AtMostOnce);
         let mut pause = PAUSE_MIN;
         // Each try checks and routes anew, since rights and bindings can change during a long wait.

@@ -103,3 +103,20 @@ async fn a_message_that_no_empty_quota_would_hold_does_not_wait() {
     assert_eq!(writer.next().await, None);
     member.ping().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retained_message_can_be_cleared_at_a_full_quota() {
+    let (node, address) = limited_node().await;
+    let retained = |publish| Publish {
+        retain: true,
+        ..publish
+    };
+    let small = |payload| retained(message_at("a", payload, AtLeastOnce));
+    let mut sender = Device::connect(address, clean("sender")).await;
+    fill(&node, &mut sender, retained(larger_than_the_quota("a"))).await;
+    assert_eq!(sender.publish(small("x")).await, ReasonCode::QuotaExceeded);
+
+    assert!(!sender.publish(small("")).await.is_failure());
+
+    assert!(!sender.publish(small("x")).await.is_failure());
+}
