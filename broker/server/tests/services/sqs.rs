@@ -433,6 +433,9 @@ async fn messages_that_wait_for_their_group_are_counted_and_moved() {
     let held = receive(&node, orders, one).await;
     assert_eq!(held.len(), 1);
     assert_eq!(visible(orders).await, "2");
+    let handle = &held[0]["ReceiptHandle"];
+    let show = json!({"QueueUrl": orders, "ReceiptHandle": handle, "VisibilityTimeout": 0});
+    done(&node, "ChangeMessageVisibility", show).await;
 
     let order = json!({
         "SourceArn": "arn:aws:sqs:any:test:orders.fifo",
@@ -440,7 +443,7 @@ async fn messages_that_wait_for_their_group_are_counted_and_moved() {
     });
     done(&node, "StartMessageMoveTask", order).await;
 
-    eventually("both have moved", || async { visible(other).await == "2" }).await;
+    eventually("all have moved", || async { visible(other).await == "3" }).await;
     node.stop().await;
 }
 
