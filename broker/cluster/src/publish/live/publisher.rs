@@ -64,7 +64,7 @@ impl LivePublisher {
     }
 
     /// For a client that cannot be told of a refusal: from QoS 1 on, each call waits until the
-    /// quotas admit its message, and nobody gets it before. `on_wait` is called once for each
+    /// quotas admit its message, and routes it only then. `on_wait` is called once for each
     /// message that waits. A message that exceeds the whole quota of bytes is still refused.
     #[must_use]
     pub fn waiting_for_quotas(mut self, on_wait: impl Fn() + Send + Sync + 'static) -> Self {
