@@ -6,7 +6,7 @@ mod everywhere;
 mod handover;
 mod majority;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -77,19 +77,11 @@ pub struct OpenConnection {
 
 #[derive(Debug)]
 pub(crate) struct ConnectionTable {
-    rows: Mutex<ConnectionRows>,
+    rows: Mutex<BTreeMap<u64, Arc<ConnectionRow>>>,
     client_ids: client_ids::ClientIds,
     last_id: AtomicU64,
     is_cut_off: AtomicBool,
     has_handovers: AtomicBool,
-}
-
-#[derive(Debug, Default)]
-struct ConnectionRows {
-    by_number: BTreeMap<u64, Arc<ConnectionRow>>,
-    /// A client can use one port for several listeners, or again before this node has seen the old
-    /// connection end.
-    by_client: HashMap<SocketAddr, Vec<Arc<ConnectionRow>>>,
 }
 
 #[derive(Debug)]
@@ -145,34 +137,34 @@ impl AuthLayer {
             front: AtomicWaker::new(),
             wakers: Default::default(),
         });
-        let mut rows = lock(&table.rows);
-        let same_address = rows.by_client.entry(arrival.client).or_default();
-        same_address.push(Arc::clone(&row));
-        rows.by_number.insert(row.id, Arc::clone(&row));
-        drop(rows);
-        self.count_connection(arrival.client);
+        lock(&table.rows).insert(row.id, Arc::clone(&row));
+        self.count_connection(row.id);
         let cluster = self.clone();
         OpenConnection { cluster, row }
     }
 
     /// Names the user of a caller's connection.
     pub(crate) fn identified(&self, caller: &Caller, principal: &Principal) {
-        let Some(client) = caller.source().address.filter(|_| !caller.is_of_node()) else {
-            return;
-        };
-        let rows = lock(&self.connection_table().rows);
-        for row in rows.by_client.get(&client).into_iter().flatten() {
-            if row.user.get().is_none() && row.user.set(principal.user().to_owned()).is_ok() {
-                if let Some(home) = &principal.home {
-                    row.home_namespace.get_or_init(|| Arc::clone(home));
-                }
-                row.wakers[Direction::Read as usize].wake();
+        if let Some(row) = self.connection_table().row_of(caller)
+            && row.user.get().is_none()
+            && row.user.set(principal.user().to_owned()).is_ok()
+        {
+            if let Some(home) = &principal.home {
+                row.home_namespace.get_or_init(|| Arc::clone(home));
             }
+            row.wakers[Direction::Read as usize].wake();
         }
     }
 }
 
 impl OpenConnection {
+    /// Says that a call has arrived on this connection.
+    #[must_use]
+    pub fn carrying(&self, mut caller: Caller) -> Caller {
+        caller.connection = Some(self.row.id);
+        caller
+    }
+
     /// True once a call on the connection has proven an identity.
     #[must_use]
     pub fn is_identified(&self) -> bool {
@@ -250,16 +242,8 @@ impl OpenConnection {
 
 impl Drop for OpenConnection {
     fn drop(&mut self) {
-        let client = self.row.arrival.client;
-        self.cluster.forget_connection(client);
-        let mut rows = lock(&self.cluster.connection_table().rows);
-        rows.by_number.remove(&self.row.id);
-        if let Some(same_address) = rows.by_client.get_mut(&client) {
-            same_address.retain(|row| row.id != self.row.id);
-            if same_address.is_empty() {
-                rows.by_client.remove(&client);
-            }
-        }
+        self.cluster.forget_connection(self.row.id);
+        lock(&self.cluster.connection_table().rows).remove(&self.row.id);
     }
 }
 
@@ -286,12 +270,17 @@ impl Default for ConnectionTable {
 }
 
 impl ConnectionTable {
-    /// The newest connection from an address.
-    pub(crate) fn origin_of(&self, address: SocketAddr) -> Option<ClientOrigin> {
-        let row = Arc::clone(lock(&self.rows).by_client.get(&address)?.last()?);
+    fn row_of(&self, caller: &Caller) -> Option<Arc<ConnectionRow>> {
+        let id = caller.connection?;
+        lock(&self.rows).get(&id).cloned()
+    }
+
+    /// How a caller is connected to this node.
+    pub(crate) fn origin_of(&self, caller: &Caller) -> Option<ClientOrigin> {
+        let row = self.row_of(caller)?;
         Some(ClientOrigin {
             protocol: row.arrival.protocol.to_owned(),
-            address,
+            address: row.arrival.client,
             name: row.client_name.get().cloned().unwrap_or_default(),
         })
     }

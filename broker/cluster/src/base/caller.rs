@@ -43,6 +43,9 @@ pub struct Caller {
     decided: Option<Mode>,
     /// Address of the client, for the audit log.
     client: Option<SocketAddr>,
+    /// The client's row in this node's table of connections. The address does not identify it: a
+    /// host can use one port for connections to several listeners.
+    pub(crate) connection: Option<u64>,
     /// The connection of a consumer, which the leader of its queue shows.
     origin: Option<Arc<ClientOrigin>>,
     /// What the call does, for the audit log.

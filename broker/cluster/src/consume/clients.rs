@@ -11,10 +11,7 @@ use crate::consume::ConsumeLayer;
 impl ConsumeLayer {
     /// The caller with the protocol and address of its connection, and the client that it is.
     pub(crate) fn introduced(&self, caller: &Caller) -> (Caller, ConsumerClient) {
-        let own = || {
-            let address = caller.source().address.filter(|_| !caller.is_of_node())?;
-            self.connection_table().origin_of(address).map(Arc::new)
-        };
+        let own = || self.connection_table().origin_of(caller).map(Arc::new);
         let origin = caller.origin().cloned().or_else(own);
         let client = ConsumerClient {
             protocol: (origin.as_ref()).map_or_else(String::new, |it| it.protocol.clone()),

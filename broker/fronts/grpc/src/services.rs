@@ -140,9 +140,7 @@ fn caller<T>(request: &Request<T>) -> Caller {
 
 /// Adds the address and the certificate of its connection to a caller.
 pub(crate) fn on_link(caller: Caller, link: &Link) -> Caller {
-    let certificate = link.certificate().cloned();
-    let caller = caller.at(Some(link.address()));
-    caller.certified(certificate).charged_to(link.memory())
+    link.carrying(caller.certified(link.certificate().cloned()))
 }
 
 impl Front {

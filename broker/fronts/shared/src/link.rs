@@ -103,9 +103,17 @@ impl Link {
     /// this caller logs the connection in.
     #[must_use]
     pub fn caller(&self) -> Caller {
-        Caller::anyone()
-            .at(Some(self.0.address))
-            .charged_to(self.memory())
+        self.carrying(Caller::anyone())
+    }
+
+    /// As [`Link::caller`], for a call that brings its own credentials.
+    #[must_use]
+    pub fn carrying(&self, caller: Caller) -> Caller {
+        let caller = caller.at(Some(self.0.address)).charged_to(self.memory());
+        match self.account() {
+            Some(account) => account.row.carrying(caller),
+            None => caller,
+        }
     }
 
     /// True while the client has to prove an identity, and has not.

@@ -3,11 +3,14 @@
 use millrace_cluster::{Caller, Cluster};
 use millrace_proto::v1;
 use millrace_types::ErrorCode;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpSocket;
 
 use crate::access::using;
 use crate::elsewhere::{formed, founders};
 use crate::listeners::with_plain_lines;
 use crate::other_protocol::Client;
+use crate::strangers::HTTP_2;
 use crate::support::*;
 
 const USERS: &str = "
@@ -67,6 +70,42 @@ async fn users_list_and_close_their_own_connections_and_managers_all() {
         users(cluster, &ann).await.0.is_empty()
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_login_does_not_count_for_another_connection_from_the_same_port() {
+    let node = Node::with(with_plain_lines).await;
+    using(&node, USERS);
+    let (cluster, addresses) = (node.running().cluster(), node.running().addresses());
+    let bound = |address| {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_reuseaddr(true).unwrap();
+        socket.bind(address).unwrap();
+        socket
+    };
+    let first = bound(([127, 0, 0, 1], 0).into());
+    let shared = first.local_addr().unwrap();
+    let second = bound(shared);
+    let ann = Caller::anyone().showing("of-ann".into());
+    let listed = async || {
+        let all = cluster.connections(&ann, v1::ListConnectionsRequest::default());
+        let mut all = all.await.unwrap().connections;
+        all.retain(|it| it.client_address == shared.to_string());
+        Vec::from_iter(all.into_iter().map(|it| (it.protocol, it.user)))
+    };
+    let mut stranger = first.connect(addresses.clients).await.unwrap();
+    stranger.write_all(HTTP_2).await.unwrap();
+    eventually("the stranger is listed", || async {
+        listed().await.len() == 1
+    })
+    .await;
+
+    let mut of_bob = Client::over(second.connect(addresses.listeners["line"]).await.unwrap());
+    assert_eq!(of_bob.ask("TOKEN of-bob").await, "OK");
+
+    let expected = [("grpc", ""), ("line", "bob")];
+    let expected = expected.map(|(protocol, user)| (protocol.to_owned(), user.to_owned()));
+    assert_eq!(listed().await, expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -33,7 +33,10 @@ pub(crate) struct Client {
 impl Client {
     pub(crate) async fn of(node: &Node) -> Self {
         let address = node.running().addresses().listeners["line"];
-        let socket = TcpStream::connect(address).await.unwrap();
+        Self::over(TcpStream::connect(address).await.unwrap())
+    }
+
+    pub(crate) fn over(socket: TcpStream) -> Self {
         let (answers, commands) = socket.into_split();
         let answers = BufReader::new(answers).lines();
         Self { answers, commands }

@@ -171,7 +171,7 @@ impl AuthLayer {
     ) -> BTreeMap<String, u64> {
         let mut counts = BTreeMap::<&str, u64>::new();
         let rows = lock(&self.connection_table().rows);
-        for row in rows.by_number.values().filter(|row| search.selects(row)) {
+        for row in rows.values().filter(|row| search.selects(row)) {
             *counts.entry(row.arrival.protocol).or_default() += 1;
         }
         let counts = counts.into_iter();
@@ -306,7 +306,7 @@ impl Operation for FindConnections {
             cluster.broker().node_id(),
             lock(&cluster.connection_table().rows),
         );
-        let later = rows.by_number.range(search.after.saturating_add(1)..);
+        let later = rows.range(search.after.saturating_add(1)..);
         let selected = later.map(|(_, row)| row).filter(|row| search.selects(row));
         let page = selected.take(usize::try_from(search.rows_max).unwrap_or(usize::MAX));
         Ok(v1::ListConnectionsResponse {
@@ -333,7 +333,7 @@ impl Operation for EndConnection {
     ) -> Result<Self::Reply, Refusal> {
         let number = parse(&request.id).map_or(0, |(_, number)| number);
         let table = cluster.connection_table();
-        let row = lock(&table.rows).by_number.get(&number).cloned();
+        let row = lock(&table.rows).get(&number).cloned();
         let reason = super::CloseRequest::Asked(request.reason);
         let closed = row.map(|row| row.close(reason)).is_some();
         Ok(v1::CloseConnectionResponse { closed })

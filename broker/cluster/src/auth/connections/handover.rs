@@ -77,7 +77,13 @@ impl AuthLayer {
                 && row.home.get().is_some_and(|it| it.is_queue())
         };
         // Another node has let the publish pass.
-        let passes = || caller.is_of_node() || self.row_of(caller).is_some_and(is_leaving);
+        let passes = || {
+            caller.is_of_node()
+                || self
+                    .connection_table()
+                    .row_of(caller)
+                    .is_some_and(is_leaving)
+        };
         match self.has_handovers() && passes() {
             true => HandoverStage::Sealed,
             false => usual,
@@ -86,7 +92,7 @@ impl AuthLayer {
 
     /// Notes the address without which a connection is useless.
     pub(crate) fn depend_on(&self, caller: &Caller, home: Address) -> Result<(), Refusal> {
-        let row = self.row_of(caller);
+        let row = self.connection_table().row_of(caller);
         // It is set first, so that a handover that begins now finds it.
         if let Some(row) = &row {
             row.home.get_or_init(|| Box::new(home.clone()));
@@ -154,7 +160,7 @@ impl AuthLayer {
         let source = topology.role(queue).and_then(|it| it.mirror());
         if source.is_some_and(|it| !it.link.is_empty())
             && let Err(refusal) = topology.check_not_standby(queue)
-            && let Some(row) = self.row_of(caller)
+            && let Some(row) = self.connection_table().row_of(caller)
             && matches!(row.arrival.when_cut_off, WhenCutOff::Refuse)
         {
             row.close(CloseRequest::HandedOver(refusal.message.clone()));
@@ -177,7 +183,7 @@ impl AuthLayer {
         };
         let mut refusal = handover.refusal(address);
         if handover.stage == HandoverStage::Promoted
-            && let Some(row) = self.row_of(caller)
+            && let Some(row) = self.connection_table().row_of(caller)
             && matches!(
                 row.arrival.when_cut_off,
                 WhenCutOff::Refuse | WhenCutOff::Close
@@ -210,7 +216,7 @@ impl AuthLayer {
         let Err(mut refusal) = self.check_taken_over(caller, verbs, object) else {
             return Ok(());
         };
-        if let Some(row) = self.row_of(caller) {
+        if let Some(row) = self.connection_table().row_of(caller) {
             row.close(CloseRequest::HandedOver(refusal.message.clone()));
         }
         refusal.code = ErrorCode::Draining;
@@ -219,12 +225,6 @@ impl AuthLayer {
 
     pub(crate) fn present_view(&self) -> Arc<CatalogueView> {
         Arc::clone(&self.broker().catalogue().borrow())
-    }
-
-    fn row_of(&self, caller: &Caller) -> Option<Arc<ConnectionRow>> {
-        let client = caller.source().address.filter(|_| !caller.is_of_node())?;
-        let rows = lock(&self.connection_table().rows);
-        rows.by_client.get(&client)?.last().cloned()
     }
 
     /// Acts if the handovers or links are not the known ones.
@@ -244,7 +244,7 @@ impl AuthLayer {
             return;
         }
         *known = (in_force().cloned().collect(), copied().cloned().collect());
-        let rows = Vec::from_iter(lock(&table.rows).by_number.values().cloned());
+        let rows = Vec::from_iter(lock(&table.rows).values().cloned());
         for row in rows {
             if let Some(refusal) = row.home.get().and_then(|home| eviction(view, home)) {
                 row.close(CloseRequest::HandedOver(refusal.message));

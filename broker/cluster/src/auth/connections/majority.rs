@@ -84,7 +84,7 @@ impl AuthLayer {
         if !table.is_cut_off.swap(true, Ordering::Relaxed) {
             warn!("this node reaches no majority or has no catalogue, and sends its clients away");
         }
-        let rows = Vec::from_iter(lock(&table.rows).by_number.values().cloned());
+        let rows = Vec::from_iter(lock(&table.rows).values().cloned());
         for row in rows {
             let age_min = match row.arrival.when_cut_off {
                 WhenCutOff::Refuse => Duration::ZERO,

@@ -2,7 +2,6 @@
 //! not wait for anything.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use millrace_node::{ClientUsage, NodeUsage};
@@ -27,8 +26,9 @@ pub(super) type Verdict<T = ()> = Option<Result<T, Refusal>>;
 pub(super) struct QuotaBook {
     quotas: NamespaceQuotas,
     accounts: HashMap<String, Account>,
-    /// Open connections of clients at this node, by the address of the client.
-    connections: HashMap<SocketAddr, ClientSockets>,
+    /// Open connections of clients at this node by their numbers, each with its namespace once a
+    /// call has proven a ServiceAccount.
+    connections: HashMap<u64, Option<String>>,
     /// Size of the messages of each namespace by shard, as the leaders have reported it last. A
     /// shard without a leader keeps its report.
     kept: BTreeMap<ShardId, Vec<(String, u64)>>,
@@ -36,15 +36,6 @@ pub(super) struct QuotaBook {
     nodes: u64,
     /// Whether the limits have changed since the last call of `take_changed`.
     is_changed: bool,
-}
-
-/// The connections from one address and port, which count as one. There can be several: a client
-/// can use the same port for two listeners, or again before this node has seen the old one end.
-#[derive(Debug, Default)]
-struct ClientSockets {
-    open: usize,
-    /// `None` until a call has proven a ServiceAccount.
-    namespace: Option<String>,
 }
 
 /// What one namespace uses.
@@ -297,19 +288,13 @@ impl QuotaBook {
     }
 
     /// Counts a connection for no namespace yet.
-    pub(super) fn open(&mut self, client: SocketAddr) {
-        self.connections.entry(client).or_default().open += 1;
+    pub(super) fn open(&mut self, id: u64) {
+        self.connections.insert(id, None);
     }
 
-    /// Decides whether a connection may be one of a namespace. Connections that `open` has not
-    /// counted, such as those of other nodes, always may.
-    pub(super) fn enter(
-        &mut self,
-        client: SocketAddr,
-        namespace: &str,
-        known: Knowledge,
-    ) -> Verdict {
-        match self.connections.get(&client).map(|it| &it.namespace) {
+    /// Decides whether a connection may be one of a namespace. One that has ended always may.
+    pub(super) fn enter(&mut self, id: u64, namespace: &str, known: Knowledge) -> Verdict {
+        match self.connections.get(&id) {
             Some(None) => {}
             Some(Some(_)) | None => return Some(Ok(())),
         }
@@ -329,21 +314,13 @@ impl QuotaBook {
             }
         }
         account.connections_here += 1;
-        if let Some(sockets) = self.connections.get_mut(&client) {
-            sockets.namespace = Some(namespace.to_owned());
-        }
+        self.connections.insert(id, Some(namespace.to_owned()));
         Some(Ok(()))
     }
 
     /// Forgets a connection that has ended.
-    pub(super) fn close(&mut self, client: SocketAddr) {
-        if let Some(sockets) = self.connections.get_mut(&client)
-            && sockets.open > 1
-        {
-            sockets.open -= 1;
-            return;
-        }
-        let namespace = self.connections.remove(&client).and_then(|it| it.namespace);
+    pub(super) fn close(&mut self, id: u64) {
+        let namespace = self.connections.remove(&id).flatten();
         let account = namespace.and_then(|namespace| self.accounts.get_mut(&namespace));
         if let Some(account) = account {
             account.connections_here = account.connections_here.saturating_sub(1);
@@ -536,17 +513,16 @@ mod tests {
     #[test]
     fn a_connection_counts_once_and_until_it_ends() {
         let (mut book, now) = (book(), Instant::now());
-        let client = |port| SocketAddr::from(([127, 0, 0, 1], port));
-        let enter = |book: &mut QuotaBook, port| book.enter(client(port), "shop", Knowledge::Fresh);
-        (1..=3).for_each(|port| book.open(client(port)));
-        for port in [1, 1, 2, 2] {
-            assert_eq!(enter(&mut book, port), Some(Ok(())));
+        let enter = |book: &mut QuotaBook, id| book.enter(id, "shop", Knowledge::Fresh);
+        (1..=3).for_each(|id| book.open(id));
+        for id in [1, 1, 2, 2] {
+            assert_eq!(enter(&mut book, id), Some(Ok(())));
         }
         assert_eq!(refusal(enter(&mut book, 3)).metadata["actual"], "2");
-        // A connection of another node.
+        // A connection that has ended.
         assert_eq!(enter(&mut book, 4), Some(Ok(())));
 
-        book.close(client(1));
+        book.close(1);
         assert_eq!(enter(&mut book, 3), Some(Ok(())));
         let elsewhere = ClientUsage {
             namespace: "shop".to_owned(),
@@ -560,21 +536,6 @@ mod tests {
         book.measured(NodeUsage::default(), vec![others], now);
         assert_eq!(book.uses(now)[0].connections, 7);
         assert_eq!(book.clients(now)[0].connections, 2);
-    }
-
-    #[test]
-    fn connections_from_the_same_port_count_until_the_last_one_ends() {
-        let (mut book, now) = (book(), Instant::now());
-        let client = SocketAddr::from(([127, 0, 0, 1], 1));
-        book.open(client);
-        assert_eq!(book.enter(client, "shop", Knowledge::Fresh), Some(Ok(())));
-        book.open(client);
-        book.close(client);
-        assert_eq!(book.uses(now)[0].connections, 1);
-
-        book.close(client);
-        assert_eq!(book.uses(now)[0].connections, 0);
-        assert!(book.connections.is_empty());
     }
 
     #[test]

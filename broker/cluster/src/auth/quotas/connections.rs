@@ -1,7 +1,5 @@
 //! Counts the connections of clients for the namespaces of their users.
 
-use std::net::SocketAddr;
-
 use millrace_access::Principal;
 use millrace_types::Refusal;
 
@@ -12,12 +10,12 @@ use crate::base::caller::Caller;
 
 impl AuthLayer {
     /// Counts a new connection, for no namespace yet.
-    pub(crate) fn count_connection(&self, client: SocketAddr) {
-        self.quotas().book().open(client);
+    pub(crate) fn count_connection(&self, id: u64) {
+        self.quotas().book().open(id);
     }
 
-    pub(crate) fn forget_connection(&self, client: SocketAddr) {
-        self.quotas().book().close(client);
+    pub(crate) fn forget_connection(&self, id: u64) {
+        self.quotas().book().close(id);
     }
 
     /// Counts the connection of a caller for the namespace of its user.
@@ -30,14 +28,13 @@ impl AuthLayer {
         principal: &Principal,
     ) -> Result<(), Refusal> {
         let quotas = self.quotas();
-        if !quotas.are_enforced() || caller.is_of_node() {
+        if !quotas.are_enforced() {
             return Ok(());
         }
-        let (Some(client), Some(namespace)) = (caller.source().address, principal.namespace())
-        else {
+        let (Some(id), Some(namespace)) = (caller.connection, principal.namespace()) else {
             return Ok(());
         };
-        let enter = |book: &mut QuotaBook, known| book.enter(client, namespace, known);
+        let enter = |book: &mut QuotaBook, known| book.enter(id, namespace, known);
         quotas.decide(patience(caller), enter).await
     }
 }

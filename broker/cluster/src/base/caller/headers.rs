@@ -146,6 +146,7 @@ fn read(headers: &HeaderMap, authorization: &str) -> Caller {
         principal: None,
         decided: None,
         client: None,
+        connection: None,
         origin: None,
         action: None,
         trace: Trace {
