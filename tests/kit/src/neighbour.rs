@@ -7,6 +7,8 @@ use anyhow::Result;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
+/// The neighbour's namespace.
+pub const NAMESPACE: &str = "default";
 const BODY_BYTES: usize = 60_000;
 
 /// What one connection sends: its opening, and then one piece several times.
@@ -63,9 +65,14 @@ pub fn of_amqp() -> [ClientScript; 3] {
     })
 }
 
-/// Deep subscriptions, and a half-sent publish. Both clients have a large will.
+/// Deep subscriptions, and a half-sent publish. Both clients have a large will. Without a token
+/// they are in the namespace of the listener.
 #[must_use]
-pub fn of_mqtt(number: u64) -> [ClientScript; 2] {
+pub fn of_mqtt(number: u64, token: Option<&str>) -> [ClientScript; 2] {
+    let (flags, login) = match token {
+        Some(token) => (0b1100_0110, [text("device"), text(token)].concat()),
+        None => (0b110, Vec::new()),
+    };
     let mut filters = vec![0, 1];
     for filter in 0..100 {
         filters.extend(text(&format!("{number}-{filter}{}", "/x".repeat(120))));
@@ -78,9 +85,9 @@ pub fn of_mqtt(number: u64) -> [ClientScript; 2] {
             text(&format!("{name}{number}")),
             text(&"x".repeat(BODY_BYTES)),
         );
-        let connect = [text("MQTT"), vec![4, 0b110, 0, 0], id, text("gone"), will];
+        let connect = [text("MQTT"), vec![4, flags, 0, 0], id, text("gone"), will];
         ClientScript {
-            opening: packet(0x10, &connect.concat()),
+            opening: packet(0x10, &[connect.concat(), login.clone()].concat()),
             piece,
             times: 1,
         }

@@ -71,7 +71,7 @@ pub(super) async fn run(options: &Options, args: &Args, report: &mut Report) -> 
         let without = publish(time).await?;
         let mut clients = JoinSet::new();
         for number in 0..connections {
-            clients.extend(neighbour::of_mqtt(number).map(|it| it.play(mqtt)));
+            clients.extend(neighbour::of_mqtt(number, None).map(|it| it.play(mqtt)));
             clients.extend(neighbour::of_amqp().map(|it| it.play(amqp)));
         }
         filling.extend(publish(options.scaled_time(FILL)).await?);

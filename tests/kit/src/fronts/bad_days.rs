@@ -53,7 +53,7 @@ enum Clients {
 struct Day {
     /// Fields for the spec of [`STRICT`].
     strict: Value,
-    /// Fields for the access file.
+    /// Fields for the access file. The mode is `Open` unless they name one.
     access: Value,
     /// The bystander needs the disks too, and may be told that they are full.
     fills_disks: bool,
@@ -210,8 +210,13 @@ pub async fn it_stalls_deliveries_and_requests<F: Front>() -> Result<()> {
 /// wills and half-sent requests at the broker that the clients use.
 pub async fn a_neighbour_holds_all_that_it_may<F: Front>() -> Result<()> {
     let (amqp, mqtt) = (ports::free()?, ports::free()?);
+    // A client of MQTT cannot name a namespace. If it shares the listener with the team under test,
+    // only its login makes it another team, and mode `Open` ignores logins.
+    let shares_listener = F::EXCHANGE.is_some();
+    let mode = if shares_listener { "Audit" } else { "Open" };
+    let quota = json!({"name": neighbour::NAMESPACE, "bytes": "4Mi"});
     let day = Day {
-        access: json!({"quotas": {"namespaces": [{"name": "default", "bytes": "4Mi"}]}}),
+        access: json!({"mode": mode, "quotas": {"namespaces": [quota]}}),
         options: vec![
             ("--amqp-listen", amqp.to_string()),
             ("--mqtt-listen", mqtt.to_string()),
@@ -223,9 +228,11 @@ pub async fn a_neighbour_holds_all_that_it_may<F: Front>() -> Result<()> {
         fixture.service.set(vec![front]);
         let or_front = async |port| TcpStream::connect(port).await.map_or(front, |_| port);
         let (amqp, mqtt) = (or_front(amqp).await, or_front(mqtt).await);
+        let token = fixture.token(neighbour::NAMESPACE)?;
+        let token = shares_listener.then_some(token.as_str());
         let mut crowd = tokio::task::JoinSet::new();
         for number in 0..NEIGHBOURS {
-            let devices = neighbour::of_mqtt(number).map(|it| it.play(mqtt));
+            let devices = neighbour::of_mqtt(number, token).map(|it| it.play(mqtt));
             let services = neighbour::of_amqp().map(|it| it.play(amqp));
             crowd.extend(devices.into_iter().chain(services));
         }
@@ -349,7 +356,9 @@ impl Day {
         if self.fills_disks {
             nodes.mount()?;
         }
-        self.access["mode"] = json!("Open");
+        if self.access["mode"].is_null() {
+            self.access["mode"] = json!("Open");
+        }
         let excused = self.fills_disks.then_some("DISK_FULL");
         run_on::<F>(nodes, self.access, async |nodes, fixture| {
             let bystander = Bystander::default();

@@ -22,8 +22,8 @@ use super::driver::{Connection, Front, Queue, QueueKind};
 use super::service::Service;
 use crate::ledger::{DeadLetters, Verdict};
 use crate::nodes::Nodes;
-use crate::ports;
 use crate::wait::until;
+use crate::{neighbour, ports};
 
 /// Time limit for a scenario, and so for each of its steps, on a busy machine.
 pub(super) const LIMIT: Duration = Duration::from_secs(180);
@@ -86,9 +86,11 @@ fn topology(exchange: Option<&str>, mut strict: Value) -> String {
         }
         resource("Queue", queue.namespace, queue.name, spec)
     });
-    let exchange =
-        exchange.map(|name| resource("Topic", NAMESPACE, name, json!({"storage": "None"})));
-    let resources: Vec<String> = exchange.into_iter().chain(queues).collect();
+    let exchanges = exchange.into_iter().flat_map(|name| {
+        [NAMESPACE, neighbour::NAMESPACE]
+            .map(|namespace| resource("Topic", namespace, name, json!({"storage": "None"})))
+    });
+    let resources: Vec<String> = exchanges.chain(queues).collect();
     resources.join("\n---\n")
 }
 
@@ -202,6 +204,12 @@ impl<F: Front> Fixture<F> {
     pub(super) async fn account(&self, queue: Queue, namespace: &str) -> Result<Actor<F::Driver>> {
         let token_file = token_file(&self.files, &self.key, namespace)?;
         self.connect(queue, Some(token_file)).await
+    }
+
+    /// The token of a ServiceAccount of a namespace.
+    pub(super) fn token(&self, namespace: &str) -> Result<String> {
+        let file = token_file(&self.files, &self.key, namespace)?;
+        Ok(fs::read_to_string(file)?)
     }
 
     async fn connect(&self, queue: Queue, token_file: Option<PathBuf>) -> Result<Actor<F::Driver>> {
