@@ -8,7 +8,7 @@ use std::time::Instant;
 use millrace_engine::catalogue::{SourceObject, Topology};
 use millrace_engine::mirror::{MirrorFault, SourceMark};
 use millrace_proto::v1::UncopiedState;
-use millrace_types::{Address, ErrorCode, LogId, Offset, ShardId, Wall};
+use millrace_types::{Address, ErrorCode, LogId, Offset, Refusal, ShardId, Wall};
 use tokio::sync::watch;
 
 use super::kafka::KafkaBook;
@@ -61,7 +61,9 @@ pub(super) struct LinkBook {
     /// True once it is known that this cluster has no such copies.
     pub(super) has_no_lanes: bool,
     /// The exchanges whose delayed messages this cluster refuses, each with the reason.
-    pub(super) refused_delays: BTreeMap<Address, (String, Stall)>,
+    pub(super) refused_delays: BTreeMap<Address, (Refusal, Stall)>,
+    /// The numbers of delayed messages that are not copied yet, by exchange and source's shard.
+    pub(super) missing_delays: BTreeMap<(Address, ShardId), u64>,
     /// The highest number of a round that the driver has given, or has found in a shard.
     pub(super) last_round: u64,
     pub(super) rounds: u64,
@@ -230,6 +232,13 @@ impl LinkBook {
             });
             self.logs.insert(copy.pair.here.1, copy);
         }
+    }
+
+    /// The numbers of messages that exchanges are known to lack. An exchange can occur repeatedly.
+    pub(super) fn missing_in_exchanges(&self) -> impl Iterator<Item = (&Address, u64)> {
+        let delayed = self.missing_delays.iter().map(|(of, it)| (&of.0, *it));
+        let keyed = self.state.missing.iter();
+        delayed.chain(keyed.map(|(of, it)| (&of.0, it.messages)))
     }
 
     pub(super) fn first_halt(&self) -> Option<&Halt> {

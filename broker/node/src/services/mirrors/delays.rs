@@ -56,6 +56,12 @@ impl LinkDriver {
         self.book.send_modify(|book| {
             let has_news = |exchange: &Address| news.iter().any(|it| it.0.exchange == *exchange);
             book.refused_delays.retain(|exchange, _| has_news(exchange));
+            let known = std::mem::take(&mut book.missing_delays);
+            for (there, _) in &news {
+                let place = (there.exchange.clone(), there.source.shard);
+                let count = known.get(&place).copied().unwrap_or(1);
+                book.missing_delays.insert(place, count);
+            }
         });
         for some in news.chunks(PROPOSALS_MAX / 8) {
             let mut copying = Vec::new();
@@ -166,12 +172,23 @@ impl LinkDriver {
 
     async fn copy_delayed(&self, there: &DelayFacts, mut from: Offset) -> Result<(), Refusal> {
         let (exchange, source) = (&there.exchange, &there.source);
+        let (place, mut missing) = ((exchange.clone(), source.shard), 0_u64);
         while there.last >= Some(from) {
             let call = SourceCall::Delayed(source.shard, exchange.clone(), from);
             let page: DelayPage = self.source.call(call).await?;
             if page.life != source.life || page.to <= from {
                 return Err(not_yet(format!("{exchange} has changed at the source")));
             }
+            let read = page.messages.len() as u64;
+            if there.last < Some(page.to) {
+                missing = read;
+            } else if missing <= read {
+                let call = StateCall::DelayedCount(source.shard, exchange.clone(), page.to);
+                missing = read.saturating_add(self.source.state_if_known(call).await?.unwrap_or(1));
+            }
+            self.book.send_modify(|it| {
+                it.missing_delays.insert(place.clone(), missing);
+            });
             let (mut body, mut messages) = (Vec::new(), Vec::new());
             for (key, record) in &page.messages {
                 let bytes = checked_size(record).filter(|_| messages.len() < PAGE_MESSAGES_MAX);
@@ -200,7 +217,11 @@ impl LinkDriver {
                 Outcome::Cursor(end) => end,
                 _ => page.to,
             };
+            missing -= read;
         }
+        self.book.send_modify(|it| {
+            it.missing_delays.remove(&place);
+        });
         Ok(())
     }
 

@@ -11,8 +11,8 @@ use millrace_engine::catalogue::{ExchangeCommand, ListenerChange, SessionHomes};
 use millrace_engine::client_sessions::{CopiedSession, CopiedSessions, PacketIds};
 use millrace_engine::last_values::CopiedValue;
 use millrace_engine::mirror::{CopyStep, VERSION_IN_USE, VERSION_OWN};
-use millrace_storage::records::push_record;
-use millrace_types::{Address, Offset, Refusal, ShardId};
+use millrace_storage::records::{framed_bytes, push_record};
+use millrace_types::{Address, ErrorCode, Offset, Refusal, ShardId};
 use serde::de::DeserializeOwned;
 
 use super::delays::checked_size;
@@ -29,6 +29,9 @@ const BODIES_MAX: usize = 4_000;
 pub(super) const REMOVED_MAX: usize = 200;
 /// Number of the source's shards that are read at a time, each with a page in memory.
 const SHARDS_AT_ONCE: usize = 6;
+/// A value has shrunk if it has lost one part in this many. For less, the outdated one is worth
+/// more than its space.
+const SHRUNK_PARTS: usize = 8;
 
 /// What makes a page of this cluster equal to the source's.
 #[derive(Default)]
@@ -82,6 +85,7 @@ impl StatePass<'_> {
             }
             count += here.keys.len().max(there.keys.len());
             let changes = self.compare_keys(exchange, &here, there.keys, in_use);
+            self.note_wanted(&range, &changes);
             self.change_keys(&range, changes).await?;
             match here.upto {
                 None => return Ok(u32::try_from(count).unwrap_or(u32::MAX)),
@@ -89,6 +93,30 @@ impl StatePass<'_> {
                 _ => return Err(invalid("the source has sent keys out of order")),
             }
         }
+    }
+
+    /// Counts the keys of a page as missing, unless a refusal has given a better figure.
+    fn note_wanted(&self, range: &KeyRange, changes: &KeyChanges) {
+        if let wanted @ 1.. = changes
+            .wanted
+            .values()
+            .map(|it| it.len() as u64)
+            .sum::<u64>()
+        {
+            self.driver.book.send_modify(|book| {
+                let of = (range.exchange.clone(), range.kind);
+                let known = book.state.missing.entry(of).or_default();
+                if known.shortage.is_none() {
+                    known.messages = wanted;
+                }
+            });
+        }
+    }
+
+    fn note_refused(&self, messages: usize, refusal: Refusal) {
+        let mut refused = self.refused.lock();
+        refused.messages += messages as u64;
+        refused.shortage = Some(refusal);
     }
 
     const fn packet_ids(&self) -> PacketIds {
@@ -142,25 +170,23 @@ impl StatePass<'_> {
         }
     }
 
-    /// False if a quota or the disk is full. The pass goes on, since later keys may free space.
+    /// Returns the refusal of a full quota or disk. The pass goes on, since later keys may free
+    /// space. The quota is charged without the bytes that the step replaces.
     async fn store(
         &self,
         (shard, exchange): (ShardId, &Address),
-        step: CopyStep,
-        body: Vec<u8>,
-    ) -> Result<bool, Refusal> {
+        (step, body): (CopyStep, Bytes),
+        replaced_bytes: u64,
+    ) -> Result<Option<Refusal>, Refusal> {
         let transport = self.driver.source.transport()?;
+        let bytes = (body.len() as u64).saturating_sub(replaced_bytes);
         let stored = async {
-            let _memory = transport.admit(exchange.clone(), body.len() as u64).await?;
-            self.apply(shard, step, body.into_boxed_slice().into())
-                .await
+            let _memory = transport.admit(exchange.clone(), bytes).await?;
+            self.apply(shard, step, body).await
         };
         match stored.await {
-            Err(it) if is_lack_of_space(it.code) => {
-                self.shortage.get_or_init(|| (exchange.clone(), it.message));
-                Ok(false)
-            }
-            stored => stored.map(|()| true),
+            Err(it) if is_lack_of_space(it.code) => Ok(Some(it)),
+            stored => stored.map(|()| None),
         }
     }
 
@@ -235,9 +261,64 @@ impl StatePass<'_> {
         }
         let mut storing = Vec::new();
         for (shard, (values, body)) in by_shard {
-            storing.push(self.store((shard, from.1), self.values(from.1, values)?, body));
+            let body = body.into_boxed_slice().into();
+            storing.push(self.store_values((shard, from.1), values, body));
         }
         try_join_all(storing).await.map(|_| read)
+    }
+
+    /// A quota takes values as far as they replace others. A disk has to be freed first, so it
+    /// loses the values that have shrunk, and a later pass brings the new ones.
+    async fn store_values(
+        &self,
+        to: (ShardId, &Address),
+        mut values: Vec<CopiedValue>,
+        body: Bytes,
+    ) -> Result<(), Refusal> {
+        let change = (self.values(to.1, values.clone())?, body);
+        if self.store(to, change.clone(), 0).await?.is_none() {
+            return Ok(());
+        }
+        let old = self.own_sizes(to, &values).await?;
+        let replaced = old.values().map(|it| framed_bytes(*it) as u64).sum();
+        let Some(refusal) = self.store(to, change, replaced).await? else {
+            return Ok(());
+        };
+        let is_disk_full = refusal.code == ErrorCode::DiskFull;
+        self.note_refused(values.len(), refusal);
+        values.retain(|new| {
+            let sizes = old.get(&new.subject).zip(new.size);
+            is_disk_full
+                && sizes.is_some_and(|(old, new)| (new as usize) < old - old / SHRUNK_PARTS)
+        });
+        for some in values.chunks(REMOVED_MAX) {
+            let removals = some.iter().map(|it| removal(&it.subject)).collect();
+            self.apply(to.0, self.values(to.1, removals)?, Bytes::new())
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// The sizes of the records that a shard of this cluster has for the same subjects.
+    async fn own_sizes(
+        &self,
+        (shard, exchange): (ShardId, &Address),
+        mut values: &[CopiedValue],
+    ) -> Result<BTreeMap<String, usize>, Refusal> {
+        let mut sizes = BTreeMap::new();
+        while !values.is_empty() {
+            let subjects = values.iter().map(|it| it.subject.clone()).collect();
+            let query = StateQuery::Read(exchange.clone(), KeyRead::Values(subjects));
+            let (read, found): (usize, Vec<(CopiedValue, Bytes)>) =
+                self.driver.mirrors.state_query(shard, query).await?;
+            sizes.extend(
+                found
+                    .into_iter()
+                    .map(|(it, record)| (it.subject, record.len())),
+            );
+            values = &values[read..];
+        }
+        Ok(sizes)
     }
 
     fn no_sessions(&self, (shard, exchange): (ShardId, &Address)) -> CopiedSessions {
@@ -313,8 +394,9 @@ impl StatePass<'_> {
             } else if is_stored {
                 return Ok(());
             }
-            let step = CopyStep::Sessions(change);
-            if !self.store((home, &new.exchange), step, body).await? {
+            let change = (CopyStep::Sessions(change), body.into_boxed_slice().into());
+            if let Some(refusal) = self.store((home, &new.exchange), change, 0).await? {
+                self.note_refused(lacking.len(), refusal);
                 // Without new bodies, the sessions still drop what their clients have acknowledged.
                 let step = CopyStep::Sessions(new);
                 return self.apply(home, step, Bytes::new()).await;

@@ -11,7 +11,7 @@ use millrace_engine::catalogue::{HANDOVER_LEVEL, Handover, LinkCommand, Topology
 use millrace_engine::group::GroupName;
 use millrace_engine::mirror::{DelayFacts, Demotion};
 use millrace_engine::transaction::Ticket;
-use millrace_types::{Address, CLUSTER_ID_BYTES_MAX, ErrorCode, LogId, Offset, Refusal, ShardId};
+use millrace_types::{Address, CLUSTER_ID_BYTES_MAX, ErrorCode, LogId, Refusal, ShardId};
 use serde::de::DeserializeOwned;
 
 use super::flushing::waiting_text;
@@ -139,7 +139,8 @@ impl Mirrors {
                 encode(&self.take_step(step, addresses, rights).await?)
             }
             SourceCall::Delayed(shard, exchange, from) => {
-                self.offer_delayed(shard, exchange, from, rights).await?
+                let call = ShardCall::Delayed(exchange.clone(), from);
+                self.offer_delayed(shard, exchange, call, rights).await?
             }
             SourceCall::State(call) => Box::pin(self.answer_state(patterns, call, rights)).await?,
             SourceCall::MayBrowse(addresses) => encode(&may_browse(addresses, rights).await?),
@@ -308,11 +309,12 @@ impl Mirrors {
         Ok(page)
     }
 
-    async fn offer_delayed(
+    /// Passes a call about a delayed exchange on to a shard.
+    pub(super) async fn offer_delayed(
         &self,
         shard: ShardId,
         exchange: Address,
-        from: Offset,
+        call: ShardCall,
         rights: &dyn LinkRights,
     ) -> Result<Bytes, Refusal> {
         self.check_data_shard(shard)?;
@@ -320,7 +322,6 @@ impl Mirrors {
             let text = format!("the link may not browse {exchange}");
             return Err(Refusal::new(ErrorCode::Forbidden, text));
         }
-        let call = ShardCall::Delayed(exchange, from);
         self.encoded_mirror_call(shard, call).await
     }
 

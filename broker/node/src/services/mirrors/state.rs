@@ -2,7 +2,7 @@
 //! ids, the sequences of producers, last values, sessions, and the deletions of groups' cursors.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use millrace_engine::mirror::{
 };
 use millrace_proto::v1::UncopiedState;
 use millrace_types::{Address, DedupKey, LogId, Offset, Refusal, ShardId, Wall};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
 use super::book::LogPair;
@@ -38,14 +39,23 @@ pub(super) struct StateBook {
     /// The same, also if it has failed.
     tried: Option<Instant>,
     pub(super) problem: Option<String>,
-    /// As in the last `StatePass`.
-    pub(super) shortage: Option<(Address, String)>,
+    /// An entry stays until a pass has copied all of its keys.
+    pub(super) missing: BTreeMap<(Address, KeyKind), MissingKeys>,
     /// True if sessions or last values are copied.
     pub(super) has_keys: bool,
     /// `None` until the source has been asked.
     pub(super) uncopied: Option<Vec<UncopiedState>>,
     /// True while one of the clusters is below `COPIES_LEVEL`.
     pub(super) is_older: bool,
+}
+
+/// What an exchange lacks of its last values, or of its sessions.
+#[derive(Debug, Default)]
+pub(super) struct MissingKeys {
+    /// Before a refusal, each session that differs counts as one.
+    pub(super) messages: u64,
+    /// Set if a quota or the disk has refused them.
+    pub(super) shortage: Option<Refusal>,
 }
 
 /// One pass over all of the state.
@@ -56,8 +66,8 @@ pub(super) struct StatePass<'a> {
     pub(super) is_promoting: bool,
     /// As in the `Inventory`.
     pub(super) life: u64,
-    /// The first exchange that lacks space, and the refusal's text. The pass then fails at its end.
-    pub(super) shortage: OnceLock<(Address, String)>,
+    /// What has not fitted of the keys that are being copied. The pass then fails at its end.
+    pub(super) refused: Mutex<MissingKeys>,
 }
 
 /// What earlier passes have done, so that idle objects cost no calls.
@@ -71,6 +81,14 @@ struct PassMemory {
     seldom: Option<Instant>,
     /// Number of the keys that the last pass has compared.
     keys: u32,
+}
+
+impl StateBook {
+    /// The exchanges that lack space.
+    pub(super) fn shortages(&self) -> impl Iterator<Item = (&Address, &Refusal)> {
+        let all = self.missing.iter();
+        all.filter_map(|(of, it)| Some((&of.0, it.shortage.as_ref()?)))
+    }
 }
 
 impl RemoteSource {
@@ -117,7 +135,8 @@ impl LinkDriver {
             self.await_book(|book| book.revision.is_some()).await;
             let start = host.now();
             let done = self.state_pass(&mut memory).await;
-            let pause = SELDOM * u32::from(self.book.borrow().state.shortage.is_some());
+            let is_short = self.book.borrow().state.shortages().next().is_some();
+            let pause = SELDOM * u32::from(is_short);
             self.book.send_modify(|book| {
                 (book.state.tried, book.state.has_keys) = (Some(start), memory.keys > 0);
                 book.state.problem = done.err().map(|it| it.message);
@@ -158,27 +177,25 @@ impl LinkDriver {
         let asked = self.source.state_if_known(StateCall::Inventory);
         let inventory: Option<Inventory> = asked.await?;
         let mut uncopied = uncopied::of_state(&self.source.link, inventory.as_ref());
-        let (mut result, mut shortage) = (Ok(()), None);
+        let mut result = Ok(());
         if let Some(inventory) = &inventory {
             let pass = StatePass {
                 driver: self,
                 number: self.next_pass(),
                 is_promoting,
                 life: inventory.life,
-                shortage: OnceLock::new(),
+                refused: Mutex::default(),
             };
             let ids = pass.copy_ids(inventory, &mut memory.ids);
             let keys = pass.copy_all_keys(inventory, &mut memory.keyed, &mut uncopied);
             let (ids, keys, groups) = join3(ids, keys, pass.follow_groups()).await;
             result = keys.map(|it| memory.keys = it).and(ids).and(groups);
-            shortage = pass.shortage.into_inner();
         }
-        if let Some((exchange, why)) = &shortage {
-            result = result.and(Err(not_yet(format!("{exchange}: {why}"))));
+        if let Some((exchange, why)) = self.book.borrow().state.shortages().next() {
+            result = result.and(Err(not_yet(format!("{exchange}: {}", why.message))));
         }
         self.book.send_modify(|book| {
             (book.state.uncopied, book.state.is_older) = (Some(uncopied), inventory.is_none());
-            book.state.shortage = shortage;
         });
         result
     }
@@ -232,9 +249,19 @@ impl StatePass<'_> {
         let (mut keys, mut in_use, mut result) = (0_u32, Vec::new(), Ok(()));
         for key in all.clone() {
             if !self.follows_exchange(&key.0) {
+                (self.driver.book).send_if_modified(|it| it.state.missing.remove(&key).is_some());
                 continue;
             }
-            match self.copy_keys(&key.0, key.1, &mut in_use).await {
+            let copied = self.copy_keys(&key.0, key.1, &mut in_use).await;
+            let refused = std::mem::take(&mut *self.refused.lock());
+            self.driver.book.send_modify(|book| {
+                if refused.shortage.is_some() {
+                    book.state.missing.insert(key.clone(), refused);
+                } else if copied.is_ok() {
+                    book.state.missing.remove(&key);
+                }
+            });
+            match copied {
                 Ok(0) => drop(all.remove(&key)),
                 Ok(count) => keys = keys.saturating_add(count),
                 Err(it) => {

@@ -13,7 +13,7 @@ use millrace_types::{Address, LogId, Offset, ShardId, Wall};
 use serde::{Deserialize, Serialize};
 
 use super::readers::ArrivingReader;
-use super::wire::NamedLogs;
+use super::wire::{LogPosition, NamedLogs};
 use crate::services::transactions::TransactionSearch;
 
 /// A call to any node of the source. What the caller may not browse is left out of each reply.
@@ -43,6 +43,11 @@ pub(super) enum StateCall {
     ForcedFrom,
     /// Of a delayed exchange, from a place on. Reply: `DelayedIds`.
     DelayedIds(Address, u64),
+    /// The messages that the named partition has from its position on, unless it has more than this
+    /// many bytes. Reply: `Option<MirrorAppend>`, without records.
+    Kept(NamedLogs, u64),
+    /// Counts the messages that `SourceCall::Delayed` would find, up to a bound. Reply: `u64`.
+    DelayedCount(ShardId, Address, Offset),
 }
 
 /// A call to the leader of a shard, in either cluster.
@@ -73,6 +78,8 @@ pub(crate) enum StateQuery {
     /// Reply: as `UnfinishedWork::open`.
     OpenTransactions,
     DelayedIds(Address, u64),
+    Kept(LogPosition, u64),
+    DelayedCount(Address, Offset),
 }
 
 /// A group, a topic, and some of its partitions.

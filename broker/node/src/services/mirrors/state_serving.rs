@@ -31,6 +31,8 @@ use crate::base::refusals::not_yet;
 const PAGE_KEYS: u32 = 8_192;
 /// Upper bound of the copied groups in one reply.
 const PAGE_GROUPS_MAX: usize = 200;
+/// Counting more delayed messages would hold up their shard.
+const DELAYED_COUNT_MAX: usize = 100_000;
 
 impl Mirrors {
     pub(super) async fn answer_state(
@@ -44,18 +46,7 @@ impl Mirrors {
         }
         Ok(match call {
             StateCall::Inventory => encode(&self.offer_inventory(patterns, rights).await?),
-            StateCall::Deleted(addresses) => {
-                check_count(addresses.len())?;
-                let (view, mut found) = (self.current_view().await?, Vec::new());
-                for address in addresses {
-                    if let Some(deletion) = view.topology()?.deletion(&address)
-                        && rights.has(LinkRight::Browse(address.clone())).await?
-                    {
-                        found.push((address, deletion));
-                    }
-                }
-                encode(&found)
-            }
+            StateCall::Deleted(addresses) => self.offer_deleted(addresses, rights).await?,
             StateCall::Policies => encode(&self.offer_policies(patterns, rights).await?),
             StateCall::Ids(named, mut cursors) => {
                 let mut logs = Vec::new();
@@ -96,6 +87,16 @@ impl Mirrors {
                 (self.offer_transactions(patterns, (shard, search), rights)).await?
             }
             StateCall::DelayedIds(of, place) => self.offer_delayed_ids(of, place, rights).await?,
+            StateCall::Kept(named, bytes_max) => {
+                let log = self.permitted(&named, rights).await?.pop();
+                let log = log.ok_or_else(|| not_yet("it is deleted, or may not be browsed"))?;
+                let call = ShardCall::State(StateQuery::Kept(log, bytes_max));
+                self.encoded_mirror_call(named.shard, call).await?
+            }
+            StateCall::DelayedCount(shard, exchange, from) => {
+                let call = ShardCall::State(StateQuery::DelayedCount(exchange.clone(), from));
+                self.offer_delayed(shard, exchange, call, rights).await?
+            }
             StateCall::ForcedFrom => {
                 let (view, forced) = (self.view(), LinkStage::Promoted(Promotion::Forced));
                 let links = view.topology()?.links().filter(|it| it.stage == forced);
@@ -181,6 +182,10 @@ impl Mirrors {
             }
             StateQuery::DelayedIds(exchange, place) => {
                 (self.ask_encoded(shard, move |it| it.delayed_ids(&exchange, place))).await
+            }
+            StateQuery::Kept(log, bytes) => Ok(encode(&self.read_kept(shard, log, bytes).await?)),
+            StateQuery::DelayedCount(exchange, from) => {
+                (self.ask_encoded(shard, move |it| delayed_count(it, &exchange, from))).await
             }
             StateQuery::Delayed => self.ask_encoded(shard, delayed).await,
             StateQuery::OpenTransactions => {
@@ -317,6 +322,23 @@ impl Mirrors {
         Ok(all)
     }
 
+    async fn offer_deleted(
+        &self,
+        addresses: Vec<Address>,
+        rights: &dyn LinkRights,
+    ) -> Result<Bytes, Refusal> {
+        check_count(addresses.len())?;
+        let (view, mut found) = (self.current_view().await?, Vec::new());
+        for address in addresses {
+            if let Some(deletion) = view.topology()?.deletion(&address)
+                && rights.has(LinkRight::Browse(address.clone())).await?
+            {
+                found.push((address, deletion));
+            }
+        }
+        Ok(encode(&found))
+    }
+
     async fn offer_policies(
         &self,
         patterns: &[String],
@@ -419,6 +441,11 @@ fn inventory(shard: &Shard, patterns: &[String]) -> Inventory {
 fn delayed(shard: &Shard) -> Vec<(Address, u64)> {
     let all = shard.delays().messages_by_exchange();
     all.map(|it| (it.0.clone(), it.1)).collect()
+}
+
+fn delayed_count(shard: &Shard, exchange: &Address, from: Offset) -> u64 {
+    let newer = shard.delays().newer(exchange, from);
+    newer.take(DELAYED_COUNT_MAX).count() as u64
 }
 
 fn id_pages(shard: &Shard, logs: Vec<(LogId, IdCursor)>) -> Bytes {

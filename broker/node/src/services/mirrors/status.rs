@@ -24,6 +24,7 @@ use crate::base::refusals::not_yet;
 use crate::shards::core::Core;
 
 const OBJECTS_SHOWN_MAX: usize = 1_000;
+const ADVISED_MAX: usize = 3;
 const AWAITED: &str = "it is declared here and waits, read-only, until the source has it too";
 const STATUS_WITHIN: Duration = Duration::from_secs(2);
 
@@ -123,8 +124,11 @@ pub(super) fn status(
     book: &LinkBook,
     core: &Core,
 ) -> v1::LinkStatus {
-    let mut objects = Vec::from_iter(objects(topology, link, book).into_values());
-    let lag_messages = sum(objects.iter().map(|it| it.lag_messages));
+    let objects = objects(topology, link, book);
+    let unlisted = book.missing_in_exchanges();
+    let unlisted = unlisted.filter_map(|(it, count)| (!objects.contains_key(it)).then_some(count));
+    let lag_messages = sum(objects.values().map(|it| it.lag_messages).chain(unlisted));
+    let mut objects = Vec::from_iter(objects.into_values());
     let notes = topology.link_notes(&link.name);
     let object_count = u32::try_from(objects.len()).unwrap_or(u32::MAX);
     objects.sort_by_key(|it| (it.problem.is_empty(), Reverse(it.lag_messages)));
@@ -162,7 +166,9 @@ pub(super) fn status(
         source_cluster_id: link.source_cluster.clone(),
         epoch: link.epoch,
         forced: link.stage == LinkStage::Promoted(Promotion::Forced),
-        problem: problem(link, book, &objects).unwrap_or_default(),
+        problem: problem(link, book, &objects)
+            .map(|it| it + &set_aside_advice(topology, book))
+            .unwrap_or_default(),
         lag_messages,
         lag: age(book.synced.min(book.state.synced), backlog),
         progress_lag: age(book.progressed.min(book.state.synced), awaited),
@@ -228,6 +234,20 @@ fn problem(link: &ClusterLink, book: &LinkBook, objects: &[v1::LinkedObject]) ->
         .or_else(|| book.cautions.has_hidden.then(|| hidden.into()))
         .or_else(|| book.cautions.policy_problem())
         .or_else(|| is_empty.then(|| nothing.into()))
+}
+
+/// Names the copies that are set aside where space is short. Only a person may give them up.
+fn set_aside_advice(topology: &Topology, book: &LinkBook) -> String {
+    let is_crowded = book.space_is_short_for();
+    let copies = topology.set_aside().filter(|it| is_crowded(it.0));
+    let names = Vec::from_iter(copies.take(ADVISED_MAX).map(|it| it.0.to_string())).join(" ");
+    match names.is_empty() {
+        true => names,
+        false => format!(
+            "; what the source has deleted is set aside here, and \
+             `millrace delete --force {names}` frees its space"
+        ),
+    }
 }
 
 pub(super) fn objects(
@@ -351,12 +371,17 @@ fn add_stuck(all: &mut BTreeMap<Address, v1::LinkedObject>, book: &LinkBook) {
             object.lag_messages = object.lag_messages.saturating_add(missing);
         }
     }
-    // A built-in exchange has no row otherwise.
-    if let Some((exchange, _)) = &book.state.shortage {
-        all.entry(exchange.clone())
-            .or_insert_with(|| object(exchange, State::Copying, ""));
-    }
     let stuck = book.stuck();
+    for (exchange, messages) in book.missing_in_exchanges() {
+        // A built-in exchange has a row only while something is wrong.
+        if book.state.problem.is_some() || stuck.contains_key(exchange) {
+            all.entry(exchange.clone())
+                .or_insert_with(|| object(exchange, State::Copying, ""));
+        }
+        if let Some(object) = all.get_mut(exchange) {
+            object.lag_messages = object.lag_messages.saturating_add(messages);
+        }
+    }
     for (address, problem) in book.left_out() {
         if let Some(object) = all.get_mut(&address) {
             (object.stuck, object.problem) = (stuck.contains_key(&address), problem);

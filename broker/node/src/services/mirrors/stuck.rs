@@ -1,7 +1,7 @@
 //! Decides when rounds go on without an object, so that it holds up no other. What it lacks then
 //! counts as lag, and a forced promotion loses it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use millrace_engine::mirror::{MirrorFacts, ProgressPage};
@@ -135,13 +135,28 @@ impl LinkBook {
         let before = self.refused_delays.remove(exchange).map(|it| it.1);
         match copied {
             Err(refusal) if is_lasting(&refusal) => {
-                let (stall, why) = (Stall::seen(before, now), refusal.message.clone());
+                let (stall, why) = (Stall::seen(before, now), refusal.clone());
                 self.refused_delays.insert(exchange.clone(), (why, stall));
                 self.skips += 1;
                 stall.is_stuck().then_some(()).ok_or(refusal)
             }
             copied => copied,
         }
+    }
+
+    /// Tells of an object whether it shares the disk or quota that keeps some object stuck.
+    pub(super) fn space_is_short_for(&self) -> impl Fn(&Address) -> bool {
+        let logs = self.logs.values().filter(|it| it.is_refused());
+        let logs = logs.filter_map(|it| Some((&*it.pair.address, it.refused?.0)));
+        let delays = self.refused_delays.iter().filter(|(_, it)| it.1.is_stuck());
+        let exchanges = delays.map(|(exchange, it)| (exchange, &it.0));
+        let exchanges = exchanges.chain(self.state.shortages());
+        let (mut is_disk_full, mut namespaces) = (false, BTreeSet::new());
+        for (address, code) in logs.chain(exchanges.map(|(it, why)| (it, why.code))) {
+            is_disk_full |= code == ErrorCode::DiskFull;
+            namespaces.extend((code == ErrorCode::QuotaExceeded).then(|| address.namespace()));
+        }
+        move |it| is_disk_full || namespaces.contains(it.namespace())
     }
 
     /// The targets at the source that take no messages.
@@ -164,10 +179,11 @@ impl LinkBook {
             )
         });
         let delays = self.refused_delays.iter().filter(|(_, it)| it.1.is_stuck());
-        for (address, why) in logs.chain(delays.map(|(exchange, it)| (exchange, it.0.as_str()))) {
+        let delays = delays.map(|(exchange, it)| (exchange, it.0.message.as_str()));
+        for (address, why) in logs.chain(delays) {
             all.insert(address.clone(), format!("{address} is left out: {why}"));
         }
-        if let Some((exchange, why)) = &self.state.shortage {
+        for (exchange, Refusal { message: why, .. }) in self.state.shortages() {
             let text = format!("{exchange} lacks messages of sessions, or retained ones: {why}");
             all.insert(exchange.clone(), text);
         }

@@ -22,7 +22,7 @@ fn compacted(lag_ms_max: Option<u64>) -> Declared {
 }
 
 /// A message for `KEY=VALUE`, or a tombstone for `KEY`.
-fn keyed(text: &str) -> Message {
+pub(super) fn keyed(text: &str) -> Message {
     let (key, value) = text.split_once('=').unzip();
     Message {
         key: key.unwrap_or(text).into(),

@@ -86,10 +86,10 @@ impl LinkTransport for Site {
         })
     }
 
-    fn admit(&self, to: Address, _: u64) -> BoxFuture<'_, Result<Box<dyn Send>, Refusal>> {
+    fn admit(&self, to: Address, bytes: u64) -> BoxFuture<'_, Result<Box<dyn Send>, Refusal>> {
         let is_refused = matches!(self.fault(), Fault::QuotaOf(full) if to == address(full));
         Box::pin(async move {
-            match is_refused {
+            match is_refused && bytes > 0 {
                 true => Err(Refusal::new(
                     ErrorCode::QuotaExceeded,
                     "the quota is used up",

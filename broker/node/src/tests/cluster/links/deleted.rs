@@ -132,6 +132,23 @@ fn a_deleted_queue_does_not_come_back_with_a_promotion_but_on_request() {
 }
 
 #[test]
+fn a_full_standby_names_the_command_that_frees_what_is_set_aside() {
+    sites(50, |east, west| async move {
+        west.follows().await;
+        delete_copied(&east, &west).await;
+        let status = west.synced().await;
+        assert_eq!(status.problem, "");
+
+        east.set(Fault::QuotaOf(JOBS));
+        east.publish(JOBS, "3").await.unwrap();
+
+        let command = format!("`millrace delete --force {}`", status.set_aside[0].address);
+        let status = west.shows(|it| shown(it, JOBS).stuck).await;
+        assert!(status.problem.contains(&command), "{status:?}");
+    });
+}
+
+#[test]
 fn a_queue_that_is_declared_again_is_copied_again_beside_its_old_messages() {
     sites(51, |east, west| async move {
         west.follows().await;

@@ -1,10 +1,11 @@
 //! A standby whose disk or quota is full. It has to follow what frees space at the source.
 
 use millrace_engine::command::Change;
-use millrace_engine::spec::Paused;
+use millrace_engine::spec::{Compaction, Paused};
 
-use super::exchanges::DUE;
+use super::exchanges::{DELAYED, DUE};
 use super::*;
+use crate::tests::cluster::compaction::keyed;
 
 impl Site {
     /// Returns when the full disks have refused a third job.
@@ -16,6 +17,88 @@ impl Site {
         self.shows(|it| it.problem.contains("disk") && it.lag_messages == 1)
             .await;
     }
+
+    /// Publishes each `KEY=VALUE` or `KEY` to the topic.
+    async fn put(&self, texts: &[&str]) {
+        let broker = self.0.broker(self.leader(TOPIC).await);
+        for text in texts {
+            let sent = vec![batch(&[keyed(text)])];
+            let mut stored = broker.publish(&address(TOPIC), sent).await;
+            stored.remove(0).unwrap();
+        }
+    }
+
+    async fn offsets(&self) -> Vec<u64> {
+        Vec::from_iter(self.records().await.into_iter().map(|it| it.0))
+    }
+
+    /// Copies the offsets 2..7 with a key each, and then gets no more of the topic.
+    async fn fills_up_with_keys(&self, source: &Self) {
+        let settings = Compaction {
+            lag_ms_max: Some(4_000),
+            ..Compaction::default()
+        };
+        let compacted = topic_with(TOPIC, 1, |spec| spec.compaction = Some(settings));
+        source.0.declare(vec![compacted]).await;
+        source.put(&["a=1", "b=1", "c=1", "d", "e=1"]).await;
+        self.follows().await;
+        source.set(Fault::QuotaOf(TOPIC));
+    }
+}
+
+#[test]
+fn a_full_standby_drops_what_the_source_has_compacted_but_no_tombstone() {
+    sites(4, |east, west| async move {
+        west.fills_up_with_keys(&east).await;
+
+        east.put(&["a=2", "c", "d=2", "e=2"]).await;
+
+        west.pass_seconds(15).await;
+        assert_eq!(east.offsets().await, [0, 1, 3, 7, 8, 9, 10]);
+        assert_eq!(west.offsets().await, [0, 1, 2, 3, 4, 5, 6]);
+        west.pass_seconds(20).await;
+        assert_eq!(west.offsets().await, [0, 1, 3, 5, 6]);
+        east.set(Fault::None);
+        west.pass_seconds(20).await;
+        west.takes_over().await;
+        assert_eq!(west.records().await, east.records().await);
+        west.sound_bodies().await;
+    });
+}
+
+#[test]
+fn a_full_standby_keeps_old_values_if_it_could_not_catch_up_without_them() {
+    sites(4, |east, west| async move {
+        west.fills_up_with_keys(&east).await;
+        let large = ["a", "b", "c"].map(|key| format!("{key}={}", "x".repeat(900_000)));
+
+        east.put(&large.each_ref().map(String::as_str)).await;
+
+        west.pass_seconds(40).await;
+        assert_eq!(east.offsets().await, [0, 1, 5, 6, 7, 8, 9]);
+        assert_eq!(west.offsets().await, [0, 1, 2, 3, 4, 5, 6]);
+    });
+}
+
+#[test]
+fn delayed_messages_that_do_not_fit_are_counted() {
+    sites(11, |east, west| async move {
+        east.declare_delayed().await;
+        east.delay(&[600_000]).await.unwrap();
+        west.follows().await;
+        east.set(Fault::QuotaOf(DELAYED));
+
+        // More than one page.
+        for _ in 0..5 {
+            east.delay(&[600_000; 900]).await.unwrap();
+        }
+
+        let status = west.shows(|it| shown(it, DELAYED).stuck).await;
+        assert_eq!(shown(&status, DELAYED).lag_messages, 4_500);
+        assert_eq!(status.lag_messages, 4_500);
+        east.set(Fault::None);
+        assert_eq!(west.synced().await.lag_messages, 0);
+    });
 }
 
 #[test]

@@ -13,6 +13,7 @@ use crate::services::live::message::LiveMessage;
 use crate::tests::cluster::last_values::plant;
 
 const DEVICES: &str = "topic/shop/amq.topic";
+const PLANT: &str = "topic/test/plant";
 const HOUR: Duration = Duration::from_secs(3_600);
 
 fn numbered(sequence: u32) -> DedupId {
@@ -293,6 +294,7 @@ fn a_full_standby_drops_what_sessions_have_acknowledged_and_says_that_it_lacks_m
         assert!(status.problem.starts_with(DEVICES), "{status:?}");
         assert!(status.lag.unwrap().seconds >= 15, "{status:?}");
         assert!(shown(&status, DEVICES).stuck);
+        assert!(shown(&status, DEVICES).lag_messages > 0);
         let refusal = west.promote(Mode::Planned).await.unwrap_err();
         assert!(refusal.message.contains(DEVICES), "{refusal}");
         (0..3).for_each(|node| west.0.disk(node).set_capacity(None));
@@ -301,6 +303,62 @@ fn a_full_standby_drops_what_sessions_have_acknowledged_and_says_that_it_lacks_m
         for client_id in clients {
             assert_eq!(west.fetch(client_id, 9).await, ["2"]);
         }
+    });
+}
+
+#[test]
+fn the_messages_that_a_session_lacks_are_counted_also_when_source_and_driver_are_lost() {
+    sites(44, |east, west| async move {
+        east.0.has_exchanges().await;
+        let _connected = east.enrol("a", HOUR).await;
+        east.command("1").await;
+        west.follows_all_topics().await;
+        east.set(Fault::QuotaOf(DEVICES));
+        for text in ["2", "3", "4"] {
+            east.command(text).await;
+        }
+
+        west.pass_seconds(45).await;
+        assert_eq!(west.shows(|_| true).await.lag_messages, 3);
+
+        east.set(Fault::Cut);
+        let driver = west.0.leader(ShardId::METADATA, &[0, 1, 2]).await;
+        west.0.kill(driver);
+        let status = west.shows(|it| it.problem.contains("is cut")).await;
+        assert_eq!(shown(&status, DEVICES).lag_messages, 3);
+        east.set(Fault::None);
+        assert_eq!(west.caught_up().await.lag_messages, 0);
+    });
+}
+
+#[test]
+fn last_values_that_do_not_grow_pass_a_full_quota_and_those_that_shrink_free_a_full_disk() {
+    sites(42, |east, west| async move {
+        east.0.has_exchanges().await;
+        east.0.declare(vec![plant()]).await;
+        let large = |subject, letter: &str| format!("{subject}={}", letter.repeat(500));
+        let all = |letter| ["a", "b", "c"].map(|it| large(it, letter));
+        let values = async || {
+            west.pass_seconds(15).await;
+            let mut values = west.0.values(0, "#").await;
+            values.sort();
+            (values, west.shows(|_| true).await.lag_messages)
+        };
+        east.0.keep(0, all("x")).await;
+        west.follows_all_topics().await;
+
+        east.set(Fault::QuotaOf(PLANT));
+        east.0.keep(0, all("y")).await;
+        assert_eq!(values().await, (all("y").to_vec(), 0));
+
+        (0..3).for_each(|node| west.0.disk(node).set_capacity(Some(0)));
+        west.synced().await;
+        east.0.keep(0, ["a=small", "b=", &large("c", "z")]).await;
+        assert_eq!(values().await, (vec![large("c", "y")], 2));
+
+        east.set(Fault::None);
+        (0..3).for_each(|node| west.0.disk(node).set_capacity(None));
+        assert_eq!(values().await, (vec!["a=small".into(), large("c", "z")], 0));
     });
 }
 
@@ -433,7 +491,6 @@ fn a_deleted_group_does_not_come_back_between_two_forced_promotions() {
 
 #[test]
 fn after_a_forced_promotion_sessions_and_last_values_are_replaced_only_when_they_are_saved() {
-    const PLANT: &str = "topic/test/plant";
     sites(52, |east, west| async move {
         east.0.has_exchanges().await;
         east.0.declare(vec![plant()]).await;
