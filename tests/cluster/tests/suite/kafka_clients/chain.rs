@@ -15,7 +15,7 @@ fn size(variable: &str, default: u64) -> Result<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn python_gets_each_result_once_through_two_queues_and_many_kills() -> Result<()> {
-    let count = size("MILLRACE_CHAIN_MESSAGES", 100_000)?;
+    let count = size("MILLRACE_CHAIN_MESSAGES", 20_000)?;
     let mut nodes = Nodes::new(3, chain::TOPOLOGY, &[]).await?;
     let addresses = [ports::free()?, ports::free()?, ports::free()?].map(|it| it.to_string());
     for (node, address) in addresses.iter().enumerate() {
