@@ -3,7 +3,6 @@
 //! lost at any point and started again. The source keeps nothing for the copying, and never waits.
 
 mod book;
-mod compacted;
 mod delays;
 mod deletions;
 mod diverged;

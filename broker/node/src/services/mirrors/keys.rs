@@ -12,7 +12,7 @@ use millrace_engine::client_sessions::{CopiedSession, CopiedSessions, PacketIds}
 use millrace_engine::last_values::CopiedValue;
 use millrace_engine::mirror::{CopyStep, VERSION_IN_USE, VERSION_OWN};
 use millrace_storage::records::{framed_bytes, push_record};
-use millrace_types::{Address, ErrorCode, Offset, Refusal, ShardId};
+use millrace_types::{Address, Offset, Refusal, ShardId};
 use serde::de::DeserializeOwned;
 
 use super::delays::checked_size;
@@ -29,9 +29,6 @@ const BODIES_MAX: usize = 4_000;
 pub(super) const REMOVED_MAX: usize = 200;
 /// Number of the source's shards that are read at a time, each with a page in memory.
 const SHARDS_AT_ONCE: usize = 6;
-/// A value has shrunk if it has lost one part in this many. For less, the outdated one is worth
-/// more than its space.
-const SHRUNK_PARTS: usize = 8;
 
 /// What makes a page of this cluster equal to the source's.
 #[derive(Default)]
@@ -97,12 +94,8 @@ impl StatePass<'_> {
 
     /// Counts the keys of a page as missing, unless a refusal has given a better figure.
     fn note_wanted(&self, range: &KeyRange, changes: &KeyChanges) {
-        if let wanted @ 1.. = changes
-            .wanted
-            .values()
-            .map(|it| it.len() as u64)
-            .sum::<u64>()
-        {
+        let wanted: u64 = changes.wanted.values().map(|it| it.len() as u64).sum();
+        if wanted > 0 {
             self.driver.book.send_modify(|book| {
                 let of = (range.exchange.clone(), range.kind);
                 let known = book.state.missing.entry(of).or_default();
@@ -267,58 +260,43 @@ impl StatePass<'_> {
         try_join_all(storing).await.map(|_| read)
     }
 
-    /// A quota takes values as far as they replace others. A disk has to be freed first, so it
-    /// loses the values that have shrunk, and a later pass brings the new ones.
+    /// A full quota takes values as far as they replace others.
     async fn store_values(
         &self,
         to: (ShardId, &Address),
-        mut values: Vec<CopiedValue>,
+        values: Vec<CopiedValue>,
         body: Bytes,
     ) -> Result<(), Refusal> {
         let change = (self.values(to.1, values.clone())?, body);
         if self.store(to, change.clone(), 0).await?.is_none() {
             return Ok(());
         }
-        let old = self.own_sizes(to, &values).await?;
-        let replaced = old.values().map(|it| framed_bytes(*it) as u64).sum();
-        let Some(refusal) = self.store(to, change, replaced).await? else {
-            return Ok(());
-        };
-        let is_disk_full = refusal.code == ErrorCode::DiskFull;
-        self.note_refused(values.len(), refusal);
-        values.retain(|new| {
-            let sizes = old.get(&new.subject).zip(new.size);
-            is_disk_full
-                && sizes.is_some_and(|(old, new)| (new as usize) < old - old / SHRUNK_PARTS)
-        });
-        for some in values.chunks(REMOVED_MAX) {
-            let removals = some.iter().map(|it| removal(&it.subject)).collect();
-            self.apply(to.0, self.values(to.1, removals)?, Bytes::new())
-                .await?;
+        let replaced = self.own_bytes(to, &values).await?;
+        if let Some(refusal) = self.store(to, change, replaced).await? {
+            self.note_refused(values.len(), refusal);
         }
         Ok(())
     }
 
-    /// The sizes of the records that a shard of this cluster has for the same subjects.
-    async fn own_sizes(
+    /// The size of the records that a shard of this cluster has for the same subjects.
+    async fn own_bytes(
         &self,
         (shard, exchange): (ShardId, &Address),
         mut values: &[CopiedValue],
-    ) -> Result<BTreeMap<String, usize>, Refusal> {
-        let mut sizes = BTreeMap::new();
+    ) -> Result<u64, Refusal> {
+        let mut bytes = 0;
         while !values.is_empty() {
             let subjects = values.iter().map(|it| it.subject.clone()).collect();
             let query = StateQuery::Read(exchange.clone(), KeyRead::Values(subjects));
             let (read, found): (usize, Vec<(CopiedValue, Bytes)>) =
                 self.driver.mirrors.state_query(shard, query).await?;
-            sizes.extend(
-                found
-                    .into_iter()
-                    .map(|(it, record)| (it.subject, record.len())),
-            );
+            bytes += found
+                .iter()
+                .map(|it| framed_bytes(it.1.len()))
+                .sum::<usize>();
             values = &values[read..];
         }
-        Ok(sizes)
+        Ok(bytes as u64)
     }
 
     fn no_sessions(&self, (shard, exchange): (ShardId, &Address)) -> CopiedSessions {

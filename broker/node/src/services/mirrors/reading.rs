@@ -96,7 +96,7 @@ impl Mirrors {
     }
 
     /// Fills an append, and lowers its end to what was read.
-    pub(super) async fn read_partition(
+    async fn read_partition(
         &self,
         shard: ShardId,
         append: &mut MirrorAppend,

@@ -13,7 +13,7 @@ use millrace_types::{Address, LogId, Offset, ShardId, Wall};
 use serde::{Deserialize, Serialize};
 
 use super::readers::ArrivingReader;
-use super::wire::{LogPosition, NamedLogs};
+use super::wire::NamedLogs;
 use crate::services::transactions::TransactionSearch;
 
 /// A call to any node of the source. What the caller may not browse is left out of each reply.
@@ -43,9 +43,6 @@ pub(super) enum StateCall {
     ForcedFrom,
     /// Of a delayed exchange, from a place on. Reply: `DelayedIds`.
     DelayedIds(Address, u64),
-    /// The messages that the named partition has from its position on, unless it has more than this
-    /// many bytes. Reply: `Option<MirrorAppend>`, without records.
-    Kept(NamedLogs, u64),
     /// Counts the messages that `SourceCall::Delayed` would find, up to a bound. Reply: `u64`.
     DelayedCount(ShardId, Address, Offset),
 }
@@ -78,7 +75,6 @@ pub(crate) enum StateQuery {
     /// Reply: as `UnfinishedWork::open`.
     OpenTransactions,
     DelayedIds(Address, u64),
-    Kept(LogPosition, u64),
     DelayedCount(Address, Offset),
 }
 

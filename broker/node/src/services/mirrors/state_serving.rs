@@ -87,12 +87,6 @@ impl Mirrors {
                 (self.offer_transactions(patterns, (shard, search), rights)).await?
             }
             StateCall::DelayedIds(of, place) => self.offer_delayed_ids(of, place, rights).await?,
-            StateCall::Kept(named, bytes_max) => {
-                let log = self.permitted(&named, rights).await?.pop();
-                let log = log.ok_or_else(|| not_yet("it is deleted, or may not be browsed"))?;
-                let call = ShardCall::State(StateQuery::Kept(log, bytes_max));
-                self.encoded_mirror_call(named.shard, call).await?
-            }
             StateCall::DelayedCount(shard, exchange, from) => {
                 let call = ShardCall::State(StateQuery::DelayedCount(exchange.clone(), from));
                 self.offer_delayed(shard, exchange, call, rights).await?
@@ -183,7 +177,6 @@ impl Mirrors {
             StateQuery::DelayedIds(exchange, place) => {
                 (self.ask_encoded(shard, move |it| it.delayed_ids(&exchange, place))).await
             }
-            StateQuery::Kept(log, bytes) => Ok(encode(&self.read_kept(shard, log, bytes).await?)),
             StateQuery::DelayedCount(exchange, from) => {
                 (self.ask_encoded(shard, move |it| delayed_count(it, &exchange, from))).await
             }

@@ -91,7 +91,7 @@ pub(crate) enum ShardCall {
     /// Reply: `SourceSurvey`.
     Survey(Vec<String>),
     State(StateQuery),
-    /// Of a copied partition, from the first offset to the second. Reply: `ChecksumPage`.
+    /// Of a copy of Kafka, from the first offset to the second. Reply: `ChecksumPage`.
     Checksums(LogId, Offset, Offset),
 }
 

@@ -52,10 +52,7 @@ impl DataShard {
                 let wall = |since| self.clock.time_for(since, now, time);
                 let (backlog, elapsed) = (self.work.backlogs.get(&log), self.clock.elapsed(now));
                 let kept = backlog.and_then(|it| it.kept_from_compaction(partition, elapsed));
-                let (cursor, kept) = (
-                    self.core.lowest_cursor(log),
-                    kept.unwrap_or(partition.end()),
-                );
+                let (cursor, kept) = (self.lowest_cursor(log), kept.unwrap_or(partition.end()));
                 due.extend(partition.compaction_work_keeping(cursor, kept, wall));
             }
             if left == 0 {

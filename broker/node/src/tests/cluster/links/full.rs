@@ -31,52 +31,30 @@ impl Site {
     async fn offsets(&self) -> Vec<u64> {
         Vec::from_iter(self.records().await.into_iter().map(|it| it.0))
     }
+}
 
-    /// Copies the offsets 2..7 with a key each, and then gets no more of the topic.
-    async fn fills_up_with_keys(&self, source: &Self) {
+#[test]
+fn a_full_standby_keeps_the_old_values_of_keys_until_the_new_ones_fit() {
+    sites(4, |east, west| async move {
         let settings = Compaction {
             lag_ms_max: Some(4_000),
             ..Compaction::default()
         };
         let compacted = topic_with(TOPIC, 1, |spec| spec.compaction = Some(settings));
-        source.0.declare(vec![compacted]).await;
-        source.put(&["a=1", "b=1", "c=1", "d", "e=1"]).await;
-        self.follows().await;
-        source.set(Fault::QuotaOf(TOPIC));
-    }
-}
+        east.0.declare(vec![compacted]).await;
+        east.put(&["a=1", "b=1", "c=1"]).await;
+        west.follows().await;
+        east.set(Fault::QuotaOf(TOPIC));
 
-#[test]
-fn a_full_standby_drops_what_the_source_has_compacted_but_no_tombstone() {
-    sites(4, |east, west| async move {
-        west.fills_up_with_keys(&east).await;
+        east.put(&["a=2", "b=2"]).await;
 
-        east.put(&["a=2", "c", "d=2", "e=2"]).await;
-
-        west.pass_seconds(15).await;
-        assert_eq!(east.offsets().await, [0, 1, 3, 7, 8, 9, 10]);
-        assert_eq!(west.offsets().await, [0, 1, 2, 3, 4, 5, 6]);
-        west.pass_seconds(20).await;
-        assert_eq!(west.offsets().await, [0, 1, 3, 5, 6]);
+        west.pass_seconds(40).await;
+        assert_eq!(east.offsets().await, [0, 1, 4, 5, 6]);
+        assert_eq!(west.offsets().await, [0, 1, 2, 3, 4]);
         east.set(Fault::None);
         west.pass_seconds(20).await;
         west.takes_over().await;
         assert_eq!(west.records().await, east.records().await);
-        west.sound_bodies().await;
-    });
-}
-
-#[test]
-fn a_full_standby_keeps_old_values_if_it_could_not_catch_up_without_them() {
-    sites(4, |east, west| async move {
-        west.fills_up_with_keys(&east).await;
-        let large = ["a", "b", "c"].map(|key| format!("{key}={}", "x".repeat(900_000)));
-
-        east.put(&large.each_ref().map(String::as_str)).await;
-
-        west.pass_seconds(40).await;
-        assert_eq!(east.offsets().await, [0, 1, 5, 6, 7, 8, 9]);
-        assert_eq!(west.offsets().await, [0, 1, 2, 3, 4, 5, 6]);
     });
 }
 

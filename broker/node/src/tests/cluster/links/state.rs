@@ -332,7 +332,7 @@ fn the_messages_that_a_session_lacks_are_counted_also_when_source_and_driver_are
 }
 
 #[test]
-fn last_values_that_do_not_grow_pass_a_full_quota_and_those_that_shrink_free_a_full_disk() {
+fn last_values_that_do_not_grow_pass_a_full_quota_and_a_full_disk_keeps_the_old_ones() {
     sites(42, |east, west| async move {
         east.0.has_exchanges().await;
         east.0.declare(vec![plant()]).await;
@@ -354,7 +354,7 @@ fn last_values_that_do_not_grow_pass_a_full_quota_and_those_that_shrink_free_a_f
         (0..3).for_each(|node| west.0.disk(node).set_capacity(Some(0)));
         west.synced().await;
         east.0.keep(0, ["a=small", "b=", &large("c", "z")]).await;
-        assert_eq!(values().await, (vec![large("c", "y")], 2));
+        assert_eq!(values().await, (vec![large("a", "y"), large("c", "y")], 2));
 
         east.set(Fault::None);
         (0..3).for_each(|node| west.0.disk(node).set_capacity(None));
