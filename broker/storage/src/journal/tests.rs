@@ -164,8 +164,13 @@ fn a_journal_without_room_tells_when_it_has_some() {
     let (running, _) = start(&open_dir(&disk), small());
     // The first `done` blocks the routine until all other requests are queued.
     let (go, wait) = std::sync::mpsc::channel::<()>();
-    let hold = Box::new(move || assert!(wait.recv().is_err()));
+    let (holds, held) = std::sync::mpsc::channel();
+    let hold = Box::new(move || {
+        holds.send(()).unwrap();
+        assert!(wait.recv().is_err());
+    });
     running.journal.append(vec![entry(1, 1, 10)], hold).unwrap();
+    held.recv_timeout(PATIENCE).unwrap();
     let mut index = 1;
     while running.journal.has_room() {
         index += 1;
