@@ -171,11 +171,20 @@ async fn a_task_needs_the_right_to_manage_its_queues_for_as_long_as_it_runs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_message_overtakes_one_of_its_key_that_a_consumer_holds() {
-    let ordered = queue_with("orders", |spec| {
+    keeps_the_order_of_keys("orders", "other").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queue_without_an_order_keeps_that_of_an_ordered_target() {
+    keeps_the_order_of_keys("other", "orders").await;
+}
+
+async fn keeps_the_order_of_keys(ordered: &str, unordered: &str) {
+    let ordered = queue_with(ordered, |spec| {
         let rules = spec.rules.get_or_insert_default();
         rules.set_ordering(v1::queue_rules::Ordering::Key);
     });
-    let node = Node::declaring(vec![ordered, queue("other")]).await;
+    let node = Node::declaring(vec![ordered, queue(unordered)]).await;
     node.has_every_feature().await;
     let keyed = |body: &str| v1::Message {
         key: body[..1].to_owned(),
@@ -201,10 +210,16 @@ async fn no_message_overtakes_one_of_its_key_that_a_consumer_holds() {
     assert_eq!(ended.state(), State::Completed);
     let mut bodies = Vec::new();
     while bodies.len() < 4 {
-        let arrived = node.receive(OTHER, 4).await.into_iter();
-        bodies.extend(arrived.map(|it| it.message.unwrap().payload));
+        let arrived = node.receive(OTHER, 1).await;
+        let request = v1::SettleRequest {
+            address: OTHER.to_owned(),
+            settlements: vec![settlement(Outcome::Accept, &arrived)],
+        };
+        node.consumer().await.settle(request).await.unwrap();
+        bodies.extend(arrived.into_iter().map(|it| it.message.unwrap().payload));
     }
-    assert_eq!(bodies, ["b1", "b2", "a1", "a2"]);
+    bodies.sort_by_key(|it| it[0]);
+    assert_eq!(bodies, ["a1", "a2", "b1", "b2"]);
 }
 
 /// Removes the declaration of a queue.

@@ -46,7 +46,7 @@ pub(super) struct Letter {
     /// The queue that gets the message; unset if it stays.
     #[prost(string, optional, tag = "2")]
     pub(super) to: Option<String>,
-    /// A hash of the key, if the queue is ordered and the message passes the filters.
+    /// A hash of the key, if the queue or the target is ordered and the message passes the filters.
     #[prost(fixed64, optional, tag = "3")]
     pub(super) key: Option<u64>,
     /// True if a consumer holds the message.
@@ -66,18 +66,20 @@ impl Operation for ChooseLetters {
         caller: &Caller,
         request: PageRequest,
     ) -> Result<Page, Refusal> {
-        let address = argument::address(&request.redrive.address)?;
         let peek = Peek {
-            address: address.clone(),
+            address: argument::address(&request.redrive.address)?,
             from: Offset::new(request.from),
             messages_max: MESSAGES_MAX,
             bytes_max: PAGE_BYTES,
         };
         let page = cluster.peek(caller, peek).await?;
         let view = cluster.broker().catalogue().borrow().clone();
-        let ordering = match view.require(&address)?.kind {
-            ObjectKind::Queue { ordering, .. } => ordering,
-            ObjectKind::Topic { .. } => Ordering::None,
+        let is_ordered = |queue: &str| {
+            let object = queue.parse().ok().and_then(|it| view.lookup(&it));
+            object.is_some_and(|it| match it.kind {
+                ObjectKind::Queue { ordering, .. } => ordering == Ordering::Key,
+                ObjectKind::Topic { .. } => false,
+            })
         };
         let is_covered =
             |offset: &Offset| request.redrive.before.is_none_or(|it| offset.get() < it);
@@ -87,7 +89,7 @@ impl Operation for ChooseLetters {
             .filter(|it| is_covered(&it.offset));
         Ok(Page {
             letters: covered
-                .map(|it| letter(&request.redrive, ordering, it))
+                .map(|it| letter(&request.redrive, is_ordered, it))
                 .collect(),
             next: page.next.filter(is_covered).map(Offset::get),
         })
@@ -100,14 +102,19 @@ pub(crate) const fn is_movable(state: PeekedState) -> bool {
     matches!(state, Ready | Delayed | Blocked)
 }
 
-fn letter(wanted: &v1::StartRedriveRequest, ordering: Ordering, peeked: Peeked) -> Letter {
+fn letter(
+    wanted: &v1::StartRedriveRequest,
+    is_ordered: impl Fn(&str) -> bool,
+    peeked: Peeked,
+) -> Letter {
     let (message, state) = (v1::Message::decode(peeked.message).ok(), peeked.state);
     let key = message.as_ref().and_then(v1::Message::key_bytes);
     let key = key.map(|it| BuildHasherDefault::<DefaultHasher>::new().hash_one(it));
     let to = message.and_then(|it| target(wanted, it));
+    let keeps_order = |to: &str| is_ordered(&wanted.address) || is_ordered(to);
     Letter {
         offset: peeked.offset.get(),
-        key: key.filter(|_| ordering == Ordering::Key && to.is_some()),
+        key: key.filter(|_| to.as_deref().is_some_and(keeps_order)),
         to: to.filter(|_| is_movable(state)),
         is_held: state == PeekedState::InFlight,
     }
@@ -174,7 +181,7 @@ mod tests {
                 ..Default::default()
             };
             change(&mut wanted);
-            letter(&wanted, Ordering::None, peeked).to
+            letter(&wanted, |_| false, peeked).to
         };
         let cases: [(Change, Option<&str>); 10] = [
             (|_| {}, back),
