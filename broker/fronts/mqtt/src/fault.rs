@@ -23,7 +23,9 @@ impl Fault {
             ReasonCode::AdministrativeAction | ReasonCode::KeepAliveTimeout => None,
             ReasonCode::BadAuthenticationMethod => Some(ErrorCode::Unauthenticated),
             ReasonCode::PacketTooLarge => Some(ErrorCode::MessageTooLarge),
-            ReasonCode::ReceiveMaximumExceeded => Some(ErrorCode::LimitReached),
+            ReasonCode::ReceiveMaximumExceeded | ReasonCode::ServerBusy => {
+                Some(ErrorCode::LimitReached)
+            }
             _ => Some(ErrorCode::InvalidArgument),
         };
         Self {

@@ -22,6 +22,8 @@ pub(super) struct Client {
     pub(super) is_bridge: bool,
     /// Set by a filter with a disallowed character, which a topic with a space would not match.
     pub(super) takes_any_topic: AtomicBool,
+    /// True while one of its publishes waits for a quota.
+    pub(super) waits_for_quota: AtomicBool,
 }
 
 impl Client {

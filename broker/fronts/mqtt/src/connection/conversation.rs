@@ -390,7 +390,7 @@ impl Traffic {
         let has_sent = self.send_retained(context)?;
         let mut has_input = false;
         if !self.requests.has_room() {
-            self.socket.pause();
+            self.socket.leave_unread(context)?;
         } else if self.socket.output.takes_replies() {
             has_input = self.socket.poll_readable(context)?.is_ready();
         }

@@ -215,6 +215,7 @@ async fn join(port: &Port, link: Link, connect: Connect) -> Result<Welcome, Refu
         id,
         is_bridge: connect.is_bridge,
         takes_any_topic: false.into(),
+        waits_for_quota: false.into(),
     });
     let window = connect.receive_max.unwrap_or(u16::MAX).min(WINDOW_MAX);
     let request = ConnectClient {

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -176,6 +177,9 @@ impl Requests {
             }
             if let Some(admitting) = &mut self.admitting {
                 let Poll::Ready((publisher, admitted)) = admitting.poll_unpin(context) else {
+                    if !self.has_room() && client.waits_for_quota.load(Relaxed) {
+                        self.make_room(client);
+                    }
                     return Ok(None);
                 };
                 (self.publisher, self.admitting) = (publisher, None);
@@ -232,6 +236,20 @@ impl Requests {
         Ok(())
     }
 
+    /// Drops the waiting publishes with QoS 0, except those that clear a retained message.
+    fn make_room(&mut self, client: &Client) {
+        self.waiting.retain(|(request, bytes)| {
+            let is_dropped = matches!(request, Request::Publish(it, _)
+                if it.qos == Qos::AtMostOnce && !(it.retain && it.payload.is_empty()));
+            if is_dropped {
+                self.waiting_bytes -= bytes;
+                client.link.consumed(*bytes);
+                client.link.count_refusals(ErrorCode::QuotaExceeded, 1);
+            }
+            !is_dropped
+        });
+    }
+
     fn push(&mut self, request: Request, bytes: usize) {
         self.waiting_bytes += bytes;
         self.waiting.push_back((request, bytes));
@@ -286,6 +304,7 @@ impl Admission {
         };
         let refused = |refusal| Admitted::Sent(ticket, Confirm::Known(Err(refusal)), None);
         let admitted = self.admit(ticket, publish).await.unwrap_or_else(refused);
+        self.client.waits_for_quota.store(false, Relaxed);
         (self.publisher, admitted)
     }
 
@@ -326,9 +345,11 @@ impl Admission {
             none => {
                 let mut publisher = cluster.live_publisher(caller, exchange).await;
                 if self.version != Version::V5 {
-                    let link = link.clone();
-                    let count = move || link.count_refusals(ErrorCode::QuotaExceeded, 1);
-                    publisher = publisher.waiting_for_quotas(count);
+                    let client = Arc::clone(&self.client);
+                    publisher = publisher.waiting_for_quotas(move || {
+                        client.waits_for_quota.store(true, Relaxed);
+                        client.link.count_refusals(ErrorCode::QuotaExceeded, 1);
+                    });
                 }
                 none.insert(Box::new(publisher.with_epoch(self.epoch)))
             }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use millrace_front::Link;
 use tokio::io::{AsyncRead as _, AsyncWriteExt as _, ReadBuf};
-use tokio::time::{Instant, Sleep, sleep_until, timeout};
+use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout};
 
 use super::Ending;
 use super::output::Output;
@@ -38,6 +38,8 @@ pub(super) struct Socket {
     heard_at: Option<Instant>,
     /// Never later than the deadline. It is not moved for each packet.
     timer: Option<Pin<Box<Sleep>>>,
+    /// Runs from `leave_unread` until a packet is asked for.
+    unread: Option<Pin<Box<Sleep>>>,
 }
 
 impl Socket {
@@ -50,6 +52,7 @@ impl Socket {
             silence_max: None,
             heard_at: None,
             timer: None,
+            unread: None,
         }
     }
 
@@ -67,6 +70,24 @@ impl Socket {
         self.heard_at = None;
     }
 
+    /// Like `pause`, for as long as the client's requests lack room. Fails once its pings are
+    /// overdue: it then connects anew, and the broker would never see this connection close.
+    pub(super) fn leave_unread(&mut self, context: &mut Context<'_>) -> Result<(), Fault> {
+        self.pause();
+        let Some(limit) = self.silence_max else {
+            return Ok(());
+        };
+        let timer = self.unread.get_or_insert_with(|| Box::pin(sleep(limit)));
+        if timer.as_mut().poll(context).is_pending() {
+            return Ok(());
+        }
+        let text = format!(
+            "its requests found no room for {:.1} s",
+            limit.as_secs_f32()
+        );
+        Err(Fault::new(ReasonCode::ServerBusy, text))
+    }
+
     /// True if another message may be added to the output.
     pub(super) fn has_room(&self) -> bool {
         self.output.has_room(self.link())
@@ -77,6 +98,7 @@ impl Socket {
         &mut self,
         bytes_max: usize,
     ) -> Result<Option<(Packet, usize)>, Malformed> {
+        self.unread = None;
         let before = self.input.len();
         let packet = codec::decode(&mut self.input, self.output.dialect.version, bytes_max)?;
         self.is_fresh = packet.is_some();

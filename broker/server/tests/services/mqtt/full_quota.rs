@@ -73,6 +73,49 @@ async fn results_of_an_older_worker_wait_until_its_acknowledgement_frees_the_quo
     }
 }
 
+/// An older client whose first publish waits for the quota.
+async fn waiting_device(node: &Node, address: SocketAddr, keep_alive_s: u16) -> Device {
+    let mut sender = Device::connect(address, clean("sender")).await;
+    let mut filling = larger_than_the_quota("filling");
+    filling.retain = true;
+    fill(node, &mut sender, filling).await;
+    let connect = Connect {
+        keep_alive_s,
+        ..older(clean("device"))
+    };
+    let mut device = Device::connect(address, connect).await;
+    let alarm = message_at("alarm", "x", AtLeastOnce);
+    device.send([Packet::Publish(alarm)]).await;
+    device
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_device_is_heard_however_much_it_sends_with_qos_0_behind_a_waiting_publish() {
+    let (node, address) = limited_node().await;
+    let mut device = waiting_device(&node, address, 0).await;
+
+    let reading = || Packet::Publish(message_at("reading", "x", AtMostOnce));
+    device.send((0..5_000).map(|_| reading())).await;
+
+    device.ping().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_ends_when_its_pings_cannot_be_read_in_time() {
+    let (node, address) = limited_node().await;
+    let mut device = waiting_device(&node, address, 1).await;
+
+    let later = |packet_id| Publish {
+        packet_id,
+        ..message_at("alarm", "x", AtLeastOnce)
+    };
+    device
+        .send((2..2_100).map(later).map(Packet::Publish))
+        .await;
+
+    assert_eq!(device.next().await, None);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn older_publishers_wait_for_the_quota_of_messages() {
     let (node, address) = node().await;
