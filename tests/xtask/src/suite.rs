@@ -27,7 +27,7 @@ use crate::{compile, kube, processes, sim, slow, verify};
 /// The suite that runs on Kubernetes.
 const STORY: &str = "short";
 
-const TIME: &str = "With empty caches, all parts take up to an hour on two cores, half of it to \
+const TIME: &str = "With empty caches, all parts take about an hour on two cores, half of it to \
                     compile.\n`cargo xtask test --package NAME FILTER` runs single tests.";
 
 /// Options of `cargo xtask test`.
