@@ -8,6 +8,7 @@ import socket
 import threading
 import time
 
+import grpc
 import pytest
 from broker import Broker, wait_until
 
@@ -23,6 +24,25 @@ def test_a_consumer_leaves_a_server_that_never_completes_the_connection(broker: 
         urls = f"http://127.0.0.1:{silent.getsockname()[1]},{broker.url}"
         with sync.Client(urls, direct=False) as client:
             assert [it.payload for it in client.consume(QUEUE, limit=1, wait=15)] == [b"waiting"]
+
+
+def test_what_ends_after_its_client_is_no_error_in_another(broker: Broker) -> None:
+    connecting = grpc.ChannelConnectivity.CONNECTING
+
+    async def watch(port: int) -> grpc.aio.Channel:
+        channel = grpc.aio.insecure_channel(f"127.0.0.1:{port}")
+        while (state := channel.get_state(try_to_connect=True)) != connecting:
+            await channel.wait_for_state_change(state)
+        with pytest.raises(asyncio.TimeoutError):
+            await asyncio.wait_for(channel.wait_for_state_change(connecting), 0.05)
+        return channel
+
+    with sync.Client(broker.url) as other:
+        other.publish(QUEUE, "before")
+        with socket.create_server(("127.0.0.1", 0)) as silent, sync.Client() as closed:
+            channel = closed._core.submit(watch(silent.getsockname()[1])).result()
+        wait_until(lambda: channel.get_state() != connecting)
+        assert other.publish(QUEUE, "after").offset == 1
 
 
 def test_what_was_given_up_is_not_sent_later(broker: Broker) -> None:

@@ -103,6 +103,7 @@ class Core:
             thread.join()
 
     async def _end(self) -> None:
+        _drop_late_events(asyncio.get_running_loop())
         self.routing.watchdog.close()
         tasks = asyncio.all_tasks() - {asyncio.current_task()}
         for task in tasks:
@@ -225,6 +226,25 @@ class TracedOutcome(Outcome[T]):
         if not self._is_done:
             self._end_span(error)
         super().decide(value, error)
+
+
+def _drop_late_events(loop: Any) -> None:
+    """Lets a loop ignore the events of gRPC that come after its end.
+
+    Nobody can wait for the last event of a cancelled call. Any other loop that uses gRPC may get
+    it, and would log an error when it passes it on.
+    """
+    schedule = loop.call_soon_threadsafe
+
+    def schedule_or_drop(callback: Callable[..., object], *arguments: Any, **named: Any) -> Any:
+        try:
+            return schedule(callback, *arguments, **named)
+        except RuntimeError:
+            if not str(getattr(callback, "__module__", "")).startswith("grpc."):
+                raise
+            return None
+
+    loop.call_soon_threadsafe = schedule_or_drop
 
 
 def _run(loop: asyncio.AbstractEventLoop) -> None:
