@@ -78,23 +78,25 @@ impl Partition {
         cursor: Option<Offset>,
         now: impl Fn(Wall) -> Wall,
     ) -> Option<CompactionWork> {
-        self.compaction_work_keeping(cursor, self.end, now)
+        self.compaction_work_keeping(cursor, self.end, u64::MAX, now)
     }
 
     /// As `compaction_work`. The messages from `kept` on have not been readable for long, and wait
-    /// for bound queues whatever their age.
+    /// for bound queues whatever their age. With `room` bytes of dirty messages, a pass is due
+    /// however large the partition is.
     #[must_use]
     pub fn compaction_work_keeping(
         &self,
         cursor: Option<Offset>,
         kept: Offset,
+        room: u64,
         now: impl Fn(Wall) -> Wall,
     ) -> Option<CompactionWork> {
         if !self.may_need_compaction() {
             return None;
         }
         let settings = self.spec.compaction.as_ref();
-        let pass = settings.and_then(|settings| self.pass(settings, cursor, kept, &now));
+        let pass = settings.and_then(|settings| self.pass(settings, cursor, kept, room, &now));
         let uncounted = self.compacted.is_uncounted.then(|| self.uncounted());
         (pass.is_some() || uncounted.is_some()).then_some(CompactionWork {
             log: self.log,
@@ -121,6 +123,7 @@ impl Partition {
         settings: &Compaction,
         cursor: Option<Offset>,
         kept: Offset,
+        room: u64,
         now: &impl Fn(Wall) -> Wall,
     ) -> Option<Pass> {
         let (state, age_ms) = (&self.compacted, |at: Wall| now(at).millis_since(at));
@@ -144,7 +147,7 @@ impl Partition {
         let is_due = !dirty.is_empty()
             && dirty_since <= stored_until
             && (settings.lag_ms_max.is_some_and(is_late)
-                || self.is_dirty_enough(settings, &dirty, stored_until));
+                || self.is_dirty_enough(settings, &dirty, stored_until, room));
         let over = state.tombstones.iter();
         let over =
             over.take_while(|it| it.below <= end && age_ms(it.since) >= settings.tombstones_ms);
@@ -174,7 +177,13 @@ impl Partition {
     }
 
     /// Compares the dirty bytes that a pass would cover with all bytes that it would read.
-    fn is_dirty_enough(&self, settings: &Compaction, dirty: &Range<Offset>, until: Wall) -> bool {
+    fn is_dirty_enough(
+        &self,
+        settings: &Compaction,
+        dirty: &Range<Offset>,
+        until: Wall,
+        room: u64,
+    ) -> bool {
         let (mut covered, mut all_dirty) = (0_u64, 0_u64);
         for (first, span) in self.spans.from(dirty.start) {
             // Dirty messages have no gaps between them.
@@ -186,6 +195,7 @@ impl Partition {
             }
         }
         let read = self.spans.bytes().saturating_sub(all_dirty) + covered;
-        u128::from(covered) * 100 >= u128::from(read) * u128::from(settings.dirty_percent)
+        covered >= room
+            || u128::from(covered) * 100 >= u128::from(read) * u128::from(settings.dirty_percent)
     }
 }

@@ -83,6 +83,12 @@ impl Broker {
         quota.get_or_init(|| Box::new(count));
     }
 
+    /// Sets the function that tells how many more bytes a namespace may keep; `None` for no limit.
+    /// Only the first call has an effect.
+    pub fn watch_quotas(&self, left: impl Fn(&str) -> Option<u64> + Send + Sync + 'static) {
+        self.core.quota_left.get_or_init(|| Box::new(left));
+    }
+
     /// What namespaces use at this node.
     #[crate::boxed]
     pub async fn usage(&self) -> NodeUsage {

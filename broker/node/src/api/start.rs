@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
+use std::sync::{Arc, OnceLock};
 
 use millrace_host::{Host, Join};
 use millrace_storage::{
@@ -110,6 +110,7 @@ pub(crate) fn start(
         wall_clock: WallClock::new(now, host.wall()),
         host,
         memory: SharedMemory::default(),
+        quota_left: OnceLock::new(),
         tasks: TaskTracker::new(),
         stop: CancellationToken::new(),
         workers: Workers::new(inboxes),

@@ -3,6 +3,7 @@
 //! lost at any point and started again. The source keeps nothing for the copying, and never waits.
 
 mod book;
+mod borrowing;
 mod delays;
 mod deletions;
 mod diverged;

@@ -12,7 +12,7 @@ mod outboxes;
 pub(crate) mod reporting;
 pub(crate) mod room;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use millrace_host::Host;
 use millrace_types::{ErrorCode, NodeId, Refusal, ShardId, Wall};
@@ -32,7 +32,7 @@ use crate::disk::bodies::Bodies;
 use crate::view::catalogue_view::CatalogueView;
 use crate::view::local_catalogue::LocalCatalogue;
 use figures::Figures;
-use room::SharedMemory;
+use room::{QuotaLeft, SharedMemory};
 
 /// The shared parts of a node.
 pub(crate) struct Core {
@@ -41,6 +41,7 @@ pub(crate) struct Core {
     pub(crate) host: Arc<dyn Host>,
     pub(crate) wall_clock: WallClock,
     pub(crate) memory: SharedMemory,
+    pub(crate) quota_left: OnceLock<Box<QuotaLeft>>,
     /// The background tasks, including the pumps.
     pub(crate) tasks: TaskTracker,
     /// Cancelled when the background tasks have to end.

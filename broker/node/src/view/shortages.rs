@@ -80,11 +80,12 @@ impl Shortages {
         self.state().voters.insert(shard, voters);
     }
 
-    /// Checks that all voters of a shard have room for another publish.
+    /// Checks that all voters of a shard have room for another publish, which may take `lent`
+    /// bytes of their reserves.
     ///
     /// # Errors
     /// `DISK_FULL`, with the first voter that has no room; `SHARD_UNAVAILABLE` after a restore.
-    pub(crate) fn check(&self, shard: ShardId, now: Instant) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, shard: ShardId, lent: u64, now: Instant) -> Result<(), Refusal> {
         if !self.any.load(Ordering::Acquire) {
             return Ok(());
         }
@@ -98,7 +99,9 @@ impl Shortages {
         }
         let voters = state.voters.get(&shard).into_iter().flatten();
         let mut short = voters.filter_map(|node| Some((node, state.short.get(node)?)));
-        let Some((node, short)) = short.next() else {
+        let Some((node, short)) =
+            short.find(|(_, it)| it.free_bytes < it.reserve_bytes.saturating_sub(lent))
+        else {
             return Ok(());
         };
         let (free, reserve) = (short.free_bytes, short.reserve_bytes);
@@ -136,14 +139,15 @@ mod tests {
         let node = NodeId::new(7);
         shortages.set_voters(one, vec![NodeId::new(6), node]);
         shortages.set_voters(two, vec![NodeId::new(6)]);
-        assert!(shortages.check(one, now).is_ok());
+        assert!(shortages.check(one, 0, now).is_ok());
 
         shortages.note(node, 5, 10, now);
 
-        let refusal = shortages.check(one, now).unwrap_err();
+        let refusal = shortages.check(one, 0, now).unwrap_err();
         assert_eq!(refusal.code, ErrorCode::DiskFull);
         assert_eq!(refusal.metadata["node"], node.to_string());
-        assert!(shortages.check(two, now).is_ok());
-        assert!(shortages.check(one, now + COUNTS_FOR).is_ok());
+        assert!(shortages.check(one, 5, now).is_ok());
+        assert!(shortages.check(two, 0, now).is_ok());
+        assert!(shortages.check(one, 0, now + COUNTS_FOR).is_ok());
     }
 }

@@ -241,6 +241,12 @@ impl QuotaBook {
         self.keep_within(namespace, bytes, known, bound)
     }
 
+    /// How many more bytes a namespace may keep.
+    pub(super) fn bytes_left(&self, namespace: &str) -> Option<u64> {
+        let used = self.accounts.get(namespace).map_or(0, |it| it.bytes.used());
+        Some(self.quotas.of(namespace).bytes?.saturating_sub(used))
+    }
+
     fn keep_within(
         &mut self,
         namespace: &str,
@@ -445,6 +451,7 @@ mod tests {
         let (mut book, now) = (book(), Instant::now());
         book.measured(report(1, 60), vec![report(2, 30)], now);
         assert_eq!(book.uses(now)[0].bytes, 90);
+        assert_eq!(book.bytes_left("shop"), Some(10));
         // Its leader is gone, and then both the old and the new leader report it.
         book.measured(report(1, 60), Vec::new(), now);
         assert_eq!(book.uses(now)[0].bytes, 90);

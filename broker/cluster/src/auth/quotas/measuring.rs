@@ -57,6 +57,9 @@ pub(super) fn begin(cluster: &AuthLayer) {
             true => quotas.book().count_copies(namespace, bytes),
             false => None,
         });
+    let quotas = cluster.quotas().clone();
+    let left = move |namespace: &str| quotas.book().bytes_left(namespace);
+    cluster.broker().watch_quotas(left);
     let stop = cluster.tasks().stop().clone();
     let measuring = run(cluster.clone(), stop);
     cluster.tasks().spawn(Kind::Vital, "quotas", measuring);

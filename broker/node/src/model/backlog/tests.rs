@@ -152,7 +152,7 @@ fn the_longest_lag_of_compaction_counts_from_the_end_of_the_transaction() {
         let (partition, now) = (held.partition(), second(at));
         let kept = held.backlog.kept_from_compaction(partition, now.elapsed);
         let (cursor, kept) = (Some(Offset::new(30)), kept.unwrap_or(partition.end()));
-        let work = partition.compaction_work_keeping(cursor, kept, |_| now.wall);
+        let work = partition.compaction_work_keeping(cursor, kept, u64::MAX, |_| now.wall);
         work.unwrap().pass.unwrap().dirty.end.get()
     };
     assert_eq!(covered(&held, 3_600), 30);

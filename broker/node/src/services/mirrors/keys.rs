@@ -12,7 +12,7 @@ use millrace_engine::client_sessions::{CopiedSession, CopiedSessions, PacketIds}
 use millrace_engine::last_values::CopiedValue;
 use millrace_engine::mirror::{CopyStep, VERSION_IN_USE, VERSION_OWN};
 use millrace_storage::records::{framed_bytes, push_record};
-use millrace_types::{Address, Offset, Refusal, ShardId};
+use millrace_types::{Address, ErrorCode, Offset, Refusal, ShardId};
 use serde::de::DeserializeOwned;
 
 use super::delays::checked_size;
@@ -260,7 +260,7 @@ impl StatePass<'_> {
         try_join_all(storing).await.map(|_| read)
     }
 
-    /// A full quota takes values as far as they replace others.
+    /// A full quota takes values as far as they replace others, and a full disk lends for them.
     async fn store_values(
         &self,
         to: (ShardId, &Address),
@@ -272,7 +272,13 @@ impl StatePass<'_> {
             return Ok(());
         }
         let replaced = self.own_bytes(to, &values).await?;
-        if let Some(refusal) = self.store(to, change, replaced).await? {
+        let Some(refusal) = self.store(to, change.clone(), replaced).await? else {
+            return Ok(());
+        };
+        let (step, body) = change;
+        let may_borrow = refusal.code == ErrorCode::DiskFull && replaced > 0;
+        let change = self.change_of(step);
+        if !may_borrow || !self.driver.borrow_for(to.0, change, body).await {
             self.note_refused(values.len(), refusal);
         }
         Ok(())

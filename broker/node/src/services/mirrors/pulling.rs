@@ -184,19 +184,20 @@ impl LinkDriver {
             // Counted before it is stored, so that no pass can see the new end without it.
             self.book.send_modify(|it| it.holes += 1);
         }
-        let address = Address::clone(&pair.address);
-        let transport = self.source.transport()?;
-        let _memory = transport.admit(address, body.len() as u64).await?;
+        let _memory = self.admit(pair, body.len() as u64).await?;
         let limit = unpacked_bytes_max(self.mirrors.options.memory_bytes_max / UNPACKING_PARTS);
         let body = self.mirrors.copy_body(&body);
         let check = move || check_mirrored(&mut append, &body, limit).map(|()| (append, body));
         let checked = millrace_host::blocking(&self.mirrors.host, check).await;
         let (append, body) = checked.ok_or_else(draining)??;
-        if self
-            .change(pair.here.0, MirrorChange::Append(append), body)
-            .await?
-            != Outcome::Done
+        let change = MirrorChange::Append(append);
+        let outcome = self.change(pair.here.0, change.clone(), body.clone()).await;
+        if matches!(&outcome, Err(it) if it.code == ErrorCode::DiskFull) && self.is_compacted(pair)
         {
+            // It counts as refused all the same. The pause lets checkpoints show the used space.
+            self.borrow_for(pair.here.0, change, body).await;
+        }
+        if outcome? != Outcome::Done {
             return Err(not_yet("an earlier attempt has stored messages meanwhile"));
         }
         self.note(pair, |it| {

@@ -125,7 +125,8 @@ impl LinkDriver {
         if has_passed(applied.refreshed, REFRESH_EVERY) {
             (applied.changes, applied.refreshed) = (BTreeMap::new(), Some(start));
         }
-        let steps = self.translate(&pairs, pages, groups)?;
+        let surplus = self.surplus_of_copies().await;
+        let steps = self.translate(&pairs, pages, groups, &surplus)?;
         self.apply_all(steps, round, applied).await?;
         Box::pin(self.apply_trims(trims)).await;
         self.remove_delayed(removals, &mut applied.returned).await?;
@@ -309,6 +310,7 @@ impl LinkDriver {
         pairs: &[LogPair],
         pages: Vec<Vec<ProgressPage>>,
         groups: GroupPage,
+        surplus: &BTreeMap<LogId, u64>,
     ) -> Result<Vec<ProgressStep>, Refusal> {
         let (book, epoch) = (self.book.borrow(), self.source.link.epoch);
         let full = book.logs.values().filter(|it| it.lacks_space());
@@ -323,14 +325,20 @@ impl LinkDriver {
             if full.is_some_and(|it| !it.keep_settlements(&mut page)) {
                 continue;
             }
+            // Records that the source has compacted may take the very space that the queue lacks.
+            let held = page.bindings.iter();
+            let held: u64 = held.filter_map(|it| surplus.get(&it.partition)).sum();
+            let makes_room = full.is_some_and(|it| it.lag() <= 2 * held);
             page.bindings.retain_mut(|binding| {
                 let Some(&(topic, full_topic)) = logs.get(&binding.partition) else {
                     return false;
                 };
+                let is_released = makes_room && surplus.contains_key(&binding.partition);
                 binding.partition = topic.here.1;
                 binding.cursor = binding.cursor.map(|at| within(full_topic, at));
                 // The queue may still need its topic's records, until the source has trimmed them.
                 full.is_none()
+                    || is_released
                     || book
                         .logs
                         .get(&topic.here.1)

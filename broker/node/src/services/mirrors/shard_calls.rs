@@ -93,6 +93,9 @@ impl Mirrors {
                 ShardCall::Checksums(log, from, to) => {
                     encode(&self.read_checksums(shard, log, from..to).await?)
                 }
+                ShardCall::Borrow(change, body) => {
+                    encode(&self.store_in_reserve(shard, *change, &body).await?)
+                }
                 ShardCall::DelayedCopies => {
                     let copies = |it: &Shard| Vec::from_iter(it.delays().copies());
                     encode(&self.ask_current(shard, copies).await?)

@@ -216,15 +216,18 @@ impl StatePass<'_> {
         self.driver.source.origin(self.life)
     }
 
+    pub(super) fn change_of(&self, step: CopyStep) -> MirrorChange {
+        let (epoch, pass) = (self.driver.source.link.epoch, self.number);
+        MirrorChange::Copy(CopyChange { epoch, pass, step })
+    }
+
     pub(super) async fn apply(
         &self,
         shard: ShardId,
         step: CopyStep,
         body: Bytes,
     ) -> Result<(), Refusal> {
-        let (epoch, pass) = (self.driver.source.link.epoch, self.number);
-        let change = MirrorChange::Copy(CopyChange { epoch, pass, step });
-        let done = self.driver.change(shard, change, body).await;
+        let done = self.driver.change(shard, self.change_of(step), body).await;
         done.map(drop).inspect_err(|refusal| {
             let latest = refusal.metadata.get("round").and_then(|it| it.parse().ok());
             let book = &self.driver.book;

@@ -45,6 +45,8 @@ pub(super) enum StateCall {
     DelayedIds(Address, u64),
     /// Counts the messages that `SourceCall::Delayed` would find, up to a bound. Reply: `u64`.
     DelayedCount(ShardId, Address, Offset),
+    /// Reply: `u64`, the size of these partitions together.
+    Bytes(NamedLogs),
 }
 
 /// A call to the leader of a shard, in either cluster.
@@ -76,6 +78,7 @@ pub(crate) enum StateQuery {
     OpenTransactions,
     DelayedIds(Address, u64),
     DelayedCount(Address, Offset),
+    Bytes(Vec<LogId>),
 }
 
 /// A group, a topic, and some of its partitions.

@@ -16,6 +16,7 @@ use millrace_types::{Address, ErrorCode, LogId, Offset, Refusal, ShardId, Wall};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::borrowing::bytes_of;
 use super::flushing::open;
 use super::readers::uncommitted;
 use super::serving::check_count;
@@ -90,6 +91,11 @@ impl Mirrors {
             StateCall::DelayedCount(shard, exchange, from) => {
                 let call = ShardCall::State(StateQuery::DelayedCount(exchange.clone(), from));
                 self.offer_delayed(shard, exchange, call, rights).await?
+            }
+            StateCall::Bytes(named) => {
+                let logs = self.permitted(&named, rights).await?;
+                let query = StateQuery::Bytes(logs.iter().map(|it| it.log).collect());
+                encode(&self.state_query::<u64>(named.shard, query).await?)
             }
             StateCall::ForcedFrom => {
                 let (view, forced) = (self.view(), LinkStage::Promoted(Promotion::Forced));
@@ -180,6 +186,7 @@ impl Mirrors {
             StateQuery::DelayedCount(exchange, from) => {
                 (self.ask_encoded(shard, move |it| delayed_count(it, &exchange, from))).await
             }
+            StateQuery::Bytes(logs) => self.ask_encoded(shard, move |it| bytes_of(it, &logs)).await,
             StateQuery::Delayed => self.ask_encoded(shard, delayed).await,
             StateQuery::OpenTransactions => {
                 let now = self.time_of_day().wall;

@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use millrace_engine::catalogue::{HandoverStage, SourceObject};
 use millrace_engine::group::{GroupCursors, GroupName};
-use millrace_engine::mirror::{DelayFacts, DelayKey, Demotion, MirrorAppend, ProgressPage};
+use millrace_engine::mirror::{
+    DelayFacts, DelayKey, Demotion, MirrorAppend, MirrorChange, ProgressPage,
+};
 use millrace_engine::transaction::Ticket;
 use millrace_types::{Address, LogId, Offset, Refusal, ShardId};
 use serde::de::DeserializeOwned;
@@ -93,6 +95,8 @@ pub(crate) enum ShardCall {
     State(StateQuery),
     /// Of a copy of Kafka, from the first offset to the second. Reply: `ChecksumPage`.
     Checksums(LogId, Offset, Offset),
+    /// Stores a change with its records in the disk's reserve. Reply: whether it is stored.
+    Borrow(Box<MirrorChange>, Bytes),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

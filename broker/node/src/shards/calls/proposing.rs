@@ -148,7 +148,7 @@ impl Core {
 }
 
 /// Checks that the records match their command, because the engine and the store rely on it.
-fn check_body(command: &Command, body: &[u8]) -> Result<(), Refusal> {
+pub(crate) fn check_body(command: &Command, body: &[u8]) -> Result<(), Refusal> {
     if let Some(CommitStep::Decide(commit)) = command.commit_step() {
         return check_records(commit.sizes.iter().copied(), body);
     }

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_types::{Refusal, ShardId};
+use millrace_types::{BATCH_BYTES_MAX, ErrorCode, Refusal, ShardId};
 
 use super::Core;
 use crate::base::gate::{self, Permit};
@@ -23,12 +23,18 @@ const KEPT_FACTOR: u64 = 2;
 /// The reserve grows with a checkpoint in steps of this size, so that it is the configured one
 /// unless a state is large.
 const STATE_STEP_BYTES: u64 = 1 << 20;
+/// One in this many parts of the reserve can be lent. A checkpoint still has to copy a whole
+/// segment, or the space would never come back.
+const RESERVE_LENT_PARTS: u64 = 4;
 /// State takes about this many times as much memory as it takes in a checkpoint: a delayed message
 /// has 33 and 12 bytes.
 const STATE_MEMORY_FACTOR: u64 = 3;
 /// Whatever clients hold, message bodies keep their memory divided by this. Idle shards may keep
 /// up to a quarter without a checkpoint, which must not slow publishes down.
 const BODIES_KEPT_PARTS: u64 = 3;
+
+/// See `Broker::watch_quotas`.
+pub(crate) type QuotaLeft = dyn Fn(&str) -> Option<u64> + Send + Sync;
 
 /// Other uses of memory, to which message bodies give way.
 #[derive(Default)]
@@ -66,13 +72,35 @@ impl Core {
     /// # Errors
     /// `OVERLOADED`, `DISK_FULL`; `NOT_LEADER` if the replica may have been declared lost.
     pub(crate) fn check_room_of(&self, shard: ShardId) -> Result<(), Refusal> {
+        self.check_room_with(shard, 0)
+    }
+
+    /// As `check_room_of`, for bytes that may take a part of the disks' reserves.
+    pub(crate) fn check_room_in_reserve(&self, shard: ShardId, bytes: u64) -> Result<(), Refusal> {
+        let part = self.options.disk_reserve_bytes / RESERVE_LENT_PARTS;
+        self.check_room_with(shard, part.saturating_sub(bytes + self.unwritten_bytes()))
+    }
+
+    fn check_room_with(&self, shard: ShardId, lent: u64) -> Result<(), Refusal> {
         let now = self.host.now();
-        gate::check_disk(self.disk.free_bytes(now), self.disk_reserve_bytes())?;
+        gate::check_disk(self.disk.free_bytes(now), self.disk_reserve_bytes() - lent)?;
         if let Some((bytes, limit)) = self.memory_shortage(|limit| limit) {
             gate::check_memory(bytes, limit)?;
         }
-        self.peers.shortages.check(shard, now)?;
+        self.peers.shortages.check(shard, lent, now)?;
         self.check_fence(shard, now)
+    }
+
+    /// Whether publishes to a shard are refused with `DISK_FULL`.
+    pub(crate) fn is_disk_full(&self, shard: ShardId) -> bool {
+        let room = self.check_room_of(shard);
+        room.is_err_and(|it| it.code == ErrorCode::DiskFull)
+    }
+
+    /// The bytes that a namespace can add before its quota may refuse a batch.
+    pub(crate) fn room_in_quota(&self, namespace: &str) -> u64 {
+        let left = self.quota_left.get().and_then(|left| left(namespace));
+        left.map_or(u64::MAX, |it| it.saturating_sub(BATCH_BYTES_MAX.into()))
     }
 
     /// Whether bodies take so much memory that publishes are to be slowed down.

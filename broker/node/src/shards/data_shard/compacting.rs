@@ -42,7 +42,7 @@ impl DataShard {
         if self.work.compacting.running.strong_count() > 0 {
             return;
         }
-        let time = self.core.time_of_day();
+        let (time, is_disk_full) = (self.core.time_of_day(), self.core.is_disk_full(self.id));
         let (mut left, mut last, mut due) = (CHECKED_MAX, None, Vec::new());
         for partition in self.shard().partitions_after(self.work.compacting.checked) {
             let log = partition.log();
@@ -53,7 +53,11 @@ impl DataShard {
                 let (backlog, elapsed) = (self.work.backlogs.get(&log), self.clock.elapsed(now));
                 let kept = backlog.and_then(|it| it.kept_from_compaction(partition, elapsed));
                 let (cursor, kept) = (self.lowest_cursor(log), kept.unwrap_or(partition.end()));
-                due.extend(partition.compaction_work_keeping(cursor, kept, wall));
+                let room = match is_disk_full {
+                    true => 0,
+                    false => self.core.room_in_quota(partition.topic().namespace()),
+                };
+                due.extend(partition.compaction_work_keeping(cursor, kept, room, wall));
             }
             if left == 0 {
                 last = Some(log);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use millrace_engine::command::Command;
-use millrace_types::{Elapsed, ErrorCode, LogId, Offset, Stamp};
+use millrace_types::{Elapsed, LogId, Offset, Stamp};
 
 use super::DataShard;
 use crate::model::backlog::{AwaitedReaders, ReaderBacklog};
@@ -122,8 +122,7 @@ impl DataShard {
         let time = self.core.time_of_day();
         let (mut left, mut last, mut trims) = (TRIMS_MAX, None, Vec::new());
         let mut backlogs = std::mem::take(&mut self.work.backlogs);
-        let room = self.core.check_room_of(self.id);
-        let is_disk_full = room.is_err_and(|it| it.code == ErrorCode::DiskFull);
+        let is_disk_full = self.core.is_disk_full(self.id);
         for partition in self.shard().partitions_after(self.work.trimmed) {
             let log = partition.log();
             left = left.saturating_sub(1 + self.core.catalogue.logs.bound_len(log));

@@ -230,3 +230,32 @@ fn a_held_cluster_compacts_nothing() {
         cluster.counts(2).await;
     });
 }
+
+#[test]
+fn a_full_quota_or_disk_starts_a_pass_however_little_is_new() {
+    let reserve = |options: &mut NodeOptions| options.disk_reserve_bytes = 64 << 10;
+    founded(72, (1, reserve), |cluster| async move {
+        let left = Arc::new(Mutex::new(Some(1 << 30)));
+        let quota = Arc::clone(&left);
+        cluster
+            .broker(0)
+            .watch_quotas(move |_| *quota.lock().unwrap());
+        cluster.declare(vec![compacted(None)]).await;
+        cluster.put((0..20).map(|key| format!("{key}=1"))).await;
+        let is_left_alone = async |text| {
+            cluster.host.sleep(Duration::from_secs(40)).await;
+            cluster.put([text]).await;
+            cluster.host.sleep(Duration::from_secs(70)).await;
+            assert_eq!(cluster.partition().await.messages(), 21);
+        };
+
+        is_left_alone("1=2").await;
+        *left.lock().unwrap() = Some(1_000);
+        cluster.counts(20).await;
+
+        *left.lock().unwrap() = None;
+        is_left_alone("2=2").await;
+        cluster.disk(0).set_capacity(Some(0));
+        cluster.counts(20).await;
+    });
+}

@@ -90,10 +90,11 @@ impl LinkTransport for Site {
         let is_refused = matches!(self.fault(), Fault::QuotaOf(full) if to == address(full));
         Box::pin(async move {
             match is_refused && bytes > 0 {
-                true => Err(Refusal::new(
-                    ErrorCode::QuotaExceeded,
-                    "the quota is used up",
-                )),
+                true => Err(
+                    Refusal::new(ErrorCode::QuotaExceeded, "the quota is used up")
+                        .with("limit", "1000")
+                        .with("actual", "1500"),
+                ),
                 false => Ok(Box::new(()) as Box<dyn Send>),
             }
         })

@@ -1,13 +1,48 @@
 //! A standby whose disk or quota is full. It has to follow what frees space at the source.
 
+use std::path::Path;
+
 use millrace_engine::command::Change;
 use millrace_engine::spec::{Compaction, Paused};
+use millrace_storage::Disk as _;
 
 use super::exchanges::{DELAYED, DUE};
 use super::*;
 use crate::tests::cluster::compaction::keyed;
+use crate::tests::cluster::last_values::plant;
+
+const RESERVE: u64 = 4 << 20;
+
+/// Runs a test whose standby has a reserve from which it can borrow.
+fn with_reserve<F: Future<Output = ()> + Send + 'static>(seed: u64, story: fn(Site, Site) -> F) {
+    sites_with(seed, [|it| it.disk_reserve_bytes = RESERVE; 2], story);
+}
 
 impl Site {
+    /// Leaves each disk a little less than its reserve, after it has given up its spare files.
+    async fn reaches_reserve(&self) {
+        (0..3).for_each(|node| self.0.disk(node).set_capacity(Some(0)));
+        self.pass_seconds(8).await;
+        for node in 0..3 {
+            let disk = self.0.disk(node);
+            disk.set_capacity(None);
+            let used = disk.capacity_bytes(Path::new("/")).unwrap()
+                - disk.free_bytes(Path::new("/")).unwrap();
+            disk.set_capacity(Some(used + RESERVE - RESERVE / 16));
+        }
+        self.pass_seconds(2).await;
+        assert!((0..3).all(|node| self.0.broker(node).core.is_disk_short()));
+    }
+
+    async fn compacts(&self, lag_ms_max: Option<u64>) {
+        let settings = Compaction {
+            lag_ms_max,
+            ..Compaction::default()
+        };
+        let compacted = topic_with(TOPIC, 1, |spec| spec.compaction = Some(settings));
+        self.0.declare(vec![compacted]).await;
+    }
+
     /// Returns when the full disks have refused a third job.
     async fn fills_up_behind(&self, source: &Self) {
         self.follows().await;
@@ -36,12 +71,7 @@ impl Site {
 #[test]
 fn a_full_standby_keeps_the_old_values_of_keys_until_the_new_ones_fit() {
     sites(4, |east, west| async move {
-        let settings = Compaction {
-            lag_ms_max: Some(4_000),
-            ..Compaction::default()
-        };
-        let compacted = topic_with(TOPIC, 1, |spec| spec.compaction = Some(settings));
-        east.0.declare(vec![compacted]).await;
+        east.compacts(Some(4_000)).await;
         east.put(&["a=1", "b=1", "c=1"]).await;
         west.follows().await;
         east.set(Fault::QuotaOf(TOPIC));
@@ -55,6 +85,101 @@ fn a_full_standby_keeps_the_old_values_of_keys_until_the_new_ones_fit() {
         west.pass_seconds(20).await;
         west.takes_over().await;
         assert_eq!(west.records().await, east.records().await);
+    });
+}
+
+#[test]
+fn a_full_quota_takes_new_keys_that_come_before_the_records_that_make_room_for_them() {
+    sites(4, |east, west| async move {
+        east.compacts(Some(4_000)).await;
+        east.put(&[&format!("a={}", "x".repeat(900))]).await;
+        west.follows().await;
+        east.set(Fault::QuotaOf(TOPIC));
+
+        east.put(&[&format!("b={}", "x".repeat(300))]).await;
+        west.pass_seconds(4).await;
+        assert_eq!(west.offsets().await, [0, 1, 2]);
+        east.put(&["a"]).await;
+
+        west.pass_seconds(30).await;
+        assert_eq!(west.offsets().await, [0, 1, 3, 4]);
+    });
+}
+
+#[test]
+fn a_full_disk_takes_the_records_that_replace_others_within_a_part_of_its_reserve() {
+    with_reserve(4, |east, west| async move {
+        east.compacts(None).await;
+        east.put(&["a=1", "b=1", "c=1"]).await;
+        west.follows().await;
+        west.pass_seconds(25).await;
+        west.reaches_reserve().await;
+
+        east.put(&["a=2", "b"]).await;
+        east.pass_seconds(1).await;
+        for _ in 0..7 {
+            east.accept_one(BOUND).await;
+        }
+
+        // The first pass comes too early for them.
+        west.pass_seconds(65).await;
+        assert_eq!(west.offsets().await, [0, 1, 4, 5, 6]);
+        east.put(&[&format!("d={}", "x".repeat(900_000))]).await;
+        west.pass_seconds(5).await;
+        assert_eq!(west.offsets().await, [0, 1, 4, 5, 6]);
+    });
+}
+
+#[test]
+fn a_full_disk_takes_last_values_that_replace_others() {
+    with_reserve(42, |east, west| async move {
+        east.0.has_exchanges().await;
+        east.0.declare(vec![plant()]).await;
+        east.0.keep(0, ["a=first"]).await;
+        west.follows_all_topics().await;
+        west.reaches_reserve().await;
+
+        for (sent, kept) in [("a=next", "a=next"), ("b=new", "a=next")] {
+            east.0.keep(0, [sent]).await;
+            west.pass_seconds(15).await;
+            assert_eq!(west.0.values(0, "#").await, [kept]);
+        }
+    });
+}
+
+#[test]
+fn a_queue_that_lacks_space_holds_on_to_its_topic_only_until_the_source_has_compacted_it() {
+    sites(4, |east, west| async move {
+        east.compacts(None).await;
+        west.follows().await;
+        east.set(Fault::QuotaOf(BOUND));
+
+        east.put(&["a=1", "a=2", "a=3", "b=1"]).await;
+
+        west.pass_seconds(75).await;
+        assert_eq!(east.offsets().await, [0, 1, 4, 5]);
+        assert_eq!(west.offsets().await, [0, 1, 4, 5]);
+        east.set(Fault::None);
+        west.pass_seconds(20).await;
+        west.takes_over().await;
+        assert_eq!(west.take(BOUND).await, ["1", "2", "1", "2", "3", "1"]);
+    });
+}
+
+#[test]
+fn a_queue_that_lacks_space_keeps_its_position_if_the_source_has_compacted_little() {
+    sites(4, |east, west| async move {
+        east.compacts(Some(4_000)).await;
+        west.follows().await;
+        east.set(Fault::QuotaOf(BOUND));
+
+        east.put(&["a=3", "a=4", "b=5", "c=6"]).await;
+
+        west.pass_seconds(30).await;
+        assert_eq!(east.offsets().await, [0, 1, 3, 4, 5]);
+        west.promote(Mode::Forced).await.unwrap();
+        west.pass_seconds(3).await;
+        assert_eq!(west.take(BOUND).await, ["1", "2", "4", "5", "6"]);
     });
 }
 

@@ -36,7 +36,7 @@ impl Site {
         .await
     }
 
-    async fn follows_all_topics(&self) {
+    pub(super) async fn follows_all_topics(&self) {
         self.link("dr", "*/*").await.unwrap();
         self.caught_up().await;
     }

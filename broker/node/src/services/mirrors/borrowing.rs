@@ -1,0 +1,139 @@
+//! Lets a full standby store what replaces older records, beyond its quota or in the reserve of
+//! its disks. A key keeps its old value until the new one is stored, so the space could not be freed
+//! otherwise.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use millrace_engine::command::Command;
+use millrace_engine::mirror::MirrorChange;
+use millrace_engine::outcome::Outcome;
+use millrace_engine::{Partition, Shard};
+use millrace_types::{Address, ErrorCode, LogId, Refusal, ShardId};
+
+use super::Mirrors;
+use super::book::{LogCopy, LogPair};
+use super::driver::LinkDriver;
+use super::remote::{named, sliced};
+use super::state_calls::{StateCall, StateQuery};
+use super::wire::ShardCall;
+use crate::shards::calls::proposing::check_body;
+
+const MEASURE_EVERY: Duration = Duration::from_secs(2);
+/// A source can exceed its quota by one in this many parts, and so may its standby.
+const QUOTA_SLACK_PARTS: i128 = 16;
+
+/// Answers `StateQuery::Bytes`.
+pub(super) fn bytes_of(shard: &Shard, logs: &[LogId]) -> u64 {
+    let partitions = logs.iter().filter_map(|log| shard.partition(*log));
+    partitions.map(Partition::bytes).sum()
+}
+
+impl Mirrors {
+    /// Answers `ShardCall::Borrow`.
+    pub(super) async fn store_in_reserve(
+        &self,
+        shard: ShardId,
+        change: MirrorChange,
+        body: &[u8],
+    ) -> Result<bool, Refusal> {
+        let command = Command::from(change);
+        check_body(&command, body)?;
+        self.check_serving()?;
+        self.check_room_in_reserve(shard, body.len() as u64)?;
+        let outcome = self.order(shard, command, self.copy_body(body)).await?;
+        Ok(outcome == Outcome::Done)
+    }
+}
+
+impl LinkDriver {
+    /// As `LinkTransport::admit`. Compacted topics may fill twice the quota, which holds their old
+    /// and their new records, if they will fit once they equal their sources.
+    pub(super) async fn admit(&self, pair: &LogPair, bytes: u64) -> Result<Box<dyn Send>, Refusal> {
+        let (transport, to) = (self.source.transport()?, &pair.address);
+        let refusal = match transport.admit(Address::clone(to), bytes).await {
+            Err(it) if it.code == ErrorCode::QuotaExceeded && self.is_compacted(pair) => it,
+            admitted => return admitted,
+        };
+        let figure = |name| refusal.metadata.get(name)?.parse::<i128>().ok();
+        if let Some((used, limit)) = figure("actual").zip(figure("limit"))
+            && used < 2 * limit
+            && let Some(growth) = Box::pin(self.growth_in(to.namespace())).await
+            && used + growth <= limit + limit / QUOTA_SLACK_PARTS
+        {
+            return transport.admit(Address::clone(to), 0).await;
+        }
+        Err(refusal)
+    }
+
+    /// One partition measures for all, which use the last result meanwhile.
+    async fn growth_in(&self, namespace: &str) -> Option<i128> {
+        let now = self.mirrors.host.now();
+        let last = self.book.borrow().growth.get(namespace).copied();
+        if let Some((_, growth)) = last.filter(|it| now < it.0 + MEASURE_EVERY) {
+            return growth;
+        }
+        let note = |growth| {
+            self.book.send_modify(|book| {
+                book.growth.insert(namespace.to_owned(), (now, growth));
+            });
+        };
+        note(last.and_then(|it| it.1));
+        let growth = self.measure_growth(namespace).await;
+        note(growth);
+        growth
+    }
+
+    /// `None` if a shard does not answer, or the source cannot tell.
+    async fn measure_growth(&self, namespace: &str) -> Option<i128> {
+        let (mut pairs, mut growth) = (self.book.borrow().pairs(), 0);
+        pairs.retain(|it| it.address.namespace() == namespace && self.is_compacted(it));
+        if self.source.is_kafka() {
+            return None;
+        }
+        for (shard, pairs) in sliced(&pairs, |it| it.there.0) {
+            let call = StateCall::Bytes(named(shard, &pairs));
+            growth += i128::from(self.source.state_if_known::<u64>(call).await.ok()??);
+        }
+        for (shard, pairs) in sliced(&pairs, |it| it.here.0) {
+            let query = StateQuery::Bytes(pairs.iter().map(|it| it.here.1).collect());
+            growth -= i128::from(self.mirrors.state_query::<u64>(shard, query).await.ok()?);
+        }
+        Some(growth)
+    }
+
+    /// Offers a change again that a full disk has refused. True if it is known to be stored.
+    pub(super) async fn borrow_for(
+        &self,
+        shard: ShardId,
+        change: MirrorChange,
+        body: Bytes,
+    ) -> bool {
+        let call = ShardCall::Borrow(Box::new(change), body);
+        self.mirrors.mirror_call(shard, call).await == Ok(true)
+    }
+
+    pub(super) fn is_compacted(&self, pair: &LogPair) -> bool {
+        let view = self.mirrors.view();
+        view.lookup(&pair.address).is_some_and(|it| it.is_compacted)
+    }
+
+    /// While a queue lacks space: how many more messages compacted copies have than their sources,
+    /// by their ids there.
+    pub(super) async fn surplus_of_copies(&self) -> BTreeMap<LogId, u64> {
+        let is_full_queue = |it: &LogCopy| it.pair.address.is_queue() && it.lacks_space();
+        if !self.book.borrow().logs.values().any(is_full_queue) {
+            return BTreeMap::new();
+        }
+        let mut pairs = self.book.borrow().pairs();
+        pairs.retain(|it| self.is_compacted(it));
+        let (own, book) = (self.mirrors.own_facts(&pairs).await, self.book.borrow());
+        let surplus = own.into_iter().filter_map(|(log, own)| {
+            let copy = book.logs.get(&log).filter(|it| it.source.end >= own.end)?;
+            let more = own.messages.saturating_sub(copy.source.messages);
+            (more > 0).then_some((copy.pair.there.1, more))
+        });
+        surplus.collect()
+    }
+}
