@@ -185,6 +185,10 @@ impl<F> Receiving<'_, F> {
 impl<F: FnMut(u64) -> u64 + Send> AtLeader for Receiving<'_, F> {
     type Answer = Received;
 
+    fn is_poll(&self) -> bool {
+        !self.wait_left().is_zero()
+    }
+
     async fn here(&mut self, broker: &Broker) -> Result<Received, Refusal> {
         let mut receive = self.receive.clone();
         receive.wait = self.wait_left();

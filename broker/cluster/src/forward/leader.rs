@@ -9,7 +9,7 @@
 mod catalogue;
 
 use std::future::Future;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use millrace_node::{Broker, Route};
 use millrace_types::{Applied, Refusal, ShardId};
@@ -19,6 +19,9 @@ use crate::base::retry::{PAUSE, Retry};
 use crate::forward::ForwardLayer;
 use crate::forward::remote::Remote;
 pub(crate) use catalogue::CatalogueTurns;
+
+/// A call that has waited at a leader for this long was not refused for the same outage as before.
+const SERVED_MIN: Duration = Duration::from_millis(250);
 
 /// The node that executes a call.
 #[derive(Debug)]
@@ -38,6 +41,12 @@ pub(crate) enum Executor {
 pub(crate) trait AtLeader: Send {
     /// Result of the call.
     type Answer: Send;
+
+    /// True while the call may wait at its leader. Each change of leader then gets the whole time
+    /// of the retry policy.
+    fn is_poll(&self) -> bool {
+        false
+    }
 
     /// Executes the call on this node.
     fn here(
@@ -66,10 +75,15 @@ impl ForwardLayer {
     ) -> Result<C::Answer, Refusal> {
         let (mut attempts, mut is_unknown) = (Attempts::of_call(self, caller, shard), false);
         loop {
-            let answer = match attempts.place().await? {
+            let executor = attempts.place().await?;
+            let polled = call.is_poll().then(Instant::now);
+            let answer = match executor {
                 Executor::Here => call.here(self.broker()).await,
                 Executor::There(remote) => call.there(remote, caller).await,
             };
+            if answer.is_err() && polled.is_some_and(|at| at.elapsed() >= SERVED_MIN) {
+                attempts.retry = Attempts::of_call(self, caller, shard).retry;
+            }
             match answer {
                 Err(refusal) if attempts.again(&refusal).await => {
                     is_unknown |= refusal.applied == Applied::Unknown;

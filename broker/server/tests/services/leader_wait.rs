@@ -8,7 +8,7 @@ use millrace_cluster::{Acknowledge, Caller, Entries, Partitioning, Publish, Retr
 use millrace_types::{Applied, ErrorCode, Refusal};
 use serde_json::json;
 
-use crate::elsewhere::{QUEUE, declared, founders, routing};
+use crate::elsewhere::{QUEUE, declared, founders, lead, leader, routing};
 use crate::sqs::{ORDERS, done, listening};
 use crate::support::*;
 
@@ -60,5 +60,30 @@ async fn a_patient_call_outlasts_a_time_without_leaders_and_others_are_refused()
         within(waiting).await.unwrap();
     }
     nodes.push(last);
+    join_all(nodes.iter_mut().map(Node::stop)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_poll_outlasts_changes_of_leader_that_are_far_apart() {
+    let mut nodes = declared(founders(listening).await).await;
+    let first = leader(&nodes, QUEUE).await;
+    let poll = json!({"QueueUrl": ORDERS, "WaitTimeSeconds": 20});
+    let restart = async {
+        eventually("the node has read the request", || async {
+            let metrics = nodes[first].get("/metrics").await.1;
+            metrics.contains(r#"millrace_requests_total{protocol="sqs"} 1"#)
+        })
+        .await;
+        lead(&nodes, (first + 1) % 3).await;
+        // Longer than a request waits for a leader.
+        tokio::time::sleep(Duration::from_millis(8_500)).await;
+        lead(&nodes, first).await;
+        let patient = Caller::anyone().awaiting_leader(RetryPolicy::UNTIL_DEADLINE);
+        publish(&nodes[first], patient).await.unwrap();
+    };
+
+    let (answer, ()) = tokio::join!(done(&nodes[first], "ReceiveMessage", poll), restart);
+
+    assert_eq!(answer["Messages"][0]["Body"], "a", "{answer}");
     join_all(nodes.iter_mut().map(Node::stop)).await;
 }
