@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::{try_join, try_join_all};
 use millrace_engine::command::Command;
 use millrace_engine::mirror::MirrorChange;
 use millrace_engine::outcome::Outcome;
@@ -75,6 +76,7 @@ impl LinkDriver {
             return growth;
         }
         let note = |growth| {
+            let now = self.mirrors.host.now();
             self.book.send_modify(|book| {
                 book.growth.insert(namespace.to_owned(), (now, growth));
             });
@@ -87,20 +89,24 @@ impl LinkDriver {
 
     /// `None` if a shard does not answer, or the source cannot tell.
     async fn measure_growth(&self, namespace: &str) -> Option<i128> {
-        let (mut pairs, mut growth) = (self.book.borrow().pairs(), 0);
-        pairs.retain(|it| it.address.namespace() == namespace && self.is_compacted(it));
         if self.source.is_kafka() {
             return None;
         }
+        let mut pairs = self.book.borrow().pairs();
+        pairs.retain(|it| it.address.namespace() == namespace && self.is_compacted(it));
+        let (mut there, mut here) = (Vec::new(), Vec::new());
         for (shard, pairs) in sliced(&pairs, |it| it.there.0) {
             let call = StateCall::Bytes(named(shard, &pairs));
-            growth += i128::from(self.source.state_if_known::<u64>(call).await.ok()??);
+            there.push(self.source.state_if_known::<u64>(call));
         }
         for (shard, pairs) in sliced(&pairs, |it| it.here.0) {
             let query = StateQuery::Bytes(pairs.iter().map(|it| it.here.1).collect());
-            growth -= i128::from(self.mirrors.state_query::<u64>(shard, query).await.ok()?);
+            here.push(self.mirrors.state_query::<u64>(shard, query));
         }
-        Some(growth)
+        let sizes = try_join(try_join_all(there), try_join_all(here));
+        let (there, here) = sizes.await.ok()?;
+        let there: Option<i128> = there.into_iter().map(|it| it.map(i128::from)).sum();
+        Some(there? - here.into_iter().map(i128::from).sum::<i128>())
     }
 
     /// Offers a change again that a full disk has refused. True if it is known to be stored.
@@ -122,7 +128,7 @@ impl LinkDriver {
     /// While a queue lacks space: how many more messages compacted copies have than their sources,
     /// by their ids there.
     pub(super) async fn surplus_of_copies(&self) -> BTreeMap<LogId, u64> {
-        let is_full_queue = |it: &LogCopy| it.pair.address.is_queue() && it.lacks_space();
+        let is_full_queue = |it: &LogCopy| it.pair.address.is_queue() && it.outlasts_compaction();
         if !self.book.borrow().logs.values().any(is_full_queue) {
             return BTreeMap::new();
         }

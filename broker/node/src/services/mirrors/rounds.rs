@@ -328,7 +328,8 @@ impl LinkDriver {
             // Records that the source has compacted may take the very space that the queue lacks.
             let held = page.bindings.iter();
             let held: u64 = held.filter_map(|it| surplus.get(&it.partition)).sum();
-            let makes_room = full.is_some_and(|it| it.lag() <= 2 * held);
+            let makes_room =
+                full.is_some_and(|it| it.outlasts_compaction() && it.lag() <= 2 * held);
             page.bindings.retain_mut(|binding| {
                 let Some(&(topic, full_topic)) = logs.get(&binding.partition) else {
                     return false;

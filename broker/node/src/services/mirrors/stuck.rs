@@ -13,6 +13,8 @@ use super::wire::WaitingCounts;
 
 /// How long all settlements and offsets wait for one object.
 const STUCK_AFTER: Duration = Duration::from_secs(20);
+/// By then, a copy's own passes have compacted all that its bindings do not hold on to.
+const COMPACTED_AFTER: Duration = Duration::from_secs(90);
 /// A wait begins anew if it was not seen for this long, as while the source is silent.
 const UNSEEN_MAX: Duration = Duration::from_secs(8);
 
@@ -80,6 +82,12 @@ impl LogCopy {
     /// True if the log is refused for a quota or a full disk. An orphaned one takes no acks either.
     pub(super) fn lacks_space(&self) -> bool {
         self.is_refused() && self.refused.is_some_and(|it| is_lack_of_space(it.0))
+    }
+
+    /// True if a queue still lacks space after its topics were compacted up to its bindings.
+    pub(super) fn outlasts_compaction(&self) -> bool {
+        let is_long = |it: Stall| it.seen >= it.since + COMPACTED_AFTER;
+        self.lacks_space() && self.refused.is_some_and(|it| is_long(it.1))
     }
 
     /// Cuts a page down to the messages that have arrived, since their acks free the space that the

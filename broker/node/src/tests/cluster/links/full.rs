@@ -157,6 +157,8 @@ fn a_queue_that_lacks_space_holds_on_to_its_topic_only_until_the_source_has_comp
         east.put(&["a=1", "a=2", "a=3", "b=1"]).await;
 
         west.pass_seconds(75).await;
+        assert_eq!(west.offsets().await, [0, 1, 2, 3, 4, 5]);
+        west.pass_seconds(50).await;
         assert_eq!(east.offsets().await, [0, 1, 4, 5]);
         assert_eq!(west.offsets().await, [0, 1, 4, 5]);
         east.set(Fault::None);
@@ -175,7 +177,7 @@ fn a_queue_that_lacks_space_keeps_its_position_if_the_source_has_compacted_littl
 
         east.put(&["a=3", "a=4", "b=5", "c=6"]).await;
 
-        west.pass_seconds(30).await;
+        west.pass_seconds(95).await;
         assert_eq!(east.offsets().await, [0, 1, 3, 4, 5]);
         west.promote(Mode::Forced).await.unwrap();
         west.pass_seconds(3).await;
