@@ -7,6 +7,7 @@ use futures::future::join_all;
 use millrace_cluster::{Acknowledge, Caller, Entries, Partitioning, Publish, RetryPolicy};
 use millrace_types::{Applied, ErrorCode, Refusal};
 use serde_json::json;
+use tokio::time::timeout;
 
 use crate::elsewhere::{QUEUE, declared, founders, lead, leader, routing};
 use crate::sqs::{ORDERS, done, listening};
@@ -68,22 +69,26 @@ async fn a_long_poll_outlasts_changes_of_leader_that_are_far_apart() {
     let mut nodes = declared(founders(listening).await).await;
     let first = leader(&nodes, QUEUE).await;
     let poll = json!({"QueueUrl": ORDERS, "WaitTimeSeconds": 20});
-    let restart = async {
+    let leaves = async {
         eventually("the node has read the request", || async {
             let metrics = nodes[first].get("/metrics").await.1;
             metrics.contains(r#"millrace_requests_total{protocol="sqs"} 1"#)
         })
         .await;
         lead(&nodes, (first + 1) % 3).await;
-        // Longer than a request waits for a leader.
-        tokio::time::sleep(Duration::from_millis(8_500)).await;
-        lead(&nodes, first).await;
-        let patient = Caller::anyone().awaiting_leader(RetryPolicy::UNTIL_DEADLINE);
-        publish(&nodes[first], patient).await.unwrap();
     };
+    let mut polling = Box::pin(done(&nodes[first], "ReceiveMessage", poll));
+    tokio::select! {
+        ended = &mut polling => panic!("the poll has not waited: {ended}"),
+        () = leaves => {}
+    }
+    let beyond_leader_wait = Duration::from_millis(8_500);
+    timeout(beyond_leader_wait, &mut polling).await.unwrap_err();
 
-    let (answer, ()) = tokio::join!(done(&nodes[first], "ReceiveMessage", poll), restart);
+    lead(&nodes, first).await;
 
-    assert_eq!(answer["Messages"][0]["Body"], "a", "{answer}");
+    let patient = Caller::anyone().awaiting_leader(RetryPolicy::UNTIL_DEADLINE);
+    publish(&nodes[first], patient).await.unwrap();
+    assert_eq!(polling.await["Messages"][0]["Body"], "a");
     join_all(nodes.iter_mut().map(Node::stop)).await;
 }

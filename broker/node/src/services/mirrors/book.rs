@@ -70,8 +70,8 @@ pub(super) struct LinkBook {
     pub(super) rounds_at_limit: u64,
     pub(super) busy_groups: BTreeSet<String>,
     pub(super) kafka: KafkaBook,
-    /// By namespace, when its compacted topics were last measured, and their size at the source less
-    /// that of their copies.
+    /// By namespace, when its compacted topics were last measured, and their size at the source
+    /// less that of their copies.
     pub(super) growth: BTreeMap<String, (Instant, Option<i128>)>,
 }
 

@@ -1,6 +1,6 @@
 //! Lets a full standby store what replaces older records, beyond its quota or in the reserve of
-//! its disks. A key keeps its old value until the new one is stored, so the space could not be freed
-//! otherwise.
+//! its disks. A key keeps its old value until the new one is stored, so the space could not be
+//! freed otherwise.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
