@@ -72,7 +72,7 @@ pub(super) struct LinkBook {
     pub(super) kafka: KafkaBook,
     /// By namespace, when its compacted topics were last measured, and their size at the source
     /// less that of their copies.
-    pub(super) growth: BTreeMap<String, (Instant, Option<i128>)>,
+    pub(super) growth: BTreeMap<String, (Instant, Option<i64>)>,
 }
 
 /// What a promotion would change or miss, although the objects are copied.
@@ -119,6 +119,8 @@ pub(super) struct LogCopy {
     pub(super) blocked: Option<Offset>,
     /// Set while this cluster refuses the messages for a reason that waiting does not end.
     pub(super) refused: Option<(ErrorCode, Stall)>,
+    /// If a full disk is that reason: the bytes that its reserve lacks.
+    pub(super) disk_shortage: u64,
     /// The first offset of the oldest transaction that is open at the source.
     pub(super) open: Option<(Offset, Stall)>,
     /// The mirror may follow the source's trims up to this offset.
@@ -229,6 +231,7 @@ impl LinkBook {
                 problem: None,
                 blocked: None,
                 refused: None,
+                disk_shortage: 0,
                 open: None,
                 first_allowed: Offset::default(),
                 held_trim: None,

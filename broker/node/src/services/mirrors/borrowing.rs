@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::{try_join, try_join_all};
+use futures::future::try_join_all;
 use millrace_engine::command::Command;
 use millrace_engine::mirror::MirrorChange;
 use millrace_engine::outcome::Outcome;
@@ -18,12 +18,13 @@ use super::book::{LogCopy, LogPair};
 use super::driver::LinkDriver;
 use super::remote::{named, sliced};
 use super::state_calls::{StateCall, StateQuery};
+use super::stuck::figures;
 use super::wire::ShardCall;
 use crate::shards::calls::proposing::check_body;
 
 const MEASURE_EVERY: Duration = Duration::from_secs(2);
 /// A source can exceed its quota by one in this many parts, and so may its standby.
-const QUOTA_SLACK_PARTS: i128 = 16;
+const QUOTA_SLACK_PARTS: u64 = 16;
 
 /// Answers `StateQuery::Bytes`.
 pub(super) fn bytes_of(shard: &Shard, logs: &[LogId]) -> u64 {
@@ -57,19 +58,19 @@ impl LinkDriver {
             Err(it) if it.code == ErrorCode::QuotaExceeded && self.is_compacted(pair) => it,
             admitted => return admitted,
         };
-        let figure = |name| refusal.metadata.get(name)?.parse::<i128>().ok();
-        if let Some((used, limit)) = figure("actual").zip(figure("limit"))
-            && used < 2 * limit
+        if let Some((used, limit)) = figures(&refusal)
+            && used / 2 < limit
             && let Some(growth) = Box::pin(self.growth_in(to.namespace())).await
-            && used + growth <= limit + limit / QUOTA_SLACK_PARTS
+            && used.saturating_add_signed(growth) <= limit.saturating_add(limit / QUOTA_SLACK_PARTS)
         {
             return transport.admit(Address::clone(to), 0).await;
         }
         Err(refusal)
     }
 
-    /// One partition measures for all, which use the last result meanwhile.
-    async fn growth_in(&self, namespace: &str) -> Option<i128> {
+    /// One partition measures for all, which use the last result meanwhile. `None` if a shard does
+    /// not answer. A source that cannot tell is taken to fit: a wrong refusal would not end.
+    async fn growth_in(&self, namespace: &str) -> Option<i64> {
         let now = self.mirrors.host.now();
         let last = self.book.borrow().growth.get(namespace).copied();
         if let Some((_, growth)) = last.filter(|it| now < it.0 + MEASURE_EVERY) {
@@ -82,31 +83,36 @@ impl LinkDriver {
             });
         };
         note(last.and_then(|it| it.1));
-        let growth = self.measure_growth(namespace).await;
+        let mut pairs = self.book.borrow().pairs();
+        pairs.retain(|it| it.address.namespace() == namespace && self.is_compacted(it));
+        let growth = match self.sizes(&pairs).await {
+            Ok(Some((source, own))) => source.checked_signed_diff(own),
+            Ok(None) => Some(i64::MIN),
+            Err(_) => None,
+        };
         note(growth);
         growth
     }
 
-    /// `None` if a shard does not answer, or the source cannot tell.
-    async fn measure_growth(&self, namespace: &str) -> Option<i128> {
+    /// The bytes of some partitions at the source, and here. `None` if the source cannot tell.
+    pub(super) async fn sizes(&self, pairs: &[LogPair]) -> Result<Option<(u64, u64)>, Refusal> {
         if self.source.is_kafka() {
-            return None;
+            return Ok(None);
         }
-        let mut pairs = self.book.borrow().pairs();
-        pairs.retain(|it| it.address.namespace() == namespace && self.is_compacted(it));
         let (mut there, mut here) = (Vec::new(), Vec::new());
-        for (shard, pairs) in sliced(&pairs, |it| it.there.0) {
+        for (shard, pairs) in sliced(pairs, |it| it.there.0) {
             let call = StateCall::Bytes(named(shard, &pairs));
             there.push(self.source.state_if_known::<u64>(call));
         }
-        for (shard, pairs) in sliced(&pairs, |it| it.here.0) {
+        let add = |sum: u64, bytes: Option<u64>| Some(sum.saturating_add(bytes?));
+        let Some(there) = try_join_all(there).await?.into_iter().try_fold(0, add) else {
+            return Ok(None);
+        };
+        for (shard, pairs) in sliced(pairs, |it| it.here.0) {
             let query = StateQuery::Bytes(pairs.iter().map(|it| it.here.1).collect());
             here.push(self.mirrors.state_query::<u64>(shard, query));
         }
-        let sizes = try_join(try_join_all(there), try_join_all(here));
-        let (there, here) = sizes.await.ok()?;
-        let there: Option<i128> = there.into_iter().map(|it| it.map(i128::from)).sum();
-        Some(there? - here.into_iter().map(i128::from).sum::<i128>())
+        Ok(Some((there, try_join_all(here).await?.into_iter().sum())))
     }
 
     /// Offers a change again that a full disk has refused. True if it is known to be stored.

@@ -96,7 +96,7 @@ impl Mirrors {
     }
 
     /// Fills an append, and lowers its end to what was read.
-    async fn read_partition(
+    pub(super) async fn read_partition(
         &self,
         shard: ShardId,
         append: &mut MirrorAppend,

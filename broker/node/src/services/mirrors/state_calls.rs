@@ -13,7 +13,7 @@ use millrace_types::{Address, LogId, Offset, ShardId, Wall};
 use serde::{Deserialize, Serialize};
 
 use super::readers::ArrivingReader;
-use super::wire::NamedLogs;
+use super::wire::{LogPosition, NamedLogs};
 use crate::services::transactions::TransactionSearch;
 
 /// A call to any node of the source. What the caller may not browse is left out of each reply.
@@ -47,6 +47,9 @@ pub(super) enum StateCall {
     DelayedCount(ShardId, Address, Offset),
     /// Reply: `u64`, the size of these partitions together.
     Bytes(NamedLogs),
+    /// The first messages that the named partition has from its position on. Reply: `MirrorAppend`,
+    /// without records.
+    Kept(NamedLogs),
 }
 
 /// A call to the leader of a shard, in either cluster.
@@ -79,6 +82,7 @@ pub(crate) enum StateQuery {
     DelayedIds(Address, u64),
     DelayedCount(Address, Offset),
     Bytes(Vec<LogId>),
+    Kept(LogPosition),
 }
 
 /// A group, a topic, and some of its partitions.

@@ -97,6 +97,12 @@ impl Mirrors {
                 let query = StateQuery::Bytes(logs.iter().map(|it| it.log).collect());
                 encode(&self.state_query::<u64>(named.shard, query).await?)
             }
+            StateCall::Kept(named) => {
+                let log = self.permitted(&named, rights).await?.pop();
+                let log = log.ok_or_else(|| not_yet("it is deleted, or may not be browsed"))?;
+                let call = ShardCall::State(StateQuery::Kept(log));
+                self.encoded_mirror_call(named.shard, call).await?
+            }
             StateCall::ForcedFrom => {
                 let (view, forced) = (self.view(), LinkStage::Promoted(Promotion::Forced));
                 let links = view.topology()?.links().filter(|it| it.stage == forced);
@@ -187,6 +193,7 @@ impl Mirrors {
                 (self.ask_encoded(shard, move |it| delayed_count(it, &exchange, from))).await
             }
             StateQuery::Bytes(logs) => self.ask_encoded(shard, move |it| bytes_of(it, &logs)).await,
+            StateQuery::Kept(log) => Ok(encode(&self.read_kept(shard, log).await?)),
             StateQuery::Delayed => self.ask_encoded(shard, delayed).await,
             StateQuery::OpenTransactions => {
                 let now = self.time_of_day().wall;

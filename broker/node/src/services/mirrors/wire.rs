@@ -93,7 +93,7 @@ pub(crate) enum ShardCall {
     /// Reply: `SourceSurvey`.
     Survey(Vec<String>),
     State(StateQuery),
-    /// Of a copy of Kafka, from the first offset to the second. Reply: `ChecksumPage`.
+    /// Of a copy, from the first offset to the second. Reply: `ChecksumPage`.
     Checksums(LogId, Offset, Offset),
     /// Stores a change with its records in the disk's reserve. Reply: whether it is stored.
     Borrow(Box<MirrorChange>, Bytes),

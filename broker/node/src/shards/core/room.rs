@@ -77,8 +77,13 @@ impl Core {
 
     /// As `check_room_of`, for bytes that may take a part of the disks' reserves.
     pub(crate) fn check_room_in_reserve(&self, shard: ShardId, bytes: u64) -> Result<(), Refusal> {
-        let part = self.options.disk_reserve_bytes / RESERVE_LENT_PARTS;
-        self.check_room_with(shard, part.saturating_sub(bytes + self.unwritten_bytes()))
+        let taken = bytes + self.unwritten_bytes();
+        self.check_room_with(shard, self.disk_loan_bytes().saturating_sub(taken))
+    }
+
+    /// The part of the disk's reserve that can be lent.
+    pub(crate) fn disk_loan_bytes(&self) -> u64 {
+        self.options.disk_reserve_bytes / RESERVE_LENT_PARTS
     }
 
     fn check_room_with(&self, shard: ShardId, lent: u64) -> Result<(), Refusal> {

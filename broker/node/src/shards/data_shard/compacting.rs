@@ -52,7 +52,10 @@ impl DataShard {
                 let wall = |since| self.clock.time_for(since, now, time);
                 let (backlog, elapsed) = (self.work.backlogs.get(&log), self.clock.elapsed(now));
                 let kept = backlog.and_then(|it| it.kept_from_compaction(partition, elapsed));
-                let (cursor, kept) = (self.lowest_cursor(log), kept.unwrap_or(partition.end()));
+                let (cursor, kept) = (
+                    self.core.lowest_cursor(log),
+                    kept.unwrap_or(partition.end()),
+                );
                 let room = match is_disk_full {
                     true => 0,
                     false => self.core.room_in_quota(partition.topic().namespace()),

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use millrace_engine::command::Command;
-use millrace_types::{Elapsed, LogId, Offset, Stamp};
+use millrace_types::{Elapsed, LogId, Stamp};
 
 use super::DataShard;
 use crate::model::backlog::{AwaitedReaders, ReaderBacklog};
 use crate::model::retention;
-use crate::shards::peers::neighbours::{Hold, Neighbours};
+use crate::shards::peers::neighbours::Neighbours;
 use crate::shards::worker::input::Proposal;
 
 /// Upper bound of partitions, and queues bound to them, that retention checks in one turn. This
@@ -128,7 +128,7 @@ impl DataShard {
             left = left.saturating_sub(1 + self.core.catalogue.logs.bound_len(log));
             last = Some(log).filter(|_| left == 0);
             let readers = AwaitedReaders {
-                queues: self.lowest_cursor(log),
+                queues: self.core.lowest_cursor(log),
                 link: self.core.catalogue.link_cursors.get(log, now),
                 is_disk_full,
             };
@@ -167,15 +167,6 @@ impl DataShard {
         let now = self.work.led_since;
         used.map(|it| (it.log(), ReaderBacklog::at_election(it, now)))
             .collect()
-    }
-
-    /// The first offset of a partition that some bound queue may not have read.
-    pub(super) fn lowest_cursor(&self, partition: LogId) -> Option<Offset> {
-        let lowest = self.core.catalogue.logs.lowest_cursor(partition);
-        match self.core.peers.neighbours.hold(&self.core, partition) {
-            Hold::From(cursor) => Some(lowest.map_or(cursor, |lowest| lowest.min(cursor))),
-            Hold::Nothing => lowest,
-        }
     }
 
     /// Answers all waiting `Receive` calls without messages, because the node drains.

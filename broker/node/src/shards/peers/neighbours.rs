@@ -62,6 +62,17 @@ struct Plan {
     partitions: BTreeMap<ShardId, Vec<LogId>>,
 }
 
+impl Core {
+    /// The first offset of a partition that some bound queue may not have read.
+    pub(crate) fn lowest_cursor(&self, partition: LogId) -> Option<Offset> {
+        let lowest = self.catalogue.logs.lowest_cursor(partition);
+        match self.peers.neighbours.hold(self, partition) {
+            Hold::From(cursor) => Some(lowest.map_or(cursor, |lowest| lowest.min(cursor))),
+            Hold::Nothing => lowest,
+        }
+    }
+}
+
 impl Neighbours {
     /// The messages of a partition that retention has to keep for bound queues in shards of which
     /// this node has no replica.

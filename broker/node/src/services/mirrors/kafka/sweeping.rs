@@ -7,28 +7,16 @@
 //! for the keys of the copy's unconfirmed tail.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 
-use bytes::Bytes;
-use millrace_engine::Shard;
-use millrace_engine::command::{Command, CompactionAction, CompactionStep, Superseded};
-use millrace_records::source::{KafkaChecksums, RecordDigest};
-use millrace_storage::Limits;
-use millrace_storage::records::framed_bytes;
-use millrace_types::{LogId, Offset, Refusal, ShardId};
-use serde::{Deserialize, Serialize};
+use millrace_engine::command::Superseded;
+use millrace_records::source::KafkaChecksums;
+use millrace_types::{Offset, Refusal};
 
-use crate::base::options::{STEP_BYTES_MAX, STEP_MESSAGES_MAX};
 use crate::base::refusals::not_yet;
 use crate::services::mirrors::book::LogPair;
 use crate::services::mirrors::driver::{LinkDriver, PAUSE};
-use crate::services::mirrors::wire::ShardCall;
-use crate::services::mirrors::{Mirrors, invalid};
+use crate::services::mirrors::invalid;
 
-const PAGE: Limits = Limits {
-    messages_max: STEP_MESSAGES_MAX,
-    bytes_max: STEP_BYTES_MAX,
-};
 /// For one page. A step of the copy's own compaction can come in between.
 const ATTEMPTS_MAX: u32 = 10;
 /// Of a longer tail, a sample is checked.
@@ -42,52 +30,6 @@ pub(super) struct UnconfirmedTail {
     pub(super) keys: BTreeSet<u32>,
 }
 
-/// The first messages of a range in a copy.
-#[derive(Serialize, Deserialize)]
-pub(in crate::services::mirrors) struct ChecksumPage {
-    /// As `Partition::next_compaction_step`, from before the read.
-    step: (u64, u64),
-    /// As `Partition::live_end`.
-    live_end: Option<Offset>,
-    /// Where the next page begins.
-    next: Offset,
-    messages: Vec<(Superseded, RecordDigest)>,
-}
-
-impl Mirrors {
-    /// Answers `ShardCall::Checksums`.
-    pub(in crate::services::mirrors) async fn read_checksums(
-        &self,
-        shard: ShardId,
-        log: LogId,
-        offsets: Range<Offset>,
-    ) -> Result<ChecksumPage, Refusal> {
-        let look = move |it: &Shard| {
-            let copy = it.partition(log).filter(|it| it.copies_kafka())?;
-            Some((copy.next_compaction_step(), copy.live_end()))
-        };
-        let found = self.ask_current(shard, look).await?;
-        let (step, live_end) = found.ok_or_else(|| not_yet("it is no copy of Kafka"))?;
-        let bodies = self.bodies(shard)?;
-        let page = bodies.range(log, offsets.start, offsets.end, PAGE).await;
-        let page = page.map_err(|error| bodies.unreadable(&error))?;
-        let next = page.last().map_or(offsets.end, |it| it.offset.plus(1));
-        let mut messages = Vec::new();
-        for record in page {
-            let (offset, bytes) = (record.offset, framed_bytes(record.message.len()) as u64);
-            let digest = millrace_records::digest(record.message, record.stored_at);
-            let digest = digest.map_err(|error| invalid(error.to_string()))?;
-            messages.push((Superseded { offset, bytes }, digest));
-        }
-        Ok(ChecksumPage {
-            step,
-            live_end,
-            next,
-            messages,
-        })
-    }
-}
-
 impl LinkDriver {
     /// Takes the next offsets of Kafka into account. False if it has another record than the copy,
     /// which ends at `end`.
@@ -97,11 +39,9 @@ impl LinkDriver {
         (kept, end): &(KafkaChecksums, Offset),
         tail: &mut UnconfirmedTail,
     ) -> Result<bool, Refusal> {
-        let ((shard, log), mut from) = (pair.here, kept.offsets.start);
-        let to = kept.offsets.end.min(*end);
+        let (mut from, to) = (kept.offsets.start, kept.offsets.end.min(*end));
         while from < to {
-            let call = ShardCall::Checksums(log, from, to);
-            let page: ChecksumPage = self.mirrors.mirror_call(shard, call).await?;
+            let page = self.checksums(pair, from..to).await?;
             for (Superseded { offset, .. }, own) in page.messages {
                 match kept.at(offset) {
                     Some(there) if there != own => return Ok(false),
@@ -115,7 +55,7 @@ impl LinkDriver {
                     }
                 }
             }
-            from = page.next;
+            from = page.scanned.end;
         }
         for (_, later) in kept.records.iter().filter(|it| it.0 >= *end) {
             tail.keys.remove(&later.key);
@@ -130,12 +70,11 @@ impl LinkDriver {
         kept: &KafkaChecksums,
         end: Offset,
     ) -> Result<(), Refusal> {
-        let ((shard, log), mut from, mut attempts) = (pair.here, kept.offsets.start, 0);
+        let (mut from, mut attempts) = (kept.offsets.start, 0);
         while from < kept.offsets.end {
-            let call = ShardCall::Checksums(log, from, kept.offsets.end);
-            let page: ChecksumPage = self.mirrors.mirror_call(shard, call).await?;
+            let page = self.checksums(pair, from..kept.offsets.end).await?;
             let mut messages = Vec::new();
-            for (message, own) in page.messages {
+            for &(message, own) in &page.messages {
                 let (offset, after) = (message.offset, message.offset.plus(1));
                 match kept.at(offset) {
                     Some(there) if there == own => {}
@@ -151,26 +90,15 @@ impl LinkDriver {
                     None => messages.push(message),
                 }
             }
-            if !messages.is_empty() {
-                let ((revision, number), scanned) = (page.step, from..page.next);
-                let step = Some(Box::new(CompactionStep {
-                    revision,
-                    number,
-                    action: CompactionAction::Remove { scanned, messages },
-                }));
-                let partition = log;
-                let command = Command::Compact { partition, step };
-                let order = self.mirrors.order(shard, command, Bytes::new());
-                if let Err(refusal) = self.mirrors.soon(shard, order).await {
-                    attempts += 1;
-                    if attempts == ATTEMPTS_MAX {
-                        return Err(not_yet(refusal.message));
-                    }
-                    self.mirrors.host.sleep(PAUSE).await;
-                    continue;
+            if let Err(refusal) = self.remove_records(pair, &page, messages).await {
+                attempts += 1;
+                if attempts == ATTEMPTS_MAX {
+                    return Err(not_yet(refusal.message));
                 }
+                self.mirrors.host.sleep(PAUSE).await;
+                continue;
             }
-            (from, attempts) = (page.next, 0);
+            (from, attempts) = (page.scanned.end, 0);
         }
         Ok(())
     }

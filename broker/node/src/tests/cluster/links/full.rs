@@ -1,5 +1,6 @@
 //! A standby whose disk or quota is full. It has to follow what frees space at the source.
 
+use std::ops::Range;
 use std::path::Path;
 
 use millrace_engine::command::Change;
@@ -28,7 +29,8 @@ impl Site {
             disk.set_capacity(None);
             let used = disk.capacity_bytes(Path::new("/")).unwrap()
                 - disk.free_bytes(Path::new("/")).unwrap();
-            disk.set_capacity(Some(used + RESERVE - RESERVE / 16));
+            let reserve = self.0.broker(node).core.disk_reserve_bytes();
+            disk.set_capacity(Some(used + reserve - reserve / 16));
         }
         self.pass_seconds(2).await;
         assert!((0..3).all(|node| self.0.broker(node).core.is_disk_short()));
@@ -60,6 +62,14 @@ impl Site {
             let sent = vec![batch(&[keyed(text)])];
             let mut stored = broker.publish(&address(TOPIC), sent).await;
             stored.remove(0).unwrap();
+        }
+    }
+
+    /// Publishes a value of this size to each key, or deletes the key.
+    async fn put_all(&self, keys: Range<u32>, bytes: Option<usize>) {
+        let value = bytes.map_or_else(String::new, |it| format!("={}", "x".repeat(it)));
+        for key in keys {
+            self.put(&[&format!("{key}{value}")]).await;
         }
     }
 
@@ -127,6 +137,47 @@ fn a_full_disk_takes_the_records_that_replace_others_within_a_part_of_its_reserv
         east.put(&[&format!("d={}", "x".repeat(900_000))]).await;
         west.pass_seconds(5).await;
         assert_eq!(west.offsets().await, [0, 1, 4, 5, 6]);
+    });
+}
+
+#[test]
+fn a_full_disk_gives_up_old_values_first_only_if_the_state_of_the_source_fits() {
+    let options: fn(&mut NodeOptions) = |it| it.disk_reserve_bytes = 4 * RESERVE;
+    sites_with(4, [options; 2], |east, west| async move {
+        east.compacts(Some(4_000)).await;
+        east.put_all(0..24, Some(500_000)).await;
+        west.follows().await;
+        west.reaches_reserve().await;
+        let old = west.offsets().await;
+        east.set(Fault::Cut);
+        east.put_all(100..134, Some(500_000)).await;
+        east.put_all(0..24, None).await;
+        east.pass_seconds(10).await;
+        east.set(Fault::None);
+
+        west.pass_seconds(110).await;
+        assert!(west.offsets().await.starts_with(&old));
+        east.put_all(122..134, None).await;
+
+        west.pass_seconds(170).await;
+        assert_eq!(west.offsets().await, east.offsets().await);
+        assert!(west.records().await == east.records().await);
+    });
+}
+
+#[test]
+fn a_full_quota_takes_the_records_of_a_source_that_cannot_tell_its_size() {
+    let older: fn(&mut NodeOptions) = |it| it.feature_level_max = 5;
+    sites_with(4, [older, |_| {}], |east, west| async move {
+        east.compacts(Some(4_000)).await;
+        east.put(&["a=1"]).await;
+        west.follows().await;
+        east.set(Fault::QuotaOf(TOPIC));
+
+        east.put(&["a=2"]).await;
+
+        west.pass_seconds(15).await;
+        assert_eq!(west.offsets().await, [0, 1, 3]);
     });
 }
 
