@@ -50,7 +50,7 @@ pub(crate) enum Area {
     KubeDemo,
     /// Each released version with this one: on one disk, in one cluster, upgraded under load
     Versions,
-    /// Every conformance scenario with each of the five clients
+    /// The clients' own tests, and every conformance scenario with each of the five
     Clients,
     /// `demo` and `demo --protocols`, each also with `--stay` and Ctrl-C; a build without fronts
     Demo,
@@ -178,6 +178,9 @@ impl Area {
             Self::KubeDemo => demo::test_on_kubernetes(house, report),
             Self::Versions => _ = report.run("versions", &[Need::Go], || released::run(house)),
             Self::Clients => {
+                report.run("own tests", &[], || {
+                    nextest::run(house, Group::ClientSuites)
+                });
                 for (language, needs) in clients::LANGUAGES {
                     let options = clients::Options::of_language(language);
                     let name = format!("{language} client");

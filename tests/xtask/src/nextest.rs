@@ -23,7 +23,7 @@ pub(crate) enum Group {
     Simulator,
     /// Tests that start a released broker.
     Released,
-    /// The bad days of the fronts, except for one of each kind.
+    /// The bad days of the fronts.
     BadDays,
     /// Clients of SQS other than today's boto3, and the login of a pod.
     SqsClients,
@@ -55,7 +55,9 @@ pub(crate) enum Group {
     MqttClients,
     /// Clients of AMQP 1.0 other than Proton.
     JmsClients,
-    /// The client libraries' own tests, and their conformance.
+    /// The own tests of the client libraries in other languages.
+    ClientSuites,
+    /// The client libraries' conformance, and their packages.
     Clients,
     /// Other tests that start broker processes.
     Processes,
@@ -68,22 +70,19 @@ pub(crate) enum Group {
 }
 
 /// A test belongs to the first group whose filter selects it, so that none is forgotten. The
-/// rolling restart is the longest scenario: except for gRPC, it is with the front's other clients.
+/// rolling restart and the quota take longest: except for gRPC, they are with the front's clients.
 const GROUPS: &[(Group, &str)] = &[
     (Group::Simulator, "package(millrace-sim)"),
     (Group::Released, "binary(suite) & test(/^released::/)"),
-    (
-        Group::BadDays,
-        "binary(suite) & test(/::bad_days::/) \
-         & !test(/kafka::.*its_broker_is_cut_off|amqp::.*its_queue_is_full|grpc::.*it_stalls_/)",
-    ),
+    (Group::BadDays, "binary(suite) & test(/::bad_days::/)"),
     (
         Group::SqsClients,
-        "binary(suite) & test(/^sqs_clients::|^sqs::a_pod_logs_in_|^fronts::sqs::a_rolling_/)",
+        "binary(suite) \
+         & test(/^sqs_clients::|^sqs::a_pod_logs_in_|^fronts::sqs::a_(quota|rolling)_/)",
     ),
     (
         Group::KafkaClients,
-        "binary(suite) & test(/^kafka_clients::|^fronts::kafka::a_rolling_/)",
+        "binary(suite) & test(/^kafka_clients::|^fronts::kafka::a_(quota|rolling)_/)",
     ),
     (Group::Everyday, "binary(suite) & test(/^everyday::/)"),
     (Group::Page, "binary(suite) & test(/^page::long::/)"),
@@ -106,16 +105,20 @@ const GROUPS: &[(Group, &str)] = &[
     (Group::Manual, "binary(suite) & test(/^manual::/)"),
     (Group::Languages, "binary(suite) & test(/^prepare::/)"),
     (
+        Group::ClientSuites,
+        "binary(suite) & test(/_client_passes_its_tests$/)",
+    ),
+    (
         Group::Clients,
         r"binary(suite) & test(/^(conformance|(go|java|node|python)_client)::/)",
     ),
     (
         Group::RabbitmqClients,
-        "binary(suite) & test(/^rabbitmq_clients::|^fronts::amqp1?::a_rolling_/)",
+        "binary(suite) & test(/^rabbitmq_clients::|^fronts::amqp1?::a_(quota|rolling)_/)",
     ),
     (
         Group::MqttClients,
-        "binary(suite) & test(/^mqtt_clients::|^fronts::mqtt::a_(lasting_session|rolling)_/)",
+        "binary(suite) & test(/^mqtt_clients::|^fronts::mqtt::a_(lasting_session|quota|rolling)_/)",
     ),
     (
         Group::Processes,

@@ -25,14 +25,16 @@ pub(crate) const PROPERTIES: &str = "\
         test(::a_crash_anywhere_loses_nothing_and_brings_nothing_back) \
         | test(::what_is_acknowledged_comes_back_and_nothing_is_invented))";
 
-/// Tests of a fixed size: they fill something to its limit, or try every byte, operation or pair of
-/// settings.
+/// Tests of a fixed size: they fill something to its limit, try every byte, operation or pair of
+/// settings, or run two clusters for minutes of simulated time.
 pub(crate) const EXHAUSTIVE: &str = "\
     package(millrace-crds) & test(::the_time_of_a_check_grows_no_faster_) \
     | package(millrace-engine) & ( \
         test(/^reference::(copies|dead_letters|redriven_messages)_follow_the_rules/) \
         | test(::ids_beyond_their_limit_are_refused_) \
         | test(::a_million_ids_an_hour_) \
+        | test(::a_full_namespace_takes_nothing_new_) \
+        | test(::a_full_shard_forgets_the_producer_) \
         | test(::a_shard_full_of_ids_) \
         | test(::ten_million_open_records_) \
         | test(::objects_of_a_cluster_are_limited_) \
@@ -42,15 +44,23 @@ pub(crate) const EXHAUSTIVE: &str = "\
         | test(::a_single_node_shows_everything_or_names_what_is_missing_) \
         | test(::the_replay_may_begin_with_a_checkpoint_after_any_entry) \
         | test(/cluster::links::(a_promotion_can|garbled|rounds_go_on)/) \
+        | test(/cluster::links::(deleted|diverged|exchanges|full|members|replication|state)::/) \
+        | test(::wills_of_a_killed_node_leave_in_batches_) \
+        | test(::a_shard_is_not_needed_after_its_last_lasting_session_) \
         | test(::letters_for_a_stored_topic_that_is_away_) \
         | test(::letters_for_a_queue_that_is_away_) \
         | test(::each_replica_takes_at_most_twice_its_live_bytes_) \
         | test(::letters_outlast_a_full_disk_and_the_deletion_) \
         | test(::clients_that_do_not_read_stay_within_a_budget_) \
         | test(::ten_thousand_sessions_return_from_a_dead_node_)) \
-    | package(millrace-operator) & test(/^brokers::processes::/) \
+    | package(millrace-operator) & ( \
+        test(/^brokers::processes::/) \
+        | test(::every_history_ends_stable_) \
+        | test(::any_field_may_be_changed_by_admission) \
+        | test(::nothing_of_a_cluster_can_take_the_place_)) \
     | package(millrace-server) & ( \
         test(::one_cluster_comes_to_be_whoever_dies_) \
+        | test(::at_level_5_letters_that_cannot_leave_) \
         | test(::pages_have_room_in_an_answer_) \
         | test(::thousands_of_declarations_) \
         | test(::thousands_of_forwarded_consumers_) \

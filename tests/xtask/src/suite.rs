@@ -77,12 +77,12 @@ enum Part {
     Crashes,
     /// The five client libraries
     Clients,
+    /// A short story on a real Kubernetes
+    Kubernetes,
     /// The simulator, with fixed seeds and those that once failed
     Simulation,
     /// Instructions, bytes and syncs of a message, against their budgets
     Costs,
-    /// A short story on a real Kubernetes
-    Kubernetes,
 }
 
 /// Runs the selected parts or areas. The exit code is a failure if any check has failed.
