@@ -91,13 +91,14 @@ impl LinkDriver {
         let shortage = short.iter().map(|it| it.2).max()?;
         let pairs = Vec::from_iter(short.into_iter().map(|it| it.0));
         let (_, own) = self.sizes(&pairs).await.ok()??;
-        let bytes = own.checked_sub(shortage)?;
+        let (fitting, loan) = (own.checked_sub(shortage)?, self.mirrors.disk_loan_bytes());
         Some(Swap {
             rest: Vec::from_iter(pairs.iter().map(|it| (it.clone(), Offset::default()))),
             pairs,
-            bytes,
+            // The disk stays short, but the loan has room for an append.
+            bytes: fitting + loan.saturating_sub(2 * LINK_FRAME_BYTES) / 2,
             // A source that is as full as this cluster differs by the overhead of its files.
-            source_bytes_max: bytes + self.mirrors.disk_loan_bytes() / 2,
+            source_bytes_max: fitting + loan / 2,
         })
     }
 

@@ -142,7 +142,10 @@ fn a_full_disk_takes_the_records_that_replace_others_within_a_part_of_its_reserv
 
 #[test]
 fn a_full_disk_gives_up_old_values_first_only_if_the_state_of_the_source_fits() {
-    let options: fn(&mut NodeOptions) = |it| it.disk_reserve_bytes = 4 * RESERVE;
+    let options: fn(&mut NodeOptions) = |it| {
+        (it.disk_reserve_bytes, it.journal.file_bytes) = (4 * RESERVE, 2 << 20);
+        it.fit(0);
+    };
     sites_with(4, [options; 2], |east, west| async move {
         east.compacts(Some(4_000)).await;
         east.put_all(0..24, Some(500_000)).await;
