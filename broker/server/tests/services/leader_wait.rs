@@ -10,7 +10,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use crate::elsewhere::{QUEUE, declared, founders, lead, leader, routing};
-use crate::sqs::{ORDERS, done, listening};
+use crate::sqs::{ORDERS, ask, done, json_head, listening};
 use crate::support::*;
 
 async fn publish(node: &Node, caller: Caller) -> Result<(), Refusal> {
@@ -62,6 +62,26 @@ async fn a_patient_call_outlasts_a_time_without_leaders_and_others_are_refused()
     }
     nodes.push(last);
     join_all(nodes.iter_mut().map(Node::stop)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_leader_a_long_poll_fails_only_if_an_sdk_repeats_it() {
+    let mut nodes = declared(founders(listening).await).await;
+    let mut last = nodes.remove(0);
+    join_all(nodes.iter_mut().map(Node::stop)).await;
+    eventually("no shard has a leader", || async {
+        routing(&last).await.leaders.is_empty()
+    })
+    .await;
+    let poll = json!({"QueueUrl": ORDERS, "WaitTimeSeconds": 20}).to_string();
+    let of_celery = json_head("ReceiveMessage");
+    let of_sdk = format!("{of_celery}\r\namz-sdk-invocation-id: 7");
+
+    let (empty, failed) = tokio::join!(ask(&last, &of_celery, &poll), ask(&last, &of_sdk, &poll));
+
+    assert_eq!(empty.body, "{}");
+    assert!(failed.head.contains(" 503 "), "{}", failed.head);
+    last.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

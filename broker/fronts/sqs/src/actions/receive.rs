@@ -72,6 +72,7 @@ pub(super) async fn receive(call: &Call, request: Request) -> Result<Answer, Fau
         lease: visibility.map(|seconds| Duration::from_secs(seconds.max(1).into())),
         policy: FailurePolicy::Count,
     };
+    let is_retried = receive.id.is_some() || receive.wait.is_zero();
     call.unread.ready().await?;
     let mut memory = None;
     let mut room = |bytes: u64| {
@@ -80,7 +81,7 @@ pub(super) async fn receive(call: &Call, request: Request) -> Result<Answer, Fau
     };
     let cluster = &call.front.cluster;
     let delivered = cluster.receive(&call.caller, receive, &mut room).await;
-    let delivered = delivered.or_else(empty_if_draining)?;
+    let delivered = delivered.or_else(|it| empty_if_passing(it, is_retried))?;
     call.link.count_delivered(delivered.len());
     call.link.count_waits(&queue.address, &delivered);
     let handover = cluster.handover(&call.caller, &delivered);
@@ -118,10 +119,13 @@ pub(super) async fn receive(call: &Call, request: Request) -> Result<Answer, Fau
     })
 }
 
-/// Celery's worker ends when a poll fails. But if messages may be leased, only a retry finds them.
-fn empty_if_draining(refusal: Refusal) -> Result<Vec<Delivered>, Refusal> {
+/// Celery's worker ends when a poll fails. Its polls have no id, with which the retry of an SDK
+/// finds the messages that may be leased.
+fn empty_if_passing(refusal: Refusal, is_retried: bool) -> Result<Vec<Delivered>, Refusal> {
+    use ErrorCode::{Draining, NotLeader, ShardUnavailable};
     match (refusal.code, refusal.applied) {
-        (ErrorCode::Draining, Applied::No) => Ok(Vec::new()),
+        (Draining, Applied::No) => Ok(Vec::new()),
+        (Draining | NotLeader | ShardUnavailable, _) if !is_retried => Ok(Vec::new()),
         _ => Err(refusal),
     }
 }
