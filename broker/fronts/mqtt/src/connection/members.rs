@@ -135,7 +135,8 @@ impl Member {
         let (Some(outbound), Some(subscription)) = (outbound, &self.subscription) else {
             return self.consumer.reject(delivery.tag);
         };
-        let qos = outbound.qos.min(subscription.qos);
+        // A declared queue has stored the message, so its worker chooses whether to acknowledge.
+        let qos = other_topic.map_or(outbound.qos.min(subscription.qos), |_| subscription.qos);
         let left_s = delivery.time_left.map(|it| it.as_millis().div_ceil(1_000));
         let header = PublishHeader {
             qos,

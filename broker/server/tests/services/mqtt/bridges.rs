@@ -182,6 +182,21 @@ async fn workers_of_grpc_and_amqp_reply_to_a_request_with_binary_correlation_dat
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_declared_queue_keeps_a_message_with_qos_0_until_its_worker_acknowledges() {
+    let (node, address) = node().await;
+    node.declare(vec![work(|_| {})]).await;
+    let mut device = Device::connect(address, clean("7")).await;
+    device.subscribe("$queue/work", AtLeastOnce).await;
+    let sent = message_at("devices/7/temp", "21", AtMostOnce);
+    device.send([Packet::Publish(sent)]).await;
+
+    assert_eq!(device.message().await.qos, AtLeastOnce);
+    drop(device);
+
+    assert_eq!(payloads(&node.receive(WORK, 1).await), ["21"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_client_consumes_a_declared_queue_and_its_refusal_makes_a_dead_letter() {
     let (node, address) = node().await;
     node.declare(vec![work(|_| {})]).await;
