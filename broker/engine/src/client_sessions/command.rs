@@ -228,6 +228,9 @@ pub enum Farewell {
     /// The broker restarts. As `WithWill`, but `DRAIN_GRACE_MS` later, and within this time a clean
     /// start cancels the will too.
     Drain,
+    /// As `Drain`, and the inbox keeps the room of a connected client for `AWAITED_MS`. Needs
+    /// `AWAITED_LEVEL`.
+    Restart,
 }
 
 /// What the engine knows of a message that is offered to inboxes.

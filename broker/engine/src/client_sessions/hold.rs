@@ -33,7 +33,7 @@ impl StoredSession {
     }
 
     pub(super) fn restart_times(&mut self, now: Elapsed) {
-        if let Presence::Absent(from) = &mut self.presence {
+        if let Presence::Absent(from) | Presence::Awaited(from) = &mut self.presence {
             *from = now.plus_millis(self.will.map_or(0, |_| DRAIN_GRACE_MS));
         }
         self.inbox.sweep_soon(now);

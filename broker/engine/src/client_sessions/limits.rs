@@ -15,6 +15,10 @@ pub const DRAIN_GRACE_MS: u64 = 10_000;
 pub const CONNECTED_INBOX_MESSAGES_MAX: u32 = 20_000;
 /// The same in bytes.
 pub const CONNECTED_INBOX_BYTES_MAX: u64 = 64 << 20;
+/// How long an inbox keeps that room after the broker has ended the connection to restart.
+pub const AWAITED_MS: u64 = 60_000;
+/// Feature level from which on it does.
+pub const AWAITED_LEVEL: u32 = 6;
 
 /// The limits of a session while its client is connected.
 #[must_use]

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::inbox::{Inbox, InboxCapacity};
 use super::limits::{
-    DRAIN_GRACE_MS, WINDOW_FACTOR, WINDOW_MESSAGES_MAX, WINDOW_MESSAGES_MIN,
+    AWAITED_MS, DRAIN_GRACE_MS, WINDOW_FACTOR, WINDOW_MESSAGES_MAX, WINDOW_MESSAGES_MIN,
     subscription_memory_bytes, while_connected,
 };
 use super::{ClientHost, Farewell, InboxEntry, Work};
@@ -56,6 +56,17 @@ pub(super) enum Presence {
     /// The session's expiry and the will's delay count from this time. After a drain it lies in the
     /// future.
     Absent(Elapsed),
+    /// As `Absent`, after `Farewell::Restart`.
+    Awaited(Elapsed),
+}
+
+impl Presence {
+    const fn absent_from(self) -> Option<Elapsed> {
+        match self {
+            Self::Connected(_) => None,
+            Self::Absent(from) | Self::Awaited(from) => Some(from),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,7 +112,7 @@ impl StoredSession {
     pub const fn link(&self) -> Option<ClientLink> {
         match self.presence {
             Presence::Connected(link) => Some(link),
-            Presence::Absent(_) => None,
+            Presence::Absent(_) | Presence::Awaited(_) => None,
         }
     }
 
@@ -114,9 +125,9 @@ impl StoredSession {
     /// The shard time at which it ends; `None` while the client is connected.
     #[must_use]
     pub const fn ends(&self) -> Option<Elapsed> {
-        match self.presence {
-            Presence::Connected(_) => None,
-            Presence::Absent(from) => Some(from.plus_millis(self.expiry_ms)),
+        match self.presence.absent_from() {
+            Some(from) => Some(from.plus_millis(self.expiry_ms)),
+            None => None,
         }
     }
 
@@ -135,9 +146,7 @@ impl StoredSession {
     /// The shard time at which the will is sent; `None` while the client is connected.
     #[must_use]
     pub fn will_due(&self) -> Option<Elapsed> {
-        let Presence::Absent(from) = self.presence else {
-            return None;
-        };
+        let from = self.presence.absent_from()?;
         Some(from.plus_millis(self.will?.delay_ms.min(self.expiry_ms)))
     }
 
@@ -229,8 +238,12 @@ impl StoredSession {
         all.into_iter().flatten().min()
     }
 
-    pub(super) fn capacity(&self, limits: SessionLimits) -> InboxCapacity {
-        let limits = self.link().map_or(limits, |_| while_connected(limits));
+    pub(super) fn capacity(&self, limits: SessionLimits, now: Elapsed) -> InboxCapacity {
+        let limits = match self.presence {
+            Presence::Absent(_) => limits,
+            Presence::Awaited(from) if now >= from.plus_millis(AWAITED_MS) => limits,
+            Presence::Connected(_) | Presence::Awaited(_) => while_connected(limits),
+        };
         InboxCapacity {
             messages: limits.inbox_messages as usize,
             bytes: limits.inbox_bytes,
@@ -252,20 +265,24 @@ impl StoredSession {
     /// Ends the connection. The caller then does what is due at once.
     pub(super) fn leave(&mut self, farewell: Farewell, sent_end: Option<u64>, work: &mut Work<'_>) {
         let grace_ms = match farewell {
-            Farewell::Drain if self.will.is_some() => DRAIN_GRACE_MS,
+            Farewell::Drain | Farewell::Restart if self.will.is_some() => DRAIN_GRACE_MS,
             _ => 0,
         };
         if farewell == Farewell::Normal {
             self.cancel_will(work);
         }
-        self.presence = Presence::Absent(work.stamp.elapsed.plus_millis(grace_ms));
+        let from = work.stamp.elapsed.plus_millis(grace_ms);
+        self.presence = match farewell {
+            Farewell::Restart => Presence::Awaited(from),
+            _ => Presence::Absent(from),
+        };
         self.since = work.stamp.wall;
         self.inbox.close_window(sent_end, work);
     }
 
     /// True while a will is held back because of a drain.
     pub(super) fn is_in_grace(&self, now: Elapsed) -> bool {
-        matches!(self.presence, Presence::Absent(from) if now < from)
+        self.presence.absent_from().is_some_and(|from| now < from)
     }
 
     pub(super) fn cancel_will(&mut self, work: &mut Work<'_>) {

@@ -70,6 +70,7 @@ fn a_will_is_sent_after_its_delay_or_with_the_end_of_its_session() {
         (3_000, 5_000, Farewell::WithWill, Some(3_000)),
         (0, 0, Farewell::Drain, Some(DRAIN_GRACE_MS)),
         (9_000, 5_000, Farewell::Drain, Some(DRAIN_GRACE_MS + 5_000)),
+        (0, 0, Farewell::Restart, Some(DRAIN_GRACE_MS)),
         (9_000, 0, Farewell::Normal, None),
     ] {
         let mut fleet = Fleet::new();

@@ -1,8 +1,8 @@
 //! What an inbox keeps and drops, and the packet ids of its messages.
 
 use millrace_engine::client_sessions::{
-    CONNECTED_INBOX_MESSAGES_MAX, INBOX_PACKET_IDS, WINDOW_MESSAGES_MAX, WINDOW_MESSAGES_MIN,
-    packet_id,
+    AWAITED_MS, CONNECTED_INBOX_MESSAGES_MAX, INBOX_PACKET_IDS, WINDOW_MESSAGES_MAX,
+    WINDOW_MESSAGES_MIN, packet_id,
 };
 
 use super::*;
@@ -75,6 +75,22 @@ fn a_connected_client_has_room_for_a_burst_and_keeps_it_while_it_is_away() {
         (limit as usize, 2)
     );
     assert_eq!(session.window_len(), WINDOW_MESSAGES_MAX);
+}
+
+#[test]
+fn an_inbox_keeps_its_room_for_a_while_after_its_broker_has_restarted() {
+    for (farewell, away_ms, dropped) in [
+        (Farewell::Restart, AWAITED_MS - 1, 0),
+        (Farewell::Restart, AWAITED_MS, 500),
+        (Farewell::Drain, 0, 500),
+    ] {
+        let (mut fleet, epoch) = subscribed();
+        fleet.disconnect(epoch, farewell, None);
+        fleet.pass(away_ms);
+        fleet.deliver_sizes([1; 1_500]);
+        assert_eq!(fleet.session("c").unwrap().dropped(), dropped);
+        fleet.check();
+    }
 }
 
 #[test]

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_engine::client_sessions::{
-    ClientAnswer, ClientChange, ClientCommand, ClientHost, ClientOutcome, ConnectionEnd,
-    InboxEntry, RetainedPlaces,
+    AWAITED_LEVEL, ClientAnswer, ClientChange, ClientCommand, ClientHost, ClientOutcome,
+    ConnectionEnd, Farewell, InboxEntry, RetainedPlaces,
 };
 use millrace_engine::command::Command;
 use millrace_engine::outcome::Outcome;
@@ -246,9 +246,17 @@ impl ClientSessions {
         shard: ShardId,
         host: ClientHost,
         number: u64,
-        changes: Vec<ClientChange>,
+        mut changes: Vec<ClientChange>,
         body: Bytes,
     ) -> Result<SessionReply, Refusal> {
+        for change in &mut changes {
+            if let ClientChange::Disconnect { farewell, .. } = change
+                && *farewell == Farewell::Drain
+                && self.has_level(AWAITED_LEVEL)
+            {
+                *farewell = Farewell::Restart;
+            }
+        }
         let sizes = changes.iter().filter_map(ClientChange::record_bytes);
         check_records(sizes, &body)?;
         let feeds = &self.feeds;
