@@ -116,6 +116,15 @@ impl Shortages {
             .retry_after_millis(RETRY_AFTER_MS))
     }
 
+    /// The most bytes that one of the other voters of a shard lacks for its reserve.
+    pub(crate) fn largest(&self, shard: ShardId, now: Instant) -> u64 {
+        let state = self.state();
+        let voters = state.voters.get(&shard).into_iter().flatten();
+        let short = voters.filter_map(|node| state.short.get(node).filter(|it| it.until > now));
+        let lacking = short.map(|it| it.reserve_bytes.saturating_sub(it.free_bytes));
+        lacking.max().unwrap_or(0)
+    }
+
     fn state(&self) -> MutexGuard<'_, ShortageState> {
         self.state.lock()
     }
@@ -147,6 +156,7 @@ mod tests {
         assert_eq!(refusal.code, ErrorCode::DiskFull);
         assert_eq!(refusal.metadata["node"], node.to_string());
         assert!(shortages.check(one, 5, now).is_ok());
+        assert_eq!([one, two].map(|it| shortages.largest(it, now)), [5, 0]);
         assert!(shortages.check(two, 0, now).is_ok());
         assert!(shortages.check(one, 0, now + COUNTS_FOR).is_ok());
     }

@@ -119,8 +119,6 @@ pub(super) struct LogCopy {
     pub(super) blocked: Option<Offset>,
     /// Set while this cluster refuses the messages for a reason that waiting does not end.
     pub(super) refused: Option<(ErrorCode, Stall)>,
-    /// If a full disk is that reason: the bytes that its reserve lacks.
-    pub(super) disk_shortage: u64,
     /// The first offset of the oldest transaction that is open at the source.
     pub(super) open: Option<(Offset, Stall)>,
     /// The mirror may follow the source's trims up to this offset.
@@ -231,7 +229,6 @@ impl LinkBook {
                 problem: None,
                 blocked: None,
                 refused: None,
-                disk_shortage: 0,
                 open: None,
                 first_allowed: Offset::default(),
                 held_trim: None,

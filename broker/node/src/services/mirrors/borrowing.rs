@@ -18,7 +18,6 @@ use super::book::{LogCopy, LogPair};
 use super::driver::LinkDriver;
 use super::remote::{named, sliced};
 use super::state_calls::{StateCall, StateQuery};
-use super::stuck::figures;
 use super::wire::ShardCall;
 use crate::shards::calls::proposing::check_body;
 
@@ -58,7 +57,8 @@ impl LinkDriver {
             Err(it) if it.code == ErrorCode::QuotaExceeded && self.is_compacted(pair) => it,
             admitted => return admitted,
         };
-        if let Some((used, limit)) = figures(&refusal)
+        let figure = |name| refusal.metadata.get(name)?.parse::<u64>().ok();
+        if let Some((used, limit)) = figure("actual").zip(figure("limit"))
             && used / 2 < limit
             && let Some(growth) = Box::pin(self.growth_in(to.namespace())).await
             && used.saturating_add_signed(growth) <= limit.saturating_add(limit / QUOTA_SLACK_PARTS)

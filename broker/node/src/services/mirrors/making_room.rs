@@ -4,22 +4,24 @@
 //!
 //! A forced promotion finds neither value of such a key. So this begins only if the copies have
 //! stopped and their sources will fit, and it removes only as much as then arrives. The freed space
-//! stays in the disk's reserve, which nothing else may use.
+//! stays in the disk's reserve, which only other borrowers may use.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_engine::Shard;
+use millrace_engine::command::Superseded;
 use millrace_engine::mirror::{MirrorAppend, MirrorRun};
-use millrace_types::{Offset, Refusal, ShardId};
+use millrace_types::{ErrorCode, Offset, Refusal, ShardId};
 
 use super::Mirrors;
-use super::book::LogPair;
+use super::book::{LogCopy, LogPair};
 use super::driver::LinkDriver;
 use super::remote::named;
+use super::removing::ChecksumPage;
 use super::serving::LINK_FRAME_BYTES;
-use super::state_calls::StateCall;
+use super::state_calls::{StateCall, StateQuery};
 use super::stuck::COMPACTED_AFTER;
 use super::wire::LogPosition;
 use crate::base::refusals::not_yet;
@@ -62,62 +64,74 @@ impl Mirrors {
 
 impl LinkDriver {
     pub(super) async fn make_room(self: Arc<Self>) {
-        let (host, mut ends) = (&self.mirrors.host, BTreeMap::new());
+        // When each copy is due at its end. `None` if records were removed in vain there.
+        let (host, mut due) = (&self.mirrors.host, BTreeMap::new());
         loop {
             host.sleep(LOOK_EVERY).await;
-            let (now, before, short) = (host.now(), ends, self.short_of_disk());
-            ends = BTreeMap::from_iter(short.iter().map(|(pair, end, _)| {
+            let (now, before, short) = (host.now(), due, self.short_of_disk());
+            let later = Some(now + COMPACTED_AFTER);
+            due = BTreeMap::from_iter(short.iter().map(|(pair, end)| {
                 let place = (pair.here.1, *end);
-                (place, before.get(&place).copied().unwrap_or(now))
+                (place, before.get(&place).copied().unwrap_or(later))
             }));
-            if ends.values().any(|since| now >= *since + COMPACTED_AFTER) {
-                if let Some(swap) = self.plan_swap(short).await {
-                    self.run_swap(swap).await;
-                }
-                ends.clear();
+            if due.values().flatten().any(|at| now >= *at) {
+                let has_removed = match self.plan_swap(short.into_keys().collect()).await {
+                    Some(swap) => self.run_swap(swap).await,
+                    None => false,
+                };
+                let next = later.filter(|_| !has_removed);
+                due.values_mut().for_each(|at| *at = at.and(next));
             }
         }
     }
 
-    /// The compacted copies that a full disk refuses, each with its end and the missing bytes.
-    fn short_of_disk(&self) -> Vec<(LogPair, Offset, u64)> {
+    /// The compacted copies that a full disk refuses, each with its end.
+    fn short_of_disk(&self) -> BTreeMap<LogPair, Offset> {
         let book = self.book.borrow();
-        let short = book.logs.values().filter(|it| it.disk_shortage > 0);
-        let short = short.filter(|it| it.refused.is_some() && self.is_compacted(&it.pair));
-        Vec::from_iter(short.map(|it| (it.pair.clone(), it.end, it.disk_shortage)))
+        let is_short = |it: &&LogCopy| matches!(it.refused, Some((ErrorCode::DiskFull, _)));
+        let short = book.logs.values().filter(is_short);
+        let short = short.filter(|it| self.is_compacted(&it.pair));
+        short.map(|it| (it.pair.clone(), it.end)).collect()
     }
 
-    async fn plan_swap(&self, short: Vec<(LogPair, Offset, u64)>) -> Option<Swap> {
-        let shortage = short.iter().map(|it| it.2).max()?;
-        let pairs = Vec::from_iter(short.into_iter().map(|it| it.0));
+    async fn plan_swap(&self, pairs: Vec<LogPair>) -> Option<Swap> {
+        let (mut shortage, mut held, mut rest) = (0, 0, Vec::new());
+        for pair in &pairs {
+            held += self.held_bytes(pair).await.ok()?;
+            let lacking = self.mirrors.state_query(pair.here.0, StateQuery::Shortage);
+            shortage = lacking.await.ok().map(|it: u64| it.max(shortage))?;
+            rest.push((pair.clone(), Offset::default()));
+        }
         let (_, own) = self.sizes(&pairs).await.ok()??;
         let (fitting, loan) = (own.checked_sub(shortage)?, self.mirrors.disk_loan_bytes());
         Some(Swap {
-            rest: Vec::from_iter(pairs.iter().map(|it| (it.clone(), Offset::default()))),
             pairs,
             // The disk stays short, but the loan has room for an append.
             bytes: fitting + loan.saturating_sub(2 * LINK_FRAME_BYTES) / 2,
             // A source that is as full as this cluster differs by the overhead of its files.
-            source_bytes_max: fitting + loan / 2,
+            source_bytes_max: (fitting + loan / 2).checked_sub(held)?,
+            rest,
         })
     }
 
-    /// Ends when nothing is left to remove, or when nothing has arrived for a long time.
-    async fn run_swap(&self, mut swap: Swap) {
+    /// Ends when nothing is left to remove, or when nothing has arrived for a long time. True if it
+    /// has removed anything.
+    async fn run_swap(&self, mut swap: Swap) -> bool {
         let host = &self.mirrors.host;
-        let mut until = host.now() + COMPACTED_AFTER;
-        while host.now() < until && !swap.rest.is_empty() {
+        let (began, mut removed) = (host.now(), None);
+        while host.now() < removed.unwrap_or(began) + COMPACTED_AFTER && !swap.rest.is_empty() {
             match self.remove_excess(&mut swap).await {
                 Ok(0) => {}
                 Ok(bytes) => {
                     let link = &self.source.link.name;
                     tracing::warn!(%link, bytes, "old values have made room on a full disk");
-                    until = host.now() + COMPACTED_AFTER;
+                    removed = Some(host.now());
                 }
                 Err(refusal) => tracing::debug!(%refusal, "making room is interrupted"),
             }
             host.sleep(LOOK_EVERY).await;
         }
+        removed.is_some()
     }
 
     /// Returns the number of bytes that it has removed.
@@ -140,41 +154,69 @@ impl LinkDriver {
         Ok(removed)
     }
 
-    /// Removes about `wanted` bytes at most, and moves `from` on. `None` at the end of the copy.
-    /// Tombstones stay for its readers, as do the records that a bound queue has not read.
+    /// Removes about `wanted` bytes at most, and moves `from` on. `None` at the end of the copy, or
+    /// of the records that every bound queue has read.
     async fn remove_page(
         &self,
         pair: &LogPair,
         from: &mut Offset,
         wanted: u64,
     ) -> Result<Option<u64>, Refusal> {
-        let kept = self.kept_at_source(pair, *from).await?;
-        // Trims wait for their round.
-        let start = kept.source.first.clamp(*from, kept.to);
-        let page = self.checksums(pair, start..kept.to).await?;
-        // A partition cannot lose its newest message.
-        let newest = Offset::new(page.live_end.map_or(0, |it| it.get().saturating_sub(1)));
-        let end = page.cursor.map_or(newest, |it| it.min(newest));
-        if start >= end || kept.to == *from {
+        let Some((page, all)) = self.compacted_away(pair, *from).await? else {
             return Ok(None);
-        }
-        let live = Vec::from_iter(kept.runs.iter().flat_map(MirrorRun::messages));
-        let (mut gone, mut bytes, mut next) = (Vec::new(), 0, page.scanned.end.min(end));
-        for (message, digest) in &page.messages {
-            let at = message.offset;
-            if at >= end || bytes >= wanted {
-                next = at.min(end);
+        };
+        let mut end = page
+            .scanned
+            .end
+            .min(page.cursor.unwrap_or(page.scanned.end));
+        let (mut gone, mut bytes) = (Vec::new(), 0);
+        for message in all {
+            if message.offset >= end || bytes >= wanted {
+                end = end.min(message.offset);
                 break;
             }
-            let run = live.get(live.partition_point(|it| it.end <= at));
-            if !digest.is_tombstone && !run.is_some_and(|it| it.contains(&at)) {
-                bytes += message.bytes;
-                gone.push(*message);
-            }
+            bytes += message.bytes;
+            gone.push(message);
         }
         self.remove_records(pair, &page, gone).await?;
-        *from = next;
-        Ok(Some(bytes))
+        Ok((std::mem::replace(from, end) < end).then_some(bytes))
+    }
+
+    /// The size of the records that would go if no bound queue held on to them.
+    async fn held_bytes(&self, pair: &LogPair) -> Result<u64, Refusal> {
+        let none = Offset::default()..Offset::default();
+        let (mut next, mut bytes) = (self.checksums(pair, none).await?.cursor, 0);
+        while let Some(from) = next
+            && let Some((page, held)) = self.compacted_away(pair, from).await?
+        {
+            bytes += held.iter().map(|it| it.bytes).sum::<u64>();
+            next = Some(page.scanned.end);
+        }
+        Ok(bytes)
+    }
+
+    /// The next page of a copy, and its records that the source lacks. Tombstones stay for the
+    /// copy's readers. `None` at its end.
+    async fn compacted_away(
+        &self,
+        pair: &LogPair,
+        from: Offset,
+    ) -> Result<Option<(ChecksumPage, Vec<Superseded>)>, Refusal> {
+        let kept = self.kept_at_source(pair, from).await?;
+        // Trims wait for their round.
+        let start = kept.source.first.clamp(from, kept.to);
+        let page = self.checksums(pair, start..kept.to).await?;
+        // A partition cannot lose its newest message.
+        let is_followed = |at: Offset| page.live_end.is_some_and(|end| at.plus(1) < end);
+        let live = Vec::from_iter(kept.runs.iter().flat_map(MirrorRun::messages));
+        let is_live = |at: Offset| {
+            let run = live.get(live.partition_point(|it| it.end <= at));
+            run.is_some_and(|it| it.contains(&at))
+        };
+        let values = page.messages.iter().filter(|it| !it.1.is_tombstone);
+        let gone = values.filter(|it| is_followed(it.0.offset) && !is_live(it.0.offset));
+        let gone = Vec::from_iter(gone.map(|it| it.0));
+        Ok((start < kept.to && is_followed(start)).then_some((page, gone)))
     }
 
     async fn kept_at_source(&self, pair: &LogPair, from: Offset) -> Result<MirrorAppend, Refusal> {

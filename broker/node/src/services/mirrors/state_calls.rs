@@ -83,6 +83,8 @@ pub(crate) enum StateQuery {
     DelayedCount(Address, Offset),
     Bytes(Vec<LogId>),
     Kept(LogPosition),
+    /// Reply: `u64`, as `Core::disk_shortage`.
+    Shortage,
 }
 
 /// A group, a topic, and some of its partitions.

@@ -194,6 +194,7 @@ impl Mirrors {
             }
             StateQuery::Bytes(logs) => self.ask_encoded(shard, move |it| bytes_of(it, &logs)).await,
             StateQuery::Kept(log) => Ok(encode(&self.read_kept(shard, log).await?)),
+            StateQuery::Shortage => Ok(encode(&self.disk_shortage(shard))),
             StateQuery::Delayed => self.ask_encoded(shard, delayed).await,
             StateQuery::OpenTransactions => {
                 let now = self.time_of_day().wall;

@@ -43,12 +43,6 @@ pub(super) const fn is_lack_of_space(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::QuotaExceeded | ErrorCode::DiskFull)
 }
 
-/// The actual value and the limit that a refusal names.
-pub(super) fn figures(refusal: &Refusal) -> Option<(u64, u64)> {
-    let figure = |name| refusal.metadata.get(name)?.parse().ok();
-    figure("actual").zip(figure("limit"))
-}
-
 /// True if waiting does not end a refusal to store. Only the source's acks free space here.
 fn is_lasting(refusal: &Refusal) -> bool {
     is_lack_of_space(refusal.code) || refusal.code == ErrorCode::Orphaned
@@ -60,8 +54,6 @@ impl LogCopy {
             // Among many refused logs, the attempts of one can be far apart.
             let since = self.refused.map_or(now, |it| it.1.since);
             self.refused = Some((refusal.code, Stall { since, seen: now }));
-            let figures = figures(&refusal).filter(|_| refusal.code == ErrorCode::DiskFull);
-            self.disk_shortage = figures.map_or(0, |(free, reserve)| reserve.saturating_sub(free));
         }
         self.blocked = (refusal.code == ErrorCode::InvalidArgument).then_some(self.end);
         self.problem = Some(refusal.message);

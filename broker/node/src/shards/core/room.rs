@@ -96,6 +96,13 @@ impl Core {
         self.check_fence(shard, now)
     }
 
+    /// The most bytes that the disk of any voter of a shard lacks for its reserve.
+    pub(crate) fn disk_shortage(&self, shard: ShardId) -> u64 {
+        let (reserve, free) = (self.disk_reserve_bytes(), self.disk_free_bytes());
+        let others = self.peers.shortages.largest(shard, self.host.now());
+        reserve.saturating_sub(free).max(others)
+    }
+
     /// Whether publishes to a shard are refused with `DISK_FULL`.
     pub(crate) fn is_disk_full(&self, shard: ShardId) -> bool {
         let room = self.check_room_of(shard);
