@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use millrace_engine::Shard;
 use millrace_engine::command::Superseded;
 use millrace_engine::mirror::{MirrorAppend, MirrorRun};
 use millrace_types::{ErrorCode, Offset, Refusal, ShardId};
 
-use super::Mirrors;
 use super::book::{LogCopy, LogPair};
 use super::driver::LinkDriver;
 use super::remote::named;
@@ -23,7 +23,8 @@ use super::removing::ChecksumPage;
 use super::serving::LINK_FRAME_BYTES;
 use super::state_calls::{StateCall, StateQuery};
 use super::stuck::COMPACTED_AFTER;
-use super::wire::LogPosition;
+use super::wire::{LogPosition, NamedLogs, ShardCall};
+use super::{LinkRights, Mirrors};
 use crate::base::refusals::not_yet;
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -40,6 +41,18 @@ struct Swap {
 }
 
 impl Mirrors {
+    /// Answers `StateCall::Kept`.
+    pub(super) async fn offer_kept(
+        &self,
+        named: NamedLogs,
+        rights: &dyn LinkRights,
+    ) -> Result<Bytes, Refusal> {
+        let log = self.permitted(&named, rights).await?.pop();
+        let log = log.ok_or_else(|| not_yet("it is deleted, or may not be browsed"))?;
+        let call = ShardCall::State(StateQuery::Kept(log));
+        self.encoded_mirror_call(named.shard, call).await
+    }
+
     /// Answers `StateQuery::Kept`.
     pub(super) async fn read_kept(
         &self,

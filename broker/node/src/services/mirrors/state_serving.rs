@@ -97,12 +97,7 @@ impl Mirrors {
                 let query = StateQuery::Bytes(logs.iter().map(|it| it.log).collect());
                 encode(&self.state_query::<u64>(named.shard, query).await?)
             }
-            StateCall::Kept(named) => {
-                let log = self.permitted(&named, rights).await?.pop();
-                let log = log.ok_or_else(|| not_yet("it is deleted, or may not be browsed"))?;
-                let call = ShardCall::State(StateQuery::Kept(log));
-                self.encoded_mirror_call(named.shard, call).await?
-            }
+            StateCall::Kept(named) => self.offer_kept(named, rights).await?,
             StateCall::ForcedFrom => {
                 let (view, forced) = (self.view(), LinkStage::Promoted(Promotion::Forced));
                 let links = view.topology()?.links().filter(|it| it.stage == forced);
