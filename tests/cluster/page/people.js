@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { readFile, writeFile } from "node:fs/promises";
 import { createServer, request } from "node:http";
+import { setTimeout as pause } from "node:timers/promises";
 
 import kafkajs from "kafkajs";
 
@@ -239,6 +240,8 @@ export async function rotationAndOutage() {
   const header = async () => ({ authorization: `Bearer ${await clientToken(program)}` });
   const old = await header();
   await everywhere(program, "queues", hasStatus(200), old);
+  // A broker asks for keys at most every ten seconds, and may have asked when it got the provider.
+  await pause(10_000);
   await provider.rotateKey();
   await closeTab(await signedOn());
   await everywhere(program, "queues", hasStatus(200), await header());
