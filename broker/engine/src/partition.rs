@@ -508,8 +508,8 @@ impl Partition {
         let points = [by_count, by_age, by_bytes, by_source]
             .into_iter()
             .flatten();
-        // Kafka deletes whole segments, and counts other bytes. Its copy keeps what it has.
-        let end = match self.copies_kafka() {
+        // The side that serves may have another retention by now, and Kafka counts other bytes.
+        let end = match self.is_served_elsewhere() {
             true => end.min(self.source_first().unwrap_or(self.first)),
             false => end,
         };

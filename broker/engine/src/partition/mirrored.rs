@@ -7,7 +7,7 @@ use millrace_types::{Offset, Wall, mutant};
 
 use super::{Partition, Skips};
 use crate::command::BatchHeader;
-use crate::mirror::{KAFKA_LOGS, LinkRole, MirrorAppend, MirrorFacts, SourceMark};
+use crate::mirror::{Demotion, KAFKA_LOGS, LinkRole, MirrorAppend, MirrorFacts, SourceMark};
 
 impl Partition {
     /// The parts of a range that restores and forced promotions have skipped.
@@ -20,6 +20,11 @@ impl Partition {
     #[must_use]
     pub fn is_mirror(&self) -> bool {
         (self.link.as_ref()).is_some_and(|it| it.role.mirror().is_some())
+    }
+
+    /// True for a mirror, and for a source that has stopped for a planned promotion.
+    pub(super) fn is_served_elsewhere(&self) -> bool {
+        (self.link.as_ref()).is_some_and(|it| it.role.has_reached(Demotion::Stopped))
     }
 
     /// True while a link fills the partition from Kafka.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use futures::future::{join_all, try_join};
 use millrace_engine::catalogue::{LinkCommand, Origin, SourceObject, Topology};
 use millrace_engine::mirror::{
-    Demotion, MirrorAppend, MirrorChange, MirrorFacts, MirrorFault, Promotion,
+    Demotion, MirrorAppend, MirrorChange, MirrorFacts, MirrorFault, Promotion, SourceMark,
 };
 use millrace_types::{Address, CLUSTER_ID_BYTES_MAX, ErrorCode, Refusal, Wall};
 use tokio_util::sync::DropGuard;
@@ -22,6 +22,7 @@ use super::uncopied;
 use super::wire::{NAMES_MAX, ObjectPage, OfferedObject, SourceCall};
 use crate::base::refusals::not_yet;
 
+const LACKS_OLDER: &str = "the source has older records, which were removed here";
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Permissions and the messages of stopped objects change without a revision.
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
@@ -94,6 +95,12 @@ impl RemoteSource {
             if let Err(fault) = checked {
                 let halt = halts.entry(address.clone()).or_default();
                 add_fault(halt.get_or_insert_default(), pair, own, fault);
+            } else if (there.get(&pair.there.1)).is_some_and(|it| lacks_older(own, &it.mark)) {
+                let halt = halts.entry(address.clone()).or_default();
+                halt.get_or_insert_with(|| Halt {
+                    fault: Some(MirrorFault::Diverged(own.end)),
+                    ..Halt::because(format!("{address} is not copied: {LACKS_OLDER}"))
+                });
             }
         }
         Box::pin(self.add_held(offer, keys, &mut halts)).await?;
@@ -412,6 +419,13 @@ fn unfit(offered: &OfferedObject) -> Option<String> {
     Some(format!(
         "{address} needs {outside}, which the link's patterns leave out"
     ))
+}
+
+/// The old side of a forced promotion has gone on with its own retention, and a log only grows at
+/// its end.
+fn lacks_older(own: &MirrorFacts, source: &SourceMark) -> bool {
+    let is_forced = (source.former.as_ref()).is_some_and(|it| it.promotion == Promotion::Forced);
+    is_forced && own.role.mirror().is_none() && own.mark.first > source.first
 }
 
 pub(super) fn add_fault(halt: &mut Halt, pair: &LogPair, own: &MirrorFacts, fault: MirrorFault) {

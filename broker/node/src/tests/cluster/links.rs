@@ -8,6 +8,7 @@ mod full;
 mod members;
 mod promotions;
 mod replication;
+mod retention;
 mod state;
 
 use futures::StreamExt as _;
