@@ -321,6 +321,10 @@ impl Placed {
                 &*self.spec,
                 DeclaredSpec::Topic(topic) if topic.partition.compaction.is_some()
             ),
+            has_retention: matches!(
+                &*self.spec,
+                DeclaredSpec::Topic(topic) if topic.partition.has_bounds()
+            ),
             kind,
             origin: &self.origin,
             bindings: &self.bindings,
@@ -378,6 +382,8 @@ pub struct Object<'a> {
     pub former_layouts: &'a [FormerLayout],
     /// True for a topic that keeps only the newest message of each key.
     pub is_compacted: bool,
+    /// True for a topic with a bound of age or size.
+    pub has_retention: bool,
     /// Whether this is a queue or a topic, and where it lives.
     pub kind: ObjectKind<'a>,
     /// Whether a resource or a client declared the object.
@@ -434,6 +440,7 @@ impl<'a> Object<'a> {
             partitioner: Partitioner::default(),
             former_layouts: &[],
             is_compacted: false,
+            has_retention: false,
             uid: "",
             generation: 0,
             orphaned: false,

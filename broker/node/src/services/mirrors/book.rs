@@ -125,6 +125,8 @@ pub(super) struct LogCopy {
     pub(super) first_allowed: Offset,
     /// The source's latest trim, until a round has applied it.
     pub(super) held_trim: Option<SourceMark>,
+    /// The first offset of an earlier trim that may still be held, and when it came.
+    pub(super) oldest_trim: Option<(Offset, Instant)>,
 }
 
 /// Why an object is not copied.
@@ -232,6 +234,7 @@ impl LinkBook {
                 open: None,
                 first_allowed: Offset::default(),
                 held_trim: None,
+                oldest_trim: None,
             });
             self.logs.insert(copy.pair.here.1, copy);
         }

@@ -15,6 +15,8 @@ use super::following::PROPOSALS_MAX;
 
 /// Shards trim about once a second, but a bound queue can hold them up for any time.
 const TRIM_WITHIN: Duration = Duration::from_secs(2);
+/// A topic with a retention waits this long for a round, because its copy has no other bound.
+const HELD_MAX: Duration = Duration::from_secs(120);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 impl LinkDriver {
@@ -23,8 +25,18 @@ impl LinkDriver {
         if append.source.first == Offset::default() || self.source.is_kafka() {
             return;
         }
+        let (view, now) = (self.mirrors.view(), self.mirrors.host.now());
+        let has_retention = view
+            .lookup(&pair.address)
+            .is_some_and(|it| it.has_retention);
         self.note(pair, |copy| {
+            let oldest = copy.oldest_trim.take_if(|it| now >= it.1 + HELD_MAX);
+            if let Some((first, _)) = oldest.filter(|_| has_retention) {
+                copy.first_allowed = copy.first_allowed.max(first);
+            }
             if append.source.first > copy.first_allowed {
+                let oldest = copy.oldest_trim.filter(|it| it.0 > copy.first_allowed);
+                copy.oldest_trim = oldest.or(Some((append.source.first.min(append.from), now)));
                 copy.held_trim = Some(append.source.clone());
                 // Beyond the copy's end, the shard counts missed messages by it, and does not trim.
                 if append.source.first <= append.from {

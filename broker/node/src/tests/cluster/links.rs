@@ -37,6 +37,8 @@ enum Fault {
     Cut,
     /// Calls are answered, but no messages come.
     PullsCut,
+    /// Messages come, but no calls are answered.
+    CallsCut,
     /// One byte of every fourth request, reply and frame is random.
     Garbled,
     NoManage,
@@ -64,6 +66,9 @@ impl LinkTransport for Site {
     fn call(&self, _: LinkEndpoint, request: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
             self.0.host.sleep(ROUND_TRIP).await;
+            if self.fault() == Fault::CallsCut {
+                return Err(Refusal::new(ErrorCode::ShardUnavailable, "no answer"));
+            }
             self.carry(
                 &self
                     .broker()

@@ -359,3 +359,25 @@ fn retention_goes_on_while_the_disk_is_full() {
         assert_eq!(west.records().await.len(), 0);
     });
 }
+
+#[test]
+fn retention_goes_on_while_no_round_ends() {
+    sites(4, |east, west| async move {
+        let short = topic_with(TOPIC, 1, |spec| spec.messages_max = Some(1));
+        west.follows().await;
+        east.0.declare(vec![short]).await;
+        west.pass_seconds(10).await;
+        east.set(Fault::CallsCut);
+        west.pass_seconds(2).await;
+        east.publish(TOPIC, "3").await.unwrap();
+        west.pass_seconds(130).await;
+        assert_eq!(west.offsets().await, [1, 2]);
+
+        for text in ["4", "5"] {
+            east.publish(TOPIC, text).await.unwrap();
+            west.pass_seconds(5).await;
+        }
+
+        assert_eq!(west.offsets().await, [2, 3, 4]);
+    });
+}
