@@ -177,16 +177,7 @@ impl Area {
             Self::KubeMeasure => kube_suites(house, report, &["measure"]),
             Self::KubeDemo => demo::test_on_kubernetes(house, report),
             Self::Versions => _ = report.run("versions", &[Need::Go], || released::run(house)),
-            Self::Clients => {
-                report.run("own tests", &[], || {
-                    nextest::run(house, Group::ClientSuites)
-                });
-                for (language, needs) in clients::LANGUAGES {
-                    let options = clients::Options::of_language(language);
-                    let name = format!("{language} client");
-                    report.run(&name, needs, || clients::run(house, &options));
-                }
-            }
+            Self::Clients => all_clients(house, report),
             Self::Demo => demo::test(house, report),
             Self::Kafka => {
                 report.run("kafka", &[], || nextest::run(house, Group::KafkaClients));
@@ -259,6 +250,16 @@ fn kube_backup(house: &House, report: &Report) {
     let options = kube::Options::of_suite("backup");
     let needs = [&kube::NEEDS[..], &[Need::Minio]].concat();
     report.run("kubernetes backup", &needs, || kube::run(house, &options));
+}
+
+fn all_clients(house: &House, report: &Report) {
+    let suites = || nextest::run(house, Group::ClientSuites);
+    report.run("own tests", &[], suites);
+    for (language, needs) in clients::LANGUAGES {
+        let options = clients::Options::of_language(language);
+        let name = format!("{language} client");
+        report.run(&name, needs, || clients::run(house, &options));
+    }
 }
 
 fn known_bugs(house: &House, report: &Report) {

@@ -168,8 +168,7 @@ impl Mirrors {
     ) -> Result<Bytes, Refusal> {
         match query {
             StateQuery::Inventory(patterns) => {
-                self.ask_encoded(shard, move |it| inventory(it, &patterns))
-                    .await
+                (self.ask_encoded(shard, move |it| inventory(it, &patterns))).await
             }
             StateQuery::Lanes(targets) => {
                 let look =
