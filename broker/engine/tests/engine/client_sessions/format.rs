@@ -107,6 +107,25 @@ fn commands_and_state_of_client_sessions_stay_what_they_are() {
 }
 
 #[test]
+fn a_disconnect_for_a_restart_and_its_awaited_session_stay_what_they_are() {
+    let mut fleet = Fleet::new();
+    let change = ClientChange::Disconnect {
+        epoch: fleet.connect(with_will(lasting("c"), 20, 5_000)),
+        farewell: Farewell::Restart,
+        expiry_ms: None,
+        sent_end: None,
+    };
+    let command = Command::clients(fleet.next_batch(HOST, vec![change]));
+    fleet.apply(command.clone());
+    fleet.check();
+
+    let entry = Entry::new(Stamp::default(), command);
+    let frames = [entry.encode().to_vec(), fleet.shard.snapshot()];
+    golden("fields/awaited_session", &framed(frames));
+    assert_eq!(Entry::decode(&entry.encode()), Ok(entry));
+}
+
+#[test]
 fn an_outcome_reaches_another_node() {
     let outcome = Fleet::new().apply(commands().remove(0));
     let bytes = postcard::to_allocvec(&outcome).unwrap();
