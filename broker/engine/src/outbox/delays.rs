@@ -158,6 +158,11 @@ impl Delays {
         gone.len() as u64
     }
 
+    /// When the next dedup id of a delayed message is dropped.
+    pub(crate) const fn forgets_at(&self) -> Option<Elapsed> {
+        self.forgets_at
+    }
+
     /// When `release` next has something to do.
     pub(crate) fn next_deadline(&self, now: Stamp) -> Option<Elapsed> {
         let left = self.next_due.map(|due| due.millis_since(now.wall));

@@ -65,4 +65,18 @@ impl Shard {
         ];
         next.iter().flatten().copied().min()
     }
+
+    /// The end of the first timer that goes by shard time, such as a lease or a dedup window.
+    /// Client sessions are left out: they cause an entry each minute anyway.
+    #[must_use]
+    pub fn next_timeout(&self) -> Option<Elapsed> {
+        let next = [
+            self.deadlines.first().map(|(deadline, _)| deadline),
+            self.forgetting.first().map(|(deadline, _)| deadline),
+            self.commits.ids.next_deadline(),
+            self.delays.forgets_at(),
+            self.transactions.next_deadline(self.stamp.elapsed),
+        ];
+        next.into_iter().flatten().min()
+    }
 }

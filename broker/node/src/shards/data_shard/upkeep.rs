@@ -16,6 +16,11 @@ use crate::shards::worker::input::Proposal;
 /// takes a fraction of a millisecond. The rest follows a second later, which makes no difference to
 /// retention.
 const TRIMS_MAX: usize = 4_096;
+/// While a timer runs, an idle shard records its time after this part of what the timer has left.
+/// A timer of a week then costs about 800 entries.
+const RECORD_TIME_PARTS: u64 = 100;
+/// Lower bound of that interval, because each entry costs a sync on every replica.
+const RECORD_TIME_MS_MIN: u64 = 5_000;
 
 impl DataShard {
     /// When the worker must next call `on_time`: for leases, backoff, sessions and waiting calls.
@@ -74,6 +79,7 @@ impl DataShard {
         self.steering.needs_recheck()
             || self.is_upgrade_due()
             || self.has_overdue()
+            || self.shard().next_timeout().is_some()
             || !self.work.connections.is_empty()
             || !self.work.unrecorded.is_empty()
             || self.work.sweep.is_due(applied)
@@ -112,6 +118,23 @@ impl DataShard {
         self.trim(now);
         self.compact(now);
         self.tidy(now);
+        self.record_time(now);
+    }
+
+    /// Shard time resumes at the last entry after an election or a restart. Without these entries,
+    /// the leases and dedup windows of an idle shard would begin anew.
+    fn record_time(&mut self, now: Instant) {
+        let Some(timeout) = self.shard().next_timeout() else {
+            return;
+        };
+        let recorded = self.shard().elapsed();
+        let every_ms = (timeout.millis_since(recorded) / RECORD_TIME_PARTS).max(RECORD_TIME_MS_MIN);
+        let is_due = self.clock.elapsed(now) >= recorded.plus_millis(every_ms);
+        // The reserve of a full disk is for commands that free space.
+        if is_due && !self.work.tick && !self.core.is_disk_full(self.id) {
+            self.work.tick = true;
+            self.propose(Proposal::silent(self.id, Command::Tick), now);
+        }
     }
 
     /// Trims partitions by retention, some in each call.

@@ -1,4 +1,6 @@
-//! Expiry across changes of leader and outages, while no clock is proven yet.
+//! Expiry and timers across changes of leader and outages, while no clock is proven yet.
+
+use millrace_engine::command::{Dedup, DedupId};
 
 use super::*;
 
@@ -30,6 +32,18 @@ impl Cluster {
         let leader = self.leader(shard, &self.alive()).await;
         self.publish(leader, QUEUE, "again later").await.unwrap();
         shard
+    }
+
+    /// Publishes with a dedup id that is always the same.
+    async fn publish_job(&self, text: &str) {
+        let id = DedupId::of_message("job");
+        let sent = Batch {
+            dedup: Some(Dedup { id, age_ms: 0 }),
+            ..batch(&[message(text, "")])
+        };
+        let leader = self.leader(self.shard(QUEUE), &self.alive()).await;
+        let replies = self.broker(leader).publish(&address(QUEUE), vec![sent]);
+        replies.await.remove(0).unwrap();
     }
 
     /// The numbers of ready and of overdue messages.
@@ -70,4 +84,63 @@ fn an_outage_of_all_nodes_is_skipped_time_although_their_clocks_agree() {
             assert_eq!(cluster.ready_and_overdue(shard).await, (0, 1));
         },
     );
+}
+
+#[test]
+fn the_dedup_window_of_an_idle_shard_goes_on_after_a_restart() {
+    alone(73, |cluster| async move {
+        let queue = queue_with(QUEUE, |queue| queue.dedup_ms = 60_000);
+        cluster.declare(vec![queue]).await;
+        cluster.publish_job("first").await;
+        cluster.host.sleep(Duration::from_secs(50)).await;
+
+        cluster.kill(0);
+        cluster.host.sleep(Duration::from_secs(100)).await;
+        cluster.start(0);
+        cluster.host.sleep(ELECTION).await;
+        cluster.publish_job("retry after the outage").await;
+        cluster.host.sleep(Duration::from_secs(20)).await;
+        cluster.publish_job("second").await;
+
+        assert_eq!(cluster.take(0, QUEUE).await, ["first", "second"]);
+    });
+}
+
+#[test]
+fn the_lease_of_an_idle_shard_goes_on_after_a_change_of_leader() {
+    live(
+        74,
+        |_| {},
+        |cluster| async move {
+            let queue = queue_with(QUEUE, |queue| queue.lease_ms = 60_000);
+            cluster.declare(vec![queue]).await;
+            let shard = cluster.shard(QUEUE);
+            let leader = cluster.leader(shard, &cluster.alive()).await;
+            cluster.publish(leader, QUEUE, "job").await.unwrap();
+            assert_eq!(cluster.take(leader, QUEUE).await, ["job"]);
+            cluster.host.sleep(Duration::from_secs(50)).await;
+
+            cluster.kill(cluster.leader(shard, &cluster.alive()).await);
+            assert_eq!(cluster.ready_and_overdue(shard).await, (0, 0));
+            cluster.host.sleep(Duration::from_secs(20)).await;
+
+            assert_eq!(cluster.ready_and_overdue(shard).await, (1, 0));
+        },
+    );
+}
+
+#[test]
+fn an_idle_shard_writes_few_entries_for_a_long_timer_and_none_without_one() {
+    alone(75, |cluster| async move {
+        let queue = queue_with(QUEUE, |queue| queue.dedup_ms = 3_600_000);
+        cluster.declare(vec![queue]).await;
+        let shard = cluster.shard(QUEUE);
+        cluster.host.sleep(SOON).await;
+        for expected in [0, 2] {
+            let before = cluster.applied(0, shard).await.get();
+            cluster.host.sleep(Duration::from_secs(100)).await;
+            assert_eq!(cluster.applied(0, shard).await.get() - before, expected);
+            cluster.publish_job("job").await;
+        }
+    });
 }
