@@ -19,8 +19,8 @@ pub use change::{
 pub(crate) use change::{PAGE_FAILED_MAX, PAGE_RANGES_MAX};
 pub(crate) use copied::ShardCopies;
 pub use copied::{
-    COPIES_LEVEL, COPIES_NEEDS, CopyChange, CopyStep, IdCursor, IdPage, VERSION_IN_USE,
-    VERSION_OWN, Versioned, version_of,
+    COPIES_LEVEL, COPIES_NEEDS, CopyChange, CopyStep, DELETED_EPOCH, IdCursor, IdPage,
+    VERSION_IN_USE, VERSION_OWN, Versioned, version_of,
 };
 pub use delayed::{
     DelayChange, DelayFacts, DelayKey, DelaySource, DelayStep, DelayedIds, ExchangeStage,

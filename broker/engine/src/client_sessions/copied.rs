@@ -22,7 +22,7 @@ use super::{ClientTable, StoredSession, Work};
 use crate::balance::{Fate, Intake};
 use crate::chunks::Chunks;
 use crate::held::HeldBodies;
-use crate::mirror::{VERSION_IN_USE, VERSION_OWN, Versioned, version_of};
+use crate::mirror::{DELETED_EPOCH, VERSION_IN_USE, VERSION_OWN, Versioned, version_of};
 use crate::refusal::invalid;
 
 /// The client of a copy counts as having left at this time, which never comes.
@@ -48,7 +48,7 @@ pub struct CopiedSessions {
     pub exchange: Address,
     /// A revision of this cluster's topology at which the exchange exists.
     pub revision: u64,
-    /// Names the link and the history of its source.
+    /// Names the source and its history.
     pub origin: u64,
     /// Their shard at the source.
     pub shard: ShardId,
@@ -85,7 +85,19 @@ pub(crate) struct SessionCopies {
 struct CopyMark {
     epoch: u64,
     origin: u64,
+    /// The source's, or with `DELETED_EPOCH` the session's `local_version` when its link ended.
     version: u64,
+}
+
+impl CopyMark {
+    const fn has_link(&self) -> bool {
+        self.epoch != DELETED_EPOCH
+    }
+
+    /// False if the session has changed since its link was deleted, or its client is here.
+    fn describes(&self, session: &StoredSession) -> bool {
+        self.has_link() || (session.link().is_none() && session.local_version() == self.version)
+    }
 }
 
 impl CopiedSession {
@@ -113,6 +125,11 @@ impl StoredSession {
         self.inbox.bodies().chain(self.will_body())
     }
 
+    /// Differs from each version of a source, whose metadata shard has no sessions.
+    fn local_version(&self) -> u64 {
+        self.version(ShardId::METADATA, SessionLimits::FIXED, PacketIds::Copied)
+    }
+
     fn version(&self, shard: ShardId, limits: SessionLimits, ids: PacketIds) -> u64 {
         let open =
             (ids == PacketIds::Copied && !self.packet_ids.is_empty()).then_some(&self.packet_ids);
@@ -138,7 +155,9 @@ impl ClientTable {
             let version = match (origin, self.copies.sessions.get(&it.number)) {
                 (None, _) if it.expiry_ms == 0 => return None,
                 (None, _) => it.version(shard, self.limits_of(it.number), ids),
-                (Some(origin), Some(mark)) if mark.origin == origin => mark.version,
+                (Some(origin), Some(mark)) if mark.origin == origin && mark.describes(it) => {
+                    mark.version
+                }
                 (Some(_), _) if it.link().is_some() => VERSION_IN_USE,
                 (Some(_), _) => VERSION_OWN,
             };
@@ -180,7 +199,8 @@ impl ClientTable {
 
     /// Refuses a connection to a copy, so that the client tries its next address.
     pub(super) fn check_not_copy(&self, session: &StoredSession) -> Result<(), Refusal> {
-        if !self.copies.sessions.contains_key(&session.number) {
+        let mark = self.copies.sessions.get(&session.number);
+        if !mark.is_some_and(CopyMark::has_link) {
             return Ok(());
         }
         let id = session.client_id();
@@ -220,7 +240,7 @@ impl ClientTable {
     }
 
     /// Makes ordinary sessions of the copies whose link is promoted or deleted. Those of the
-    /// `abandoned` epochs lose their wills.
+    /// `abandoned` epochs lose their wills, and keep their origin for the next link.
     pub(crate) fn release_copies(
         &mut self,
         epochs: &BTreeSet<u64>,
@@ -228,20 +248,24 @@ impl ClientTable {
         mut work: Work<'_>,
     ) {
         let marks = self.copies.sessions.iter();
-        let ended = marks.filter(|(_, mark)| !epochs.contains(&mark.epoch));
+        let ended = marks.filter(|(_, mark)| mark.has_link() && !epochs.contains(&mark.epoch));
         let now = work.stamp.elapsed;
-        for (number, epoch) in Vec::from_iter(ended.map(|it| (*it.0, it.1.epoch))) {
+        for (number, mut mark) in Vec::from_iter(ended.map(|it| (*it.0, *it.1))) {
             self.copies.remove(number);
             self.edit(number, |session| {
-                if abandoned.contains(&epoch) {
+                if abandoned.contains(&mark.epoch) {
                     session.cancel_will(&mut work);
+                    (mark.epoch, mark.version) = (DELETED_EPOCH, session.local_version());
                 }
                 session.restart_times(now);
                 session.inbox.resume_sweeps(now);
             });
+            if !mark.has_link() {
+                self.copies.sessions.insert(number, mark);
+            }
         }
-        if self.copies.sessions.is_empty() {
-            self.copies = SessionCopies::default();
+        if !self.copies.sessions.values().any(CopyMark::has_link) {
+            (self.copies.bodies, self.copies.swept) = (Chunks::new(), None);
         }
         self.finish(work);
     }

@@ -28,6 +28,8 @@ pub const COPIES_NEEDS: Needs = Needs {
     level: COPIES_LEVEL,
     field: "copying sessions, ids, policies and deletions",
 };
+/// Stands for the epoch in the marks of sessions and groups whose link was deleted. No link has it.
+pub const DELETED_EPOCH: u64 = 0;
 /// In a list of versions: a value or session that is no copy of this source.
 pub const VERSION_OWN: u64 = 0;
 /// The same for a session whose client is connected, which a link leaves alone.
@@ -53,7 +55,7 @@ pub enum CopyStep {
     Values {
         /// The exchange in this cluster.
         exchange: Arc<ExchangeLife>,
-        /// Names the link and the history of its source.
+        /// Names the source and its history.
         origin: u64,
         /// Of subjects that belong to this shard.
         values: Vec<CopiedValue>,

@@ -1,5 +1,6 @@
 //! Reads and applies the state that a link copies beside its logs.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use millrace_types::{Address, LogId, Refusal};
@@ -12,8 +13,8 @@ use crate::last_values::ValueContext;
 use crate::limits::DEDUP_IDS_OF_SHARD_MAX;
 use crate::log::Log;
 use crate::mirror::{
-    CopyChange, CopyStep, DelayedIds, Demotion, IdCursor, IdPage, LaneFacts, LaneKey, LaneStep,
-    LinkRole, Promotion,
+    CopyChange, CopyStep, DELETED_EPOCH, DelayedIds, Demotion, IdCursor, IdPage, LaneFacts,
+    LaneKey, LaneStep, LinkRole, Promotion,
 };
 use crate::outbox::LaneTarget;
 use crate::outcome::Outcome;
@@ -157,9 +158,17 @@ impl Shard {
         };
         let epochs = &links.fence.epochs;
         let (passes, groups) = (&mut self.copies.passes, &mut self.copies.groups);
-        if groups.keys().any(|it| !epochs.contains(&it.0)) {
-            let kept = groups.keys().filter(|it| epochs.contains(&it.0));
-            *groups = kept.map(|it| (it.clone(), ())).collect();
+        let stays = |epoch: u64| epoch == DELETED_EPOCH || epochs.contains(&epoch);
+        if groups.keys().any(|it| !stays(it.0)) {
+            let mut kept = BTreeSet::new();
+            for (epoch, name) in groups.keys() {
+                if stays(*epoch) {
+                    kept.insert((*epoch, name.clone()));
+                } else if self.copies.abandoned.contains(epoch) {
+                    kept.insert((DELETED_EPOCH, name.clone()));
+                }
+            }
+            *groups = kept.into_iter().map(|it| (it, ())).collect();
         }
         if passes.keys().any(|it| !epochs.contains(it)) {
             passes.retain(|epoch, _| epochs.contains(epoch));
@@ -202,6 +211,7 @@ impl Shard {
     /// Records that a link has set cursors of a group, so that its deletion can follow.
     pub(super) fn note_copied_group(&mut self, epoch: u64, group: &GroupName) {
         if self.keeps_copies() {
+            self.copies.groups.remove(&(DELETED_EPOCH, group.clone()));
             self.copies.groups.add((epoch, group.clone()));
         }
     }
@@ -274,6 +284,7 @@ impl Shard {
             let delete = Command::group(name.clone(), GroupChange::Delete);
             self.groups.apply(&delete, self.stamp);
             self.copies.groups.remove(&(epoch, name.clone()));
+            self.copies.groups.remove(&(DELETED_EPOCH, name.clone()));
         }
     }
 }

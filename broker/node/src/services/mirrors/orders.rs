@@ -12,7 +12,7 @@ use millrace_engine::mirror::{
 use millrace_proto::v1;
 use millrace_proto::v1::linked_object::State::{Copying, Promoted, SourceMissing};
 use millrace_proto::v1::promote_link_request::Mode;
-use millrace_types::{Address, ErrorCode, Refusal, Wall};
+use millrace_types::{Address, ErrorCode, Refusal, ShardId, Wall};
 
 use super::book::{LinkBook, ObjectHalts};
 use super::promoting::busy;
@@ -108,20 +108,21 @@ impl Mirrors {
             );
         }
         if !source.link.is_promoted() {
-            self.abandon_sessions(source.link.epoch).await?;
+            self.abandon_copies(source.link.epoch).await?;
         }
         let delete = LinkCommand::Delete(name.to_owned());
         self.order_link(delete).await.map(|_| true)
     }
 
     /// Keeps the sessions that a link has copied from sending their wills when it is deleted.
-    async fn abandon_sessions(&self, epoch: u64) -> Result<(), Refusal> {
+    /// They and its groups stay known as copies, so that the next link follows their deletion.
+    async fn abandon_copies(&self, epoch: u64) -> Result<(), Refusal> {
         if !self.has_level(COPIES_LEVEL) {
             return Ok(());
         }
         let (pass, step) = (0, CopyStep::Abandon);
         let change = MirrorChange::Copy(CopyChange { epoch, pass, step });
-        for shard in self.home_shards() {
+        for shard in (1..=self.disk.data_dir.data_shards()).map(ShardId::new) {
             let order = || self.order(shard, change.clone().into(), Bytes::new());
             match self.soon(shard, self.awaiting_leader(order)).await {
                 // A shard that has not heard of the link has no copies.

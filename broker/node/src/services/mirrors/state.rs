@@ -92,10 +92,10 @@ impl StateBook {
 }
 
 impl RemoteSource {
-    /// Names the link and the history of its source. Only a copy of this origin is ever removed for
-    /// its absence: a source that has lost data does not know what it had.
+    /// Names the source and its history, alike for each link to it. Only a copy of this origin is
+    /// ever removed for its absence: a source that has lost data does not know what it had.
     pub(super) fn origin(&self, life: u64) -> u64 {
-        version_of(&(self.link.epoch, life))
+        version_of(&(&self.link.source_cluster, life))
     }
 
     pub(super) async fn state_call<T: DeserializeOwned>(

@@ -11,7 +11,7 @@ use millrace_engine::catalogue::{LinkStage, NamespacePolicies, Topology, link_ma
 use millrace_engine::client_sessions::PacketIds;
 use millrace_engine::group::{GroupCursors, GroupName};
 use millrace_engine::last_values::ExchangeLife;
-use millrace_engine::mirror::{COPIES_LEVEL, IdCursor, Promotion, Versioned};
+use millrace_engine::mirror::{COPIES_LEVEL, DELETED_EPOCH, IdCursor, Promotion, Versioned};
 use millrace_types::{Address, ErrorCode, LogId, Offset, Refusal, ShardId, Wall};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -467,8 +467,11 @@ fn copied_groups(
     epoch: u64,
     after: Option<GroupName>,
 ) -> Vec<(GroupName, GroupCursors)> {
-    let names = shard.copied_groups(epoch, after).take(PAGE_GROUPS_MAX);
-    let found = names.map(|name| {
+    let own = shard.copied_groups(epoch, after.clone());
+    let inherited = shard.copied_groups(DELETED_EPOCH, after);
+    let mut names = BTreeSet::from_iter(own.take(PAGE_GROUPS_MAX));
+    names.extend(inherited.take(PAGE_GROUPS_MAX));
+    let found = names.into_iter().take(PAGE_GROUPS_MAX).map(|name| {
         let cursors = shard.groups().get(name).map(|it| it.cursors().clone());
         (name.clone(), cursors.unwrap_or_default())
     });

@@ -7,6 +7,7 @@ mod exchanges;
 mod full;
 mod members;
 mod promotions;
+mod recreated;
 mod replication;
 mod retention;
 mod state;

@@ -14,7 +14,7 @@ use crate::tests::cluster::last_values::plant;
 
 const DEVICES: &str = "topic/shop/amq.topic";
 const PLANT: &str = "topic/test/plant";
-const HOUR: Duration = Duration::from_secs(3_600);
+pub(super) const HOUR: Duration = Duration::from_secs(3_600);
 
 fn numbered(sequence: u32) -> DedupId {
     DedupId::Ordered(OrderedBatch {
@@ -50,7 +50,11 @@ impl Site {
         matches!(done.unwrap().taken, Taken::Stored(_))
     }
 
-    async fn connect(&self, client_id: &str, expiry: Duration) -> Result<ClientSession, Refusal> {
+    pub(super) async fn connect(
+        &self,
+        client_id: &str,
+        expiry: Duration,
+    ) -> Result<ClientSession, Refusal> {
         self.connect_with(client_id, expiry, None).await
     }
 
@@ -73,7 +77,7 @@ impl Site {
     }
 
     /// Leaves a session that is subscribed to everything.
-    async fn enrol(&self, client_id: &str, expiry: Duration) -> ClientSession {
+    pub(super) async fn enrol(&self, client_id: &str, expiry: Duration) -> ClientSession {
         let mut session = self.connect(client_id, expiry).await.unwrap();
         let all = SubjectFilter::parse_pattern("#").unwrap();
         let all = SubjectSubscription::new(all, Qos::AtLeastOnce);
@@ -81,7 +85,7 @@ impl Site {
         session
     }
 
-    async fn command(&self, text: &str) {
+    pub(super) async fn command(&self, text: &str) {
         let broker = self.broker();
         let (sent, now) = (message(text, "cmd"), broker.live_time());
         let sent = Arc::new(LiveMessage::new(&sent, Qos::AtLeastOnce, false, None, now));
@@ -91,7 +95,7 @@ impl Site {
     }
 
     /// Connects, acknowledges at most `count` messages, and leaves. Returns their texts.
-    async fn fetch(&self, client_id: &str, count: usize) -> Vec<String> {
+    pub(super) async fn fetch(&self, client_id: &str, count: usize) -> Vec<String> {
         let (mut session, mut texts) = (self.connect(client_id, HOUR).await.unwrap(), Vec::new());
         while texts.len() < count {
             let (next, broker) = (session.next_event(Want::Messages), self.broker());
@@ -107,7 +111,7 @@ impl Site {
         texts
     }
 
-    async fn commit_first(&self, group: &GroupName) {
+    pub(super) async fn commit_first(&self, group: &GroupName) {
         let cursors = vec![NewCursor {
             topic: address(TOPIC),
             partition: 0,
@@ -118,7 +122,7 @@ impl Site {
         broker.commit_cursors(group, None, cursors).await.unwrap();
     }
 
-    async fn find_group(&self, group: &GroupName) -> Result<(), ErrorCode> {
+    pub(super) async fn find_group(&self, group: &GroupName) -> Result<(), ErrorCode> {
         let leader = self.0.leader(group.shard(SHARDS), &[0, 1, 2]).await;
         let found = self.0.broker(leader).group(group).await;
         found.map(drop).map_err(|it| it.code)

@@ -1,0 +1,53 @@
+//! Links and copies that are made a second time repeat nothing.
+
+use millrace_engine::client_sessions::Farewell;
+
+use super::state::HOUR;
+use super::*;
+use crate::tests::cluster::last_values::plant;
+
+#[test]
+fn a_new_link_removes_what_the_source_has_deleted_since_the_old_one() {
+    sites(80, |east, west| async move {
+        east.0.has_exchanges().await;
+        east.0.declare(vec![plant()]).await;
+        east.0.keep(0, ["gone=1", "kept=1"]).await;
+        let [gone, own] = ["gone", "own"].map(|it| GroupName::new("shop", it).unwrap());
+        east.commit_first(&gone).await;
+        for client_id in ["gone", "kept", "moved"] {
+            let session = east.enrol(client_id, HOUR).await;
+            session.disconnect(Farewell::Normal, None).await;
+        }
+        east.command("1").await;
+        east.command("2").await;
+        west.follows_all_topics().await;
+
+        assert_eq!(west.broker().delete_link("dr").await, Ok(true));
+        west.pass_seconds(2).await;
+        west.commit_first(&own).await;
+        west.0.keep(0, ["own=1"]).await;
+        assert_eq!(west.fetch("moved", 1).await, ["1"]);
+        assert_eq!(east.fetch("gone", 2).await, ["1", "2"]);
+        for client_id in ["gone", "moved"] {
+            let session = east.connect(client_id, HOUR).await.unwrap();
+            session
+                .disconnect(Farewell::Normal, Some(Duration::ZERO))
+                .await;
+        }
+        east.0.keep(0, ["gone="]).await;
+        east.broker().delete_group(&gone).await.unwrap();
+
+        west.follows_all_topics().await;
+        west.takes_over().await;
+
+        assert_eq!(west.fetch("gone", 9).await, [""; 0]);
+        assert_eq!(west.fetch("kept", 9).await, ["1", "2"]);
+        assert_eq!(west.fetch("moved", 9).await, ["2"]);
+        let mut values = west.0.values(0, "#").await;
+        values.sort();
+        assert_eq!(values, ["kept=1", "own=1"]);
+        assert_eq!(west.find_group(&gone).await, Err(ErrorCode::NoSuchGroup));
+        assert_eq!(west.find_group(&own).await, Ok(()));
+        west.sound_bodies().await;
+    });
+}
