@@ -5,12 +5,13 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use millrace_types::{
-    Address, COMPACTION_LEVEL, DELETED_OUTBOX_LEVEL, Expression, LogId, PATTERNS_LEVEL,
+    Address, COMPACTION_LEVEL, DELETED_OUTBOX_LEVEL, Expression, LogId, Offset, PATTERNS_LEVEL,
     RULES_LEVEL, Wall,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::codec::fields::numbered;
+use crate::mirror::COPIES_LEVEL;
 pub use crate::rules::{
     AlertRules, ConnectionId, MetricsChoice, Ordering, Overflow, PRIORITIES_MAX, Paused, QueueRules,
 };
@@ -123,13 +124,26 @@ pub struct BoundTopic {
     /// The times of each filter; empty if all filters apply at all times.
     #[serde(skip)]
     pub times: Vec<FilterTimes>,
+    /// By partition number, what the topic had before a link copied it anew.
+    #[serde(skip)]
+    pub replaced: Vec<ReplacedLog>,
 }
 
 numbered! { struct BoundTopic {
     1: start since PATTERNS_LEVEL,
     40: period since RULES_LEVEL,
     41: times since RULES_LEVEL,
+    893: replaced since COPIES_LEVEL,
 } }
+
+/// A partition that was discarded for a new copy, in which bound queues keep their positions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ReplacedLog {
+    /// The id that the partition had.
+    pub log: LogId,
+    /// Below this end, an offset stands for the same record in both logs.
+    pub shared_end: Offset,
+}
 
 impl BoundTopic {
     /// The filters, each with its times.

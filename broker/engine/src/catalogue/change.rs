@@ -176,6 +176,10 @@ impl<'a> PendingChange<'a> {
                 None => self.catalogue.topology.reserved_role(declared),
             },
             aside: None,
+            replaced: old
+                .as_ref()
+                .map(|it| it.replaced.clone())
+                .unwrap_or_default(),
             former_layouts: match &old {
                 Some(old) if level >= FORMER_LAYOUTS_LEVEL => {
                     former::layouts(old, &declared.spec, self.now)

@@ -193,6 +193,7 @@ fn bindings(scene: &Scene<'_>, placed: &Placed) -> Vec<BoundTopic> {
             start: placed.starts.get(topic).copied(),
             period: 0,
             times: Vec::new(),
+            replaced: stored(scene, topic)?.replaced.to_vec(),
         })
     });
     bound.collect()
@@ -219,6 +220,7 @@ fn periods(scene: &Scene<'_>, placed: &Placed) -> Vec<BoundTopic> {
             start,
             period,
             times,
+            replaced: stored(scene, topic)?.replaced.to_vec(),
         })
     });
     bound.collect()

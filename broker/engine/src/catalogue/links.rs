@@ -281,7 +281,7 @@ impl Catalogue {
                 if link.epoch != *epoch || link.is_promoted() || link.stage == LinkStage::Paused {
                     return Err(link.conflict());
                 }
-                self.follow(&link, object, *anew, now)
+                self.follow(&link, object, anew.then_some(&[][..]), now)
             }
             Some(LinkCommand::Demote {
                 addresses,

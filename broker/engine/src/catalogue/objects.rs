@@ -257,6 +257,7 @@ mod tests {
             created_level: 0,
             former_layouts: Default::default(),
             aside: None,
+            replaced: Default::default(),
         })
     }
 

@@ -28,6 +28,7 @@ use crate::exchange::DeclaredExchange;
 use crate::mirror::{COPIES_LEVEL, LINKS_LEVEL, LinkRole};
 use crate::partitioner::Partitioner;
 use crate::rules::Ordering;
+use crate::spec::ReplacedLog;
 
 /// A declared object and where it lives.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -74,6 +75,9 @@ pub(super) struct Placed {
     pub(super) aside: Option<Arc<SetAside>>,
     #[serde(skip)]
     pub(super) former_layouts: Box<[FormerLayout]>,
+    /// As in `BoundTopic`.
+    #[serde(skip)]
+    pub(super) replaced: Box<[ReplacedLog]>,
 }
 
 numbered! { struct Placed {
@@ -87,6 +91,7 @@ numbered! { struct Placed {
     600: role since LINKS_LEVEL,
     860: created_level since DELETED_OUTBOX_LEVEL,
     890: aside since COPIES_LEVEL,
+    893: replaced since COPIES_LEVEL,
     990: former_layouts since FORMER_LAYOUTS_LEVEL,
 } }
 

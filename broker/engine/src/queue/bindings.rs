@@ -18,6 +18,7 @@ impl Queue {
     /// kept: when a topic and its queues are declared together, the queues miss no message that is
     /// published before they are bound. If the binding starts later, its pump moves the cursors on.
     pub(super) fn bind(&mut self, now: Wall) {
+        self.move_to_new_copies();
         let old = core::mem::take(&mut self.cursors);
         let finished = core::mem::take(&mut self.periods);
         let spec = Arc::clone(&self.spec);
@@ -53,6 +54,24 @@ impl Queue {
         let cursors = &self.cursors;
         self.starts
             .retain(|partition, _| cursors.contains_key(partition));
+    }
+
+    /// Carries the positions in discarded partitions over, as far as their new copies are equal.
+    fn move_to_new_copies(&mut self) {
+        for topic in &self.spec.bindings {
+            for (new, old) in topic.partitions.iter().zip(&topic.replaced) {
+                if let Some(period) = self.periods.remove(&old.log) {
+                    self.periods.insert(*new, period);
+                }
+                if old.shared_end > Offset::default()
+                    && let Some(cursor) = self.cursors.remove(&old.log)
+                {
+                    self.cursors.insert(*new, cursor.min(old.shared_end));
+                    let start = self.starts.remove(&old.log);
+                    self.starts.extend(start.map(|it| (*new, it)));
+                }
+            }
+        }
     }
 
     fn set_period(&mut self, partition: LogId, period: u64) {

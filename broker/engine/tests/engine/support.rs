@@ -72,6 +72,7 @@ pub(crate) fn bound(partitions: &[LogId]) -> BoundTopic {
         start: None,
         period: 0,
         times: Vec::new(),
+        replaced: Vec::new(),
     }
 }
 

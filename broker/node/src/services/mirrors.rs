@@ -23,6 +23,7 @@ pub(crate) mod readers;
 mod reading;
 mod remote;
 mod removing;
+mod replacing;
 mod rounds;
 pub(crate) mod serving;
 pub(crate) mod shard_calls;

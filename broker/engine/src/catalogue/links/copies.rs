@@ -6,6 +6,7 @@
 //! After the promotion, a policy that is deleted leaves a tombstone among the copies. A link in the
 //! other direction copies that too, so the original stops governing what returns.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
@@ -13,10 +14,10 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use millrace_types::{Address, ErrorCode, LogId, Refusal, Wall};
+use millrace_types::{Address, ErrorCode, LogId, Offset, Refusal, Wall};
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterLink, LinkStage, Renamed, link_matches, with_role};
+use super::{ClusterLink, LinkStage, Renamed, SourceObject, link_matches, with_role};
 use crate::catalogue::clients::within_call;
 use crate::catalogue::{
     Catalogue, DELTA_BYTES_MAX, NamespacePolicies, PolicyChange, PolicyOwner, Topology,
@@ -40,7 +41,7 @@ pub struct CopyOptions {
 }
 
 /// What `LinkCommand::Copies` does. Each can be repeated. Variants keep their positions.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum CopyCommand {
     /// Sets the options of the link with a name, also just before it is created.
     Configure(String, CopyOptions),
@@ -68,6 +69,15 @@ pub enum CopyCommand {
     },
     /// Makes these mirrors of the link with this epoch writable. The link goes on with its others.
     Promote(u64, Vec<Address>, Promotion),
+    /// As `LinkCommand::Follow` with `anew`, for a topic whose bound queues keep their positions.
+    Replace {
+        /// The link's epoch.
+        epoch: u64,
+        /// From the source's `Topology::source_object`.
+        object: Box<SourceObject>,
+        /// By partition number, as in `ReplacedLog`.
+        shared_ends: Vec<Offset>,
+    },
 }
 
 /// The policies that one link has copied into one namespace.
@@ -256,6 +266,16 @@ impl Catalogue {
                 self.copying(*epoch)?;
                 Ok(self.promote_some(*epoch, addresses, *promotion, now))
             }
+            CopyCommand::Replace {
+                epoch,
+                object,
+                shared_ends,
+            } => self.follow(
+                &self.copying(*epoch)?,
+                object,
+                Some(shared_ends.as_slice()),
+                now,
+            ),
             CopyCommand::BringBack(address, to) => self.bring_back(address, to, now),
             CopyCommand::Policies {
                 epoch,

@@ -8,7 +8,9 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::{mem, slice};
 
-use millrace_types::{Address, BINDINGS_MAX, ErrorCode, LogId, QUEUE_LOGS, Refusal, ShardId, Wall};
+use millrace_types::{
+    Address, BINDINGS_MAX, ErrorCode, LogId, Offset, QUEUE_LOGS, Refusal, ShardId, Wall,
+};
 use serde::{Deserialize, Serialize};
 
 use super::ClusterLink;
@@ -22,6 +24,7 @@ use crate::catalogue::{
 use crate::exchange::{DeclaredExchange, ExchangeBinding};
 use crate::mirror::{KAFKA_LOGS, LinkRole, MirrorFault, MirrorSource};
 use crate::refusal;
+use crate::spec::ReplacedLog;
 
 /// A queue, topic or exchange as a source describes it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -154,12 +157,12 @@ impl Topology {
 }
 
 impl Catalogue {
-    /// Applies `LinkCommand::Follow`.
+    /// Applies `LinkCommand::Follow`. With `shared_ends`, the object gets new logs.
     pub(super) fn follow(
         &mut self,
         link: &ClusterLink,
         object: &SourceObject,
-        anew: bool,
+        shared_ends: Option<&[Offset]>,
         now: Wall,
     ) -> Result<bool, Refusal> {
         let address = &object.declared.address;
@@ -167,7 +170,7 @@ impl Catalogue {
         object.check()?;
         check_fit(&self.topology, link, object, old.as_deref())?;
         let logs = Vec::from_iter(object.logs.iter().map(|(_, log)| *log));
-        let anew = anew && !logs.is_empty();
+        let anew = shared_ends.is_some() && !logs.is_empty();
         let known = old.as_ref().and_then(|it| it.role.as_ref()?.mirror());
         let known = known.filter(|it| !anew && !it.logs.is_empty());
         if known.is_some_and(|it| it.cluster != link.source_cluster || !logs.starts_with(&it.logs))
@@ -205,6 +208,8 @@ impl Catalogue {
             };
             if address.is_queue() {
                 new = change.catalogue.bound_like(new, object, since);
+            } else if let Some((old, ends)) = old.as_deref().zip(shared_ends) {
+                new.replaced = replaced_logs(old, ends).into();
             }
             if anew || old.as_deref() != Some(&new) {
                 change.put(address, Some(Arc::new(new)));
@@ -238,6 +243,11 @@ impl Catalogue {
         let permitted = self.permit(&queue.address, Some(&at_source), all, since);
         permitted.of(Placed { bindings, ..queue })
     }
+}
+
+fn replaced_logs(old: &Placed, shared_ends: &[Offset]) -> Vec<ReplacedLog> {
+    let both = old.partitions().iter().zip(shared_ends);
+    Vec::from_iter(both.map(|(&(_, log), &shared_end)| ReplacedLog { log, shared_end }))
 }
 
 fn check_fit(

@@ -70,6 +70,7 @@ impl From<FirstPlaced> for Placed {
             created_level: 0,
             former_layouts: Default::default(),
             aside: None,
+            replaced: Default::default(),
         }
     }
 }

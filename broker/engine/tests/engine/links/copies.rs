@@ -161,3 +161,25 @@ fn a_promoted_topic_of_kafka_is_not_copied_again_after_its_resource_is_removed()
     desk.apply(delete.into()).outcome.unwrap();
     assert!(desk.catalogue.topology().deleted_promoted("dr").is_empty());
 }
+
+#[test]
+fn the_format_of_replaced_logs_stays_what_it_is() {
+    let (east, mut west) = pair(usual());
+    west.reach_level_6();
+    let topology = east.desk.catalogue.topology();
+    let replace = LinkCommand::Copies(CopyCommand::Replace {
+        epoch: west.epoch(),
+        object: Box::new(topology.source_object(&address(EVENTS)).unwrap()),
+        shared_ends: vec![at(7)],
+    });
+
+    west.order(replace.clone()).unwrap();
+
+    let shard = &west.bench.shard;
+    let bound = &shard.queue(QUEUE).unwrap().spec().bindings[0];
+    assert_eq!(bound.replaced[0].shared_end, at(7));
+    let (stamp, command) = (Stamp::default(), replace.into());
+    let entry = CatalogueEntry { stamp, command }.encode().to_vec();
+    let frames = [entry, west.desk.catalogue.snapshot(), shard.snapshot()];
+    golden("fields/replaced_logs", &framed(frames));
+}

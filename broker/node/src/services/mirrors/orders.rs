@@ -258,15 +258,7 @@ impl Mirrors {
             for offered in offer.objects.into_iter().rev() {
                 let address = offered.object.declared.address.clone();
                 if chosen.binary_search(&address).is_ok() {
-                    let (name, epoch) = (name.clone(), source.link.epoch);
-                    let object = Box::new(offered.object);
-                    self.order_link(LinkCommand::Follow {
-                        name,
-                        epoch,
-                        object,
-                        anew: true,
-                    })
-                    .await?;
+                    Box::pin(source.copy_anew(Box::new(offered.object))).await?;
                     tracing::warn!(%address, "messages are discarded, and the source's are copied");
                     halts.insert(address, None);
                 }

@@ -322,7 +322,7 @@ fn queue_spec(kinds: &mut Kinds, spec: &QueueSpec) {
     variants!(kinds, ordering, 3: [Ordering::None, Ordering::Key]);
     for bound in bindings {
         settings!(kinds, BoundTopic = bound,
-            1: [topic, partitions, filters], 3: [start], 4: [period, times],
+            1: [topic, partitions, filters], 3: [start], 4: [period, times], 6: [replaced],
         );
         for filter in filters {
             settings!(kinds, Filter = filter, 1: [pattern, headers, any], 5: [selector]);

@@ -51,3 +51,46 @@ fn a_new_link_removes_what_the_source_has_deleted_since_the_old_one() {
         west.sound_bodies().await;
     });
 }
+
+/// The old side has a queue outside the link, and both sides write to its topic after a promotion.
+async fn discards_beside_own_queue(east: Site, west: Site, mode: Mode) {
+    let only_topic = || v1::CreateLinkRequest {
+        spec: Some(v1::LinkSpec {
+            queues: Vec::new(),
+            ..spec("dr", "shop/*")
+        }),
+        ..Default::default()
+    };
+    west.broker().create_link(only_topic()).await.unwrap();
+    west.synced().await;
+    west.promote(mode).await.unwrap();
+    west.shows(|it| it.stage() == Stage::Promoted).await;
+    west.pass_seconds(5).await;
+    east.broker()
+        .reclaim_demoted(spec("", "shop/*"))
+        .await
+        .unwrap();
+    east.publish(TOPIC, "east").await.unwrap();
+    west.publish(TOPIC, "west").await.unwrap();
+    east.broker().create_link(only_topic()).await.unwrap();
+    east.synced().await;
+
+    east.discards(&[TOPIC]).await;
+
+    east.pass_seconds(10).await;
+    assert_eq!(east.take(BOUND).await, ["1", "2", "east", "west"]);
+}
+
+#[test]
+fn a_queue_outside_the_link_keeps_its_position_in_a_new_copy() {
+    sites(81, |east, west| {
+        discards_beside_own_queue(east, west, Mode::Forced)
+    });
+}
+
+#[test]
+fn a_queue_outside_the_link_misses_nothing_at_offsets_that_both_sides_have_used() {
+    sites(82, |east, west| {
+        discards_beside_own_queue(east, west, Mode::Planned)
+    });
+}
