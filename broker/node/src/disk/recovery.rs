@@ -291,12 +291,12 @@ impl<T: Apply> Recovered<T> {
         options: &NodeOptions,
         seed: u64,
     ) -> Result<Opened<T>, Unusable> {
-        let (covered, applied) = (self.covered(), self.applied());
+        let (covered, applied, last) = (self.covered(), self.applied(), self.last());
         let mut hard_state = self.hard_state;
         if millrace_types::mutant!(QuarantinedVotes)
             && let Some(state) = &mut hard_state
         {
-            state.commit = state.commit.min(self.last());
+            state.commit = state.commit.min(last);
         }
         let shards = dir.data_shards().max(1);
         let busy = u64::from(shards.min(BUSY_SHARDS));
@@ -330,7 +330,7 @@ impl<T: Apply> Recovered<T> {
         let broken = |error| Unusable::Shard(format!("its log cannot be continued: {error}"));
         let log = Replica::open(options, recovered, seed).map_err(broken)?;
         let term = hard_state.unwrap_or_default().term;
-        self.cleanup.map_or(Ok(()), |cleanup| cleanup.run(term))?;
+        self.cleanup.map_or(Ok(()), |it| it.run(term, last))?;
         Ok(Opened {
             state: self.state,
             log,

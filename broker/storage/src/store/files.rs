@@ -70,6 +70,15 @@ pub(crate) struct Known {
     pub(crate) closed: bool,
 }
 
+impl Known {
+    /// What a failed attempt has left. The next checkpoint removes the file.
+    pub(super) const ABANDONED: Self = Self {
+        bytes: 0,
+        owner: None,
+        closed: true,
+    };
+}
+
 /// The index of a run, in memory.
 #[derive(Clone)]
 pub(crate) struct Index {

@@ -13,7 +13,8 @@
 //! is in place. Any other file is unknown and set aside.
 //!
 //! A shard without a checkpoint keeps its segments, and skips their numbers: a crash during the
-//! first checkpoint looks like a copy whose checkpoint has not arrived yet.
+//! first checkpoint looks like a copy whose checkpoint has not arrived yet. If the journal has the
+//! shard's entries, the next checkpoint retires these segments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -57,6 +58,9 @@ pub struct Cleanup {
 /// The segments that are longer than their valid data, each with the size of that data.
 type Tails = Vec<(PathBuf, u64)>;
 
+/// The segments of a shard without a checkpoint, each with its journal file if it is linked.
+type Unlisted = Vec<(u64, Option<u64>)>;
+
 impl Store {
     /// Like `open`, but changes no file.
     ///
@@ -81,17 +85,26 @@ impl Store {
 
 impl Cleanup {
     /// Removes what a crash has left of checkpoints and segments. Call it only when the journal
-    /// has shown that the checkpoint is the latest. `term` is the last one in the journal.
+    /// has shown that the checkpoint is the latest. `term` and `last` are the shard's last term
+    /// and entry.
     ///
     /// # Errors
     /// If a disk operation fails.
-    pub fn run(self, term: Term) -> Result<(), OpenError> {
+    pub fn run(self, term: Term, last: LogIndex) -> Result<(), OpenError> {
         let (index, manifest) = self.checkpoint.unzip();
         if manifest.is_none() {
             self.store.files.lock().next = term.get() % TERMS_MAX * SEGMENTS_PER_TERM;
         }
         checkpoint::clean_up(&self.store.dir, self.store.shard, index)?;
-        sweep(&self.store, manifest.as_ref(), &self.tails)
+        let unlisted = sweep(&self.store, manifest.as_ref(), &self.tails)?;
+        if last > LogIndex::default() {
+            let files = &self.store.files;
+            for (number, source) in unlisted {
+                files.set_source(number, source);
+                files.lock().known.insert(number, Known::ABANDONED);
+            }
+        }
+        Ok(())
     }
 }
 
@@ -245,7 +258,7 @@ fn check_segment(
 }
 
 /// Cuts the tails, and removes or sets aside the files that are not listed.
-fn sweep(store: &Store, manifest: Option<&Manifest>, tails: &Tails) -> Result<(), OpenError> {
+fn sweep(store: &Store, manifest: Option<&Manifest>, tails: &Tails) -> Result<Unlisted, OpenError> {
     let (dir, shard) = (&store.dir, store.shard);
     let (disk, path) = (dir.disk(), files::directory(dir, shard));
     disk.create_dir_all(&path)
@@ -273,6 +286,7 @@ fn sweep(store: &Store, manifest: Option<&Manifest>, tails: &Tails) -> Result<()
     let has_arrived = |number: u64| {
         importing && number >= staged && FinishedSegment::read(dir, shard, number).is_some()
     };
+    let mut unlisted = Unlisted::new();
     for name in disk.list(&path).map_err(failed(Action::List, &path))? {
         let link = linked::parse_name(&name);
         let number = segment::parse_name(&name).or(link.map(|(number, _)| number));
@@ -297,6 +311,7 @@ fn sweep(store: &Store, manifest: Option<&Manifest>, tails: &Tails) -> Result<()
         } else if let Some(number) = number.filter(may_be_listed) {
             let mut state = store.files.lock();
             state.next = state.next.max(number + 1);
+            unlisted.push((number, link.map(|(_, source)| source)));
         } else {
             set_aside(dir, shard, &file, &name)?;
         }
@@ -308,7 +323,7 @@ fn sweep(store: &Store, manifest: Option<&Manifest>, tails: &Tails) -> Result<()
     if !store.has_import() {
         snapshot::clean(dir, shard)?;
     }
-    Ok(())
+    Ok(unlisted)
 }
 
 fn set_aside(dir: &DataDir, shard: ShardId, path: &Path, name: &str) -> Result<(), OpenError> {

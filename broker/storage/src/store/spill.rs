@@ -432,14 +432,8 @@ impl Store {
                 None => {
                     let is_left = |error: io::Error| error.kind() != io::ErrorKind::NotFound;
                     if disk.remove(&path).is_err_and(is_left) {
-                        // The next checkpoint removes the file.
-                        let (bytes, owner, closed) = (0, touched.owner, true);
-                        let known = Known {
-                            bytes,
-                            owner,
-                            closed,
-                        };
-                        self.files.lock().known.insert(touched.number, known);
+                        let mut files = self.files.lock();
+                        files.known.insert(touched.number, Known::ABANDONED);
                     } else {
                         self.files.set_source(touched.number, None);
                         self.dir.links().removed(&self.dir, &path);

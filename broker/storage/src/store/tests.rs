@@ -102,6 +102,7 @@ fn present(store: &Store, log: LogId) -> Vec<u64> {
 mod backup;
 mod cache;
 mod crashes;
+mod first_checkpoint;
 mod index;
 mod linking;
 mod memory;

@@ -32,7 +32,9 @@ impl Store {
     pub(crate) fn segment_after(&self, number: Option<u64>) -> Option<u64> {
         let behind = number.map_or(Bound::Unbounded, Bound::Excluded);
         let files = self.files.lock();
-        let next = files.known.range((behind, Bound::Unbounded)).next();
+        let mut rest = files.known.range((behind, Bound::Unbounded));
+        // An abandoned segment may lack its header.
+        let next = rest.find(|(_, known)| known.bytes > 0);
         next.map(|(number, _)| *number)
     }
 

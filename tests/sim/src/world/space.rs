@@ -76,10 +76,12 @@ impl World<'_> {
         };
         let shape = &self.plan.node;
         let retained = bytes(".retained").saturating_sub(THIN_FILES * shape.journal_file_bytes);
-        let (used, free) = (bytes("segments/") + retained, stats.disk_free_bytes);
+        let used = bytes("segments/") + bytes("aside/") + retained;
+        let free = stats.disk_free_bytes;
         let allowed = 2 * live + u64::from(shape.shards) * SHARD_BYTES;
         if used > allowed || free < stats.disk_reserve_bytes {
-            let what = format!("{live} live bytes keep {used}, and {free} are free");
+            let sizes = Vec::from_iter(files.iter().map(|(path, it)| (path, it.len())));
+            let what = format!("{live} live bytes keep {used}, and {free} are free: {sizes:?}");
             return Err(self.violated("space", what));
         }
         Ok(())
