@@ -28,6 +28,9 @@ use readers::Readers;
 pub(crate) const LOADS_MAX: usize = 2;
 /// How long a measurement of free disk space stays in use, in milliseconds.
 const DISK_LOOK_MS: u64 = 200;
+/// Bytes of new entries after which it is repeated sooner. A burst can take the whole reserve in
+/// that time.
+const DISK_LOOK_BYTES: u64 = 1 << 20;
 
 /// A node's files, and the handles to read and write them.
 pub(crate) struct LocalDisk {
@@ -48,6 +51,8 @@ struct Look {
     /// Milliseconds from `start` to the measurement, plus one; 0 if there is none.
     looked: AtomicU64,
     free: AtomicU64,
+    /// Bytes that were admitted or applied since the measurement.
+    added: AtomicU64,
 }
 
 impl LocalDisk {
@@ -69,6 +74,7 @@ impl LocalDisk {
                 start: now,
                 looked: AtomicU64::new(0),
                 free: AtomicU64::new(u64::MAX),
+                added: AtomicU64::new(0),
             },
         }
     }
@@ -80,19 +86,29 @@ impl LocalDisk {
         self.readers.free_memory();
     }
 
-    /// Free bytes on the disk, at most a moment old; 0 if the journal cannot get its next file.
-    pub(crate) fn free_bytes(&self, now: Instant) -> u64 {
+    /// Counts new bytes. True if the free space has to be measured again.
+    pub(crate) fn note_added(&self, bytes: u64) -> bool {
+        self.look.added.fetch_add(bytes, Ordering::Relaxed) + bytes >= DISK_LOOK_BYTES
+    }
+
+    /// Free bytes on the disk less the `pending` writes, at most a moment old; 0 if the journal
+    /// cannot get its next file.
+    pub(crate) fn free_bytes(&self, now: Instant, pending: impl FnOnce() -> u64) -> u64 {
         let look = &self.look;
         let elapsed = now.saturating_duration_since(look.start);
         let elapsed = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
         let now = elapsed.saturating_add(1);
         let looked = look.looked.load(Ordering::Acquire);
-        if looked != 0 && now.saturating_sub(looked) < DISK_LOOK_MS {
+        let is_recent = looked != 0 && now.saturating_sub(looked) < DISK_LOOK_MS;
+        if is_recent && look.added.load(Ordering::Relaxed) < DISK_LOOK_BYTES {
             return look.free.load(Ordering::Acquire);
         }
+        look.added.store(0, Ordering::Relaxed);
+        // Asked first, so that a checkpoint that ends in between is not missed.
+        let pending = pending();
         let free = match self.journal.room() {
             Ok(room) if room.next_file == NextFile::Refused => 0,
-            Ok(room) => room.free_bytes,
+            Ok(room) => room.free_bytes.saturating_sub(pending),
             Err(error) => {
                 tracing::warn!(%error, "cannot tell how much of the disk is free");
                 // The free space cannot be measured. Publishes are not refused for that: if the

@@ -136,6 +136,7 @@ impl<W: ShardWork> ShardReplica<W> {
                 entry: (entry, caller),
             } => {
                 self.plan.applied(bytes);
+                self.core.note_applied(bytes);
                 self.apply_one(index, (entry, body), Some(caller), now);
                 while let Some(((entry, caller), records)) = self.proposed.take_at((index, term)) {
                     self.plan.applied_joined();
@@ -152,6 +153,7 @@ impl<W: ShardWork> ShardReplica<W> {
                 let commands = W::decode(&header, body)
                     .map_err(|error| format!("entry {index} cannot be read: {error}"))?;
                 self.plan.applied(bytes);
+                self.core.note_applied(bytes);
                 for (number, command) in commands.enumerate() {
                     if number > 0 {
                         self.plan.applied_joined();

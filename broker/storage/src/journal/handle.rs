@@ -233,6 +233,11 @@ impl JournalHandle {
         })
     }
 
+    /// Makes new files small if one of the usual size would leave fewer free bytes than this.
+    pub fn leave_free(&self, bytes: u64) {
+        self.0.supply.leave_free(bytes);
+    }
+
     /// Refuses further appends and lets the routines end when everything queued is written and
     /// acknowledged. Returns at once; the caller has to wait for the routines itself. Records that
     /// do not fit on a full disk are dropped, and their `done` is never called.

@@ -50,6 +50,8 @@ struct SupplyState {
     held_up: Vec<(PathBuf, u64)>,
     spares: Vec<PathBuf>,
     number_next: u64,
+    /// What a new file of the usual size has to leave for checkpoints.
+    free_bytes_min: u64,
     stopping: bool,
     /// The disk was full when the last batch was written.
     is_refused: bool,
@@ -79,6 +81,7 @@ impl Supply {
             held_up: Vec::new(),
             spares,
             number_next,
+            free_bytes_min: 0,
             stopping: false,
             is_refused: false,
             broken: None,
@@ -135,6 +138,9 @@ impl Supply {
     pub(crate) fn make_any(&self, bytes_min: u64) -> Result<ActiveFile, DiskFailure> {
         let usual = self.options.file_bytes.max(bytes_min);
         let small = SMALL_FILE_BYTES.max(bytes_min);
+        if small < usual && self.would_crowd_out_checkpoints(usual) {
+            return self.make(small);
+        }
         match self.make(usual) {
             Err(failure) if small < usual && self.may_wait(&failure) => {
                 let made = self.make(small);
@@ -149,6 +155,20 @@ impl Supply {
             }
             made => made,
         }
+    }
+
+    pub(crate) fn leave_free(&self, bytes: u64) {
+        self.lock().free_bytes_min = bytes;
+    }
+
+    fn would_crowd_out_checkpoints(&self, file_bytes: u64) -> bool {
+        let left = self
+            .dir
+            .free_bytes()
+            .ok()
+            .and_then(|it| it.checked_sub(file_bytes));
+        let state = self.lock();
+        state.spares.is_empty() && left.is_some_and(|it| it < state.free_bytes_min)
     }
 
     /// Prepares a file of this size on the calling thread.

@@ -53,6 +53,13 @@ impl Core {
         self.catalogue.view.borrow().revision()
     }
 
+    /// Counts an applied entry. In a burst, the regular report of a full disk would come too late.
+    pub(crate) fn note_applied(&self, bytes: u64) {
+        if self.disk.note_added(bytes) && self.is_disk_short() {
+            self.tell_short();
+        }
+    }
+
     /// Tells all nodes that lead shards that this node's disk has less free space than the reserve.
     /// The report is repeated regularly, so it does no harm if one is lost.
     pub(crate) fn tell_short(&self) {

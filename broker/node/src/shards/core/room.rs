@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use millrace_types::{BATCH_BYTES_MAX, ErrorCode, Refusal, ShardId};
@@ -63,7 +63,9 @@ impl Core {
         self.check_serving()?;
         let slot = self.slots.serving(shard)?;
         self.check_room_of(shard)?;
-        slot.gate.enter(shard, bytes)
+        let permit = slot.gate.enter(shard, bytes)?;
+        self.disk.note_added(bytes);
+        Ok(permit)
     }
 
     /// Checks that there is room for more messages, in memory and on disk: on this node and, if it
@@ -88,7 +90,10 @@ impl Core {
 
     fn check_room_with(&self, shard: ShardId, lent: u64) -> Result<(), Refusal> {
         let now = self.host.now();
-        gate::check_disk(self.disk.free_bytes(now), self.disk_reserve_bytes() - lent)?;
+        gate::check_disk(
+            self.disk_free_bytes_at(now),
+            self.disk_reserve_bytes() - lent,
+        )?;
         if let Some((bytes, limit)) = self.memory_shortage(|limit| limit) {
             gate::check_memory(bytes, limit)?;
         }
@@ -160,9 +165,21 @@ impl Core {
         resident_bytes >= all / shards && self.unwritten_bytes() >= all
     }
 
-    /// Free disk space, as of a moment ago; 0 if the journal cannot get its next file.
+    /// Disk space that is free once the accepted messages are written, as of a moment ago; 0 if the
+    /// journal cannot get its next file.
     pub(crate) fn disk_free_bytes(&self) -> u64 {
-        self.disk.free_bytes(self.host.now())
+        self.disk_free_bytes_at(self.host.now())
+    }
+
+    fn disk_free_bytes_at(&self, now: Instant) -> u64 {
+        self.disk.free_bytes(now, || {
+            // A body leaves the journal only after a checkpoint has written it a second time.
+            let in_flight: u64 = self.slots.used().map(|it| it.gate.bytes()).sum();
+            let pending = 2 * in_flight + self.unwritten_bytes();
+            let margin = self.options.checkpoint_reserve_bytes();
+            self.disk.journal.leave_free(pending + margin);
+            pending
+        })
     }
 
     /// Free disk space below which publishes are refused: the configured reserve, and room for the

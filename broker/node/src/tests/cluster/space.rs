@@ -202,6 +202,72 @@ fn a_full_follower_takes_messages_again_when_a_quarter_of_the_queues_is_purged()
     });
 }
 
+fn small_reserve(options: &mut NodeOptions) {
+    options.disk_reserve_bytes = 4 * MIB;
+    options.journal.links = millrace_storage::LinkOptions::NEVER;
+}
+
+/// Fills one disk without a pause, which is a follower's if there is one.
+async fn outlasts_burst(cluster: Cluster, publishers: usize) {
+    cluster.declare(vec![topic(TOPIC, 1)]).await;
+    cluster.host.sleep(SOON).await;
+    let (nodes, name) = (cluster.alive(), address(TOPIC));
+    let shard = cluster.broker(0).partition_shard(&name, 0).await.unwrap();
+    let leader = cluster.leader(shard, &nodes).await;
+    let full = (leader + 1) % nodes.len();
+    let used = (1 << 40) - cluster.disk(full).free_bytes(Path::new("data")).unwrap();
+    cluster.disk(full).set_capacity(Some(used + 23 * MIB));
+    cluster.host.sleep(Duration::from_secs(1)).await;
+
+    let mut refused = None;
+    for _ in 0..120 / publishers {
+        let mut sent = Vec::new();
+        sent.resize_with(publishers, || cluster.send_one(TOPIC, sized(250_000, "")));
+        let replies = futures::future::join_all(sent).await;
+        refused = replies.into_iter().find_map(Result::err);
+        if refused.is_some() {
+            break;
+        }
+    }
+
+    let store = cluster
+        .broker(full)
+        .core
+        .slots
+        .owned(shard)
+        .store()
+        .unwrap();
+    let since = cluster.host.elapsed();
+    while store.memory_bytes() > 0 {
+        cluster.broker(full).checkpoint();
+        cluster.wait(since, "a checkpoint fits").await;
+    }
+    assert_eq!(refused.unwrap().code, ErrorCode::DiskFull);
+    cluster.broker(leader).trim(&name, 0, None).await.unwrap();
+    while cluster.send_one(TOPIC, sized(5, "")).await.is_err() {
+        cluster.wait(since, "publishes are taken again").await;
+    }
+}
+
+#[test]
+fn a_burst_of_concurrent_publishes_leaves_space_for_its_checkpoint() {
+    founded(164, (1, small_reserve), |it| outlasts_burst(it, 120));
+}
+
+#[test]
+fn a_burst_leaves_space_for_the_checkpoint_of_a_follower() {
+    live(165, small_reserve, |it| outlasts_burst(it, 1));
+}
+
+#[test]
+fn a_burst_gets_no_journal_file_that_takes_the_space_of_its_checkpoint() {
+    let change: fn(&mut NodeOptions) = |it| {
+        small_reserve(it);
+        it.journal.file_bytes = 16 * MIB;
+    };
+    founded(166, (1, change), |it| outlasts_burst(it, 1));
+}
+
 #[test]
 fn a_stream_under_retention_is_written_about_once() {
     const BYTES: usize = 250_000;
