@@ -116,13 +116,14 @@ impl Shortages {
             .retry_after_millis(RETRY_AFTER_MS))
     }
 
-    /// The most bytes that one of the other voters of a shard lacks for its reserve.
-    pub(crate) fn largest(&self, shard: ShardId, now: Instant) -> u64 {
+    /// The other voters of a shard that are short, each with the bytes that its reserve lacks.
+    pub(crate) fn lacking(&self, shard: ShardId, now: Instant) -> Vec<(NodeId, u64)> {
         let state = self.state();
         let voters = state.voters.get(&shard).into_iter().flatten();
-        let short = voters.filter_map(|node| state.short.get(node).filter(|it| it.until > now));
-        let lacking = short.map(|it| it.reserve_bytes.saturating_sub(it.free_bytes));
-        lacking.max().unwrap_or(0)
+        Vec::from_iter(voters.filter_map(|node| {
+            let short = state.short.get(node).filter(|it| it.until > now)?;
+            Some((*node, short.reserve_bytes.saturating_sub(short.free_bytes)))
+        }))
     }
 
     fn state(&self) -> MutexGuard<'_, ShortageState> {
@@ -156,7 +157,8 @@ mod tests {
         assert_eq!(refusal.code, ErrorCode::DiskFull);
         assert_eq!(refusal.metadata["node"], node.to_string());
         assert!(shortages.check(one, 5, now).is_ok());
-        assert_eq!([one, two].map(|it| shortages.largest(it, now)), [5, 0]);
+        assert!(matches!(shortages.lacking(one, now)[..], [(_, 5)]));
+        assert!(shortages.lacking(two, now).is_empty());
         assert!(shortages.check(two, 0, now).is_ok());
         assert!(shortages.check(one, 0, now + COUNTS_FOR).is_ok());
     }

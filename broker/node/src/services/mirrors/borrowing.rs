@@ -99,7 +99,7 @@ impl LinkDriver {
         if self.source.is_kafka() {
             return Ok(None);
         }
-        let (mut there, mut here) = (Vec::new(), Vec::new());
+        let mut there = Vec::new();
         for (shard, pairs) in sliced(pairs, |it| it.there.0) {
             let call = StateCall::Bytes(named(shard, &pairs));
             there.push(self.source.state_if_known::<u64>(call));
@@ -108,11 +108,16 @@ impl LinkDriver {
         let Some(there) = try_join_all(there).await?.into_iter().try_fold(0, add) else {
             return Ok(None);
         };
+        Ok(Some((there, self.own_bytes(pairs).await?)))
+    }
+
+    pub(super) async fn own_bytes(&self, pairs: &[LogPair]) -> Result<u64, Refusal> {
+        let mut here = Vec::new();
         for (shard, pairs) in sliced(pairs, |it| it.here.0) {
             let query = StateQuery::Bytes(pairs.iter().map(|it| it.here.1).collect());
             here.push(self.mirrors.state_query::<u64>(shard, query));
         }
-        Ok(Some((there, try_join_all(here).await?.into_iter().sum())))
+        Ok(try_join_all(here).await?.into_iter().sum())
     }
 
     /// Offers a change again that a full disk has refused. True if it is known to be stored.

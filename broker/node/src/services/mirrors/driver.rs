@@ -122,8 +122,8 @@ impl LinkDriver {
             following.push(driver.spawn(Box::pin(Arc::clone(&driver).store_troubles())));
             if !driver.source.is_kafka() {
                 following.push(driver.spawn(Box::pin(Arc::clone(&driver).copy_state())));
-                following.push(driver.spawn(Box::pin(Arc::clone(&driver).make_room())));
             }
+            following.push(driver.spawn(Box::pin(Arc::clone(&driver).make_room())));
         }
         DriverTasks {
             _following: following,

@@ -6,6 +6,9 @@
 //! stopped and their sources will fit, and it removes only as much as then arrives. The freed space
 //! stays in the disk's reserve, which only other borrowers may use.
 
+mod source_reader;
+mod space_budget;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,31 +16,32 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_engine::Shard;
 use millrace_engine::command::Superseded;
-use millrace_engine::mirror::{MirrorAppend, MirrorRun};
-use millrace_types::{ErrorCode, Offset, Refusal, ShardId};
+use millrace_engine::mirror::{COPIES_LEVEL, MirrorAppend, MirrorRun};
+use millrace_types::{ErrorCode, NodeId, Offset, Refusal, ShardId};
 
-use super::book::{LogCopy, LogPair};
+use self::source_reader::SourceReader;
+use self::space_budget::SpaceBudget;
+use super::book::{LinkBook, LogCopy, LogPair};
 use super::driver::LinkDriver;
-use super::remote::named;
 use super::removing::ChecksumPage;
 use super::serving::LINK_FRAME_BYTES;
-use super::state_calls::{StateCall, StateQuery};
+use super::state_calls::StateQuery;
 use super::stuck::COMPACTED_AFTER;
 use super::wire::{LogPosition, NamedLogs, ShardCall};
 use super::{LinkRights, Mirrors};
 use crate::base::refusals::not_yet;
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// A plan may read all records of the source. The next one waits this many times as long.
+const PAUSE_FACTOR: u32 = 10;
 
 /// One attempt to let some copies catch up.
-struct Swap {
-    pairs: Vec<LogPair>,
-    /// The copies are kept at this size.
-    bytes: u64,
-    /// The largest size of their sources that fits.
-    source_bytes_max: u64,
+struct Eviction {
+    pairs: BTreeMap<ShardId, Vec<LogPair>>,
+    budget: SpaceBudget,
+    reader: SourceReader,
     /// The copies that may still have records to remove, each with the offset of the first.
-    rest: Vec<(LogPair, Offset)>,
+    rest: BTreeMap<ShardId, Vec<(LogPair, Offset)>>,
 }
 
 impl Mirrors {
@@ -87,12 +91,15 @@ impl LinkDriver {
                 let place = (pair.here.1, *end);
                 (place, before.get(&place).copied().unwrap_or(later))
             }));
-            if due.values().flatten().any(|at| now >= *at) {
-                let has_removed = match self.plan_swap(short.into_keys().collect()).await {
-                    Some(swap) => self.run_swap(swap).await,
+            let is_due = due.values().flatten().any(|at| now >= *at);
+            if is_due && self.mirrors.has_level(COPIES_LEVEL) {
+                let plan = Box::pin(self.plan_eviction(short.into_keys().collect())).await;
+                let pause = host.now().saturating_duration_since(now) * PAUSE_FACTOR;
+                let has_removed = match plan {
+                    Some(eviction) => Box::pin(self.evict(eviction)).await,
                     None => false,
                 };
-                let next = later.filter(|_| !has_removed);
+                let next = (!has_removed).then_some(now + COMPACTED_AFTER + pause);
                 due.values_mut().for_each(|at| *at = at.and(next));
             }
         }
@@ -107,33 +114,57 @@ impl LinkDriver {
         short.map(|it| (it.pair.clone(), it.end)).collect()
     }
 
-    async fn plan_swap(&self, pairs: Vec<LogPair>) -> Option<Swap> {
-        let (mut shortage, mut held, mut rest) = (0, 0, Vec::new());
-        for pair in &pairs {
-            held += self.held_bytes(pair).await.ok()?;
-            let lacking = self.mirrors.state_query(pair.here.0, StateQuery::Shortage);
-            shortage = lacking.await.ok().map(|it: u64| it.max(shortage))?;
+    async fn plan_eviction(&self, short: Vec<LogPair>) -> Option<Eviction> {
+        let mut plan = Eviction {
+            pairs: BTreeMap::new(),
+            budget: SpaceBudget::default(),
+            reader: SourceReader::open(self).await.ok()?,
+            rest: BTreeMap::new(),
+        };
+        let opened = self.mirrors.host.now();
+        plan.budget.loan = self.mirrors.disk_loan_bytes();
+        let bytes_max = self.own_bytes(&short).await.ok()? + plan.budget.loan;
+        for pair in &short {
+            let (shard, held) = (pair.here.0, self.held_bytes(&mut plan.reader, pair).await);
+            plan.budget.shards.entry(shard).or_default().held += held.ok()?;
+            plan.pairs.entry(shard).or_default().push(pair.clone());
+            let rest = plan.rest.entry(shard).or_default();
             rest.push((pair.clone(), Offset::default()));
         }
-        let (_, own) = self.sizes(&pairs).await.ok()??;
-        let (fitting, loan) = (own.checked_sub(shortage)?, self.mirrors.disk_loan_bytes());
-        Some(Swap {
-            pairs,
-            // The disk stays short, but the loan has room for an append.
-            bytes: fitting + loan.saturating_sub(2 * LINK_FRAME_BYTES) / 2,
-            // A source that is as full as this cluster differs by the overhead of its files.
-            source_bytes_max: (fitting + loan / 2).checked_sub(held)?,
-            rest,
-        })
+        for (shard, pairs) in &plan.pairs {
+            if self.sizes(pairs).await.ok()?.is_none() {
+                let source = plan.reader.measure(self, pairs, bytes_max).await.ok()?;
+                plan.budget.shards.get_mut(shard)?.source = source;
+            }
+        }
+        if self.source.is_kafka() {
+            // Kafka may have been restored since the last refusal. Each new one follows a check.
+            let checked = self.await_book(|book: &LinkBook| {
+                let mut copies = short.iter().map(|it| book.logs.get(&it.here.1));
+                copies.all(|it| it.is_some_and(|it| it.is_refused_after(opened)))
+            });
+            self.mirrors.host.within(COMPACTED_AFTER, checked).await?;
+        }
+        for (shard, pairs) in &plan.pairs {
+            plan.budget.shards.get_mut(shard)?.at_start = self.own_bytes(pairs).await.ok()?;
+            let asked = self.mirrors.state_query(*shard, StateQuery::Shortage);
+            let voters: Vec<(NodeId, u64)> = asked.await.ok()?;
+            for (node, lacking) in voters {
+                let disk = plan.budget.disks.entry(node).or_default();
+                disk.lacking = disk.lacking.max(lacking);
+                disk.shards.insert(*shard);
+            }
+        }
+        Some(plan)
     }
 
     /// Ends when nothing is left to remove, or when nothing has arrived for a long time. True if it
     /// has removed anything.
-    async fn run_swap(&self, mut swap: Swap) -> bool {
+    async fn evict(&self, mut plan: Eviction) -> bool {
         let host = &self.mirrors.host;
         let (began, mut removed) = (host.now(), None);
-        while host.now() < removed.unwrap_or(began) + COMPACTED_AFTER && !swap.rest.is_empty() {
-            match self.remove_excess(&mut swap).await {
+        while host.now() < removed.unwrap_or(began) + COMPACTED_AFTER && !plan.rest.is_empty() {
+            match self.remove_excess(&mut plan).await {
                 Ok(0) => {}
                 Ok(bytes) => {
                     let link = &self.source.link.name;
@@ -148,22 +179,35 @@ impl LinkDriver {
     }
 
     /// Returns the number of bytes that it has removed.
-    async fn remove_excess(&self, swap: &mut Swap) -> Result<u64, Refusal> {
-        let (mut excess, mut removed) = (0, 0);
-        if !self.short_of_disk().is_empty()
-            && let Some((source, own)) = self.sizes(&swap.pairs).await?
-            && source <= swap.source_bytes_max
-        {
-            excess = own.saturating_sub(swap.bytes);
+    async fn remove_excess(&self, plan: &mut Eviction) -> Result<u64, Refusal> {
+        if self.short_of_disk().is_empty() {
+            return Ok(0);
         }
-        while removed < excess
-            && let Some((pair, from)) = swap.rest.last_mut()
-        {
-            match self.remove_page(pair, from, excess - removed).await? {
-                Some(bytes) => removed += bytes,
-                None => drop(swap.rest.pop()),
+        for (shard, pairs) in &plan.pairs {
+            let bytes = plan.budget.shards.entry(*shard).or_default();
+            match self.sizes(pairs).await? {
+                Some(sizes) => (bytes.source, bytes.present) = sizes,
+                None => bytes.present = self.own_bytes(pairs).await?,
             }
         }
+        let mut removed = 0;
+        for (shard, rest) in &mut plan.rest {
+            while let wanted @ 1.. = plan.budget.excess(*shard)
+                && let Some((pair, from)) = rest.last_mut()
+            {
+                let Some(gone) = self
+                    .remove_page(&mut plan.reader, pair, from, wanted)
+                    .await?
+                else {
+                    rest.pop();
+                    continue;
+                };
+                let bytes = plan.budget.shards.entry(*shard).or_default();
+                bytes.present = bytes.present.saturating_sub(gone);
+                removed += gone;
+            }
+        }
+        plan.rest.retain(|_, it| !it.is_empty());
         Ok(removed)
     }
 
@@ -171,11 +215,12 @@ impl LinkDriver {
     /// of the records that every bound queue has read.
     async fn remove_page(
         &self,
+        reader: &mut SourceReader,
         pair: &LogPair,
         from: &mut Offset,
         wanted: u64,
     ) -> Result<Option<u64>, Refusal> {
-        let Some((page, all)) = self.compacted_away(pair, *from).await? else {
+        let Some((page, all)) = self.compacted_away(reader, pair, *from).await? else {
             return Ok(None);
         };
         let mut end = page
@@ -196,11 +241,11 @@ impl LinkDriver {
     }
 
     /// The size of the records that would go if no bound queue held on to them.
-    async fn held_bytes(&self, pair: &LogPair) -> Result<u64, Refusal> {
+    async fn held_bytes(&self, reader: &mut SourceReader, pair: &LogPair) -> Result<u64, Refusal> {
         let none = Offset::default()..Offset::default();
         let (mut next, mut bytes) = (self.checksums(pair, none).await?.cursor, 0);
         while let Some(from) = next
-            && let Some((page, held)) = self.compacted_away(pair, from).await?
+            && let Some((page, held)) = self.compacted_away(reader, pair, from).await?
         {
             bytes += held.iter().map(|it| it.bytes).sum::<u64>();
             next = Some(page.scanned.end);
@@ -212,10 +257,11 @@ impl LinkDriver {
     /// copy's readers. `None` at its end.
     async fn compacted_away(
         &self,
+        reader: &mut SourceReader,
         pair: &LogPair,
         from: Offset,
     ) -> Result<Option<(ChecksumPage, Vec<Superseded>)>, Refusal> {
-        let kept = self.kept_at_source(pair, from).await?;
+        let kept = reader.kept(self, pair, from).await?;
         // Trims wait for their round.
         let start = kept.source.first.clamp(from, kept.to);
         let page = self.checksums(pair, start..kept.to).await?;
@@ -230,18 +276,5 @@ impl LinkDriver {
         let gone = values.filter(|it| is_followed(it.0.offset) && !is_live(it.0.offset));
         let gone = Vec::from_iter(gone.map(|it| it.0));
         Ok((start < kept.to && is_followed(start)).then_some((page, gone)))
-    }
-
-    async fn kept_at_source(&self, pair: &LogPair, from: Offset) -> Result<MirrorAppend, Refusal> {
-        let mut asked = named(pair.there.0, std::slice::from_ref(pair));
-        asked.logs[0].1.from = from;
-        let kept: MirrorAppend = self.source.state_call(StateCall::Kept(asked)).await?;
-        kept.check()?;
-        let life = (self.book.borrow().logs.get(&pair.here.1)).and_then(|it| it.life);
-        let is_same = (kept.source.log, Some(kept.source.life)) == (pair.there.1, life);
-        match is_same && kept.from == from && kept.to >= from {
-            true => Ok(kept),
-            false => Err(not_yet("the partition has changed at the source")),
-        }
     }
 }

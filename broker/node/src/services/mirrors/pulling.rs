@@ -21,7 +21,7 @@ use crate::base::refusals::{draining, not_yet};
 use crate::model::mirror_check::check_mirrored;
 
 /// An idle source sends a frame each second, but the largest one takes long on a slow line.
-const FRAME_WITHIN: Duration = Duration::from_secs(30);
+pub(super) const FRAME_WITHIN: Duration = Duration::from_secs(30);
 /// How long the other logs go on without one that has failed.
 const LEFT_OUT: Duration = Duration::from_millis(900);
 /// Frames that have arrived are stored together, until they have this size.

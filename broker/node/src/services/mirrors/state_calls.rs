@@ -83,7 +83,7 @@ pub(crate) enum StateQuery {
     DelayedCount(Address, Offset),
     Bytes(Vec<LogId>),
     Kept(LogPosition),
-    /// Reply: `u64`, as `Core::disk_shortage`.
+    /// Reply: that of `Core::disk_shortage`.
     Shortage,
 }
 

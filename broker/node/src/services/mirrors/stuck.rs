@@ -79,6 +79,10 @@ impl LogCopy {
         self.refused.is_some_and(|it| it.1.is_stuck())
     }
 
+    pub(super) fn is_refused_after(&self, time: Instant) -> bool {
+        self.refused.is_some_and(|it| it.1.seen > time)
+    }
+
     /// True if the log is refused for a quota or a full disk. An orphaned one takes no acks either.
     pub(super) fn lacks_space(&self) -> bool {
         self.is_refused() && self.refused.is_some_and(|it| is_lack_of_space(it.0))

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use millrace_types::{BATCH_BYTES_MAX, ErrorCode, Refusal, ShardId};
+use millrace_types::{BATCH_BYTES_MAX, ErrorCode, NodeId, Refusal, ShardId};
 
 use super::Core;
 use crate::base::gate::{self, Permit};
@@ -101,11 +101,14 @@ impl Core {
         self.check_fence(shard, now)
     }
 
-    /// The most bytes that the disk of any voter of a shard lacks for its reserve.
-    pub(crate) fn disk_shortage(&self, shard: ShardId) -> u64 {
-        let (reserve, free) = (self.disk_reserve_bytes(), self.disk_free_bytes());
-        let others = self.peers.shortages.largest(shard, self.host.now());
-        reserve.saturating_sub(free).max(others)
+    /// The voters of a shard that are short, each with the bytes that its reserve lacks.
+    pub(crate) fn disk_shortage(&self, shard: ShardId) -> Vec<(NodeId, u64)> {
+        let own = self
+            .disk_reserve_bytes()
+            .checked_sub(self.disk_free_bytes());
+        let mut all = self.peers.shortages.lacking(shard, self.host.now());
+        all.extend(own.map(|it| (self.id(), it)));
+        all
     }
 
     /// Whether publishes to a shard are refused with `DISK_FULL`.

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use futures::future::{join, join_all};
+use millrace_engine::mirror::MirrorAppend;
 use millrace_records::source::{KafkaChecksums, KafkaFetch, KafkaPosition, KafkaTrail};
 use millrace_records::{BatchError, FetchedPartition, Mirroring, unpacked_bytes_max};
 use millrace_types::{LogId, Offset, Refusal};
@@ -18,6 +19,7 @@ use crate::services::mirrors::book::{LogCopy, LogPair};
 use crate::services::mirrors::driver::{LinkDriver, PAUSE};
 use crate::services::mirrors::invalid;
 use crate::services::mirrors::pulling::UNPACKING_PARTS;
+use crate::services::mirrors::remote::RemoteSource;
 use crate::services::mirrors::wire::{LogChunk, LogSize};
 
 /// How long a broker holds a fetch for which it has nothing.
@@ -322,6 +324,50 @@ impl LinkDriver {
         self.mirrors.host.sleep(pause).await;
         // Kafka sends no partition then, but other brokers do.
         !is_unchecked && fetch.partitions.iter().any(Result::is_ok)
+    }
+
+    /// What Kafka has from an offset on, without the records, and its stable end.
+    pub(in crate::services::mirrors) async fn kept_by_kafka(
+        &self,
+        source: &RemoteSource,
+        pair: &LogPair,
+        from: Offset,
+    ) -> Result<(MirrorAppend, Offset), Refusal> {
+        let (host, client) = (&self.mirrors.host, source.client().await?);
+        let mut asked = KafkaPosition::start(pair.address.name(), pair.index, pair.there.1);
+        asked.offset = from;
+        let found = loop {
+            let fetch = client.fetch(vec![asked.clone()], FETCH_WAIT).await;
+            let mut fetch = fetch.map_err(invalid)?;
+            host.sleep(fetch.throttle.clamp(IDLE, THROTTLE_MAX)).await;
+            let found = fetch.partitions.pop();
+            match found.ok_or_else(|| invalid("Kafka has sent no partition"))? {
+                Ok(it) if it.first > asked.offset => asked.offset = it.first,
+                Ok(it) if !it.records.is_empty() => break it,
+                _ if !fetch.throttle.is_zero() => {}
+                found => break found.map_err(invalid)?,
+            }
+        };
+        let own = self.mirrors.own_facts(std::slice::from_ref(pair)).await;
+        if own
+            .get(&pair.here.1)
+            .is_none_or(|it| truncated_at(it).is_some())
+        {
+            return Err(invalid("Kafka may have lost records of the copy"));
+        }
+        let (mut how, stable) = (self.mirroring(pair), found.stable);
+        how.bytes_max = CONVERTED_BYTES_MAX;
+        let appends = millrace_host::blocking(host, move || found.appends(&asked, how)).await;
+        let appends = appends.ok_or_else(draining)?;
+        let mut kept = MirrorAppend {
+            from,
+            ..MirrorAppend::default()
+        };
+        for (next, _) in appends.map_err(|error| invalid(error.to_string()))? {
+            (kept.source, kept.to) = (next.source, next.to);
+            kept.runs.extend(next.runs);
+        }
+        Ok((kept, stable))
     }
 
     fn mirroring(&self, pair: &LogPair) -> Mirroring {

@@ -1,5 +1,7 @@
 //! A standby whose disk or quota is full. It has to follow what frees space at the source.
 
+mod kafka;
+
 use std::ops::Range;
 use std::path::Path;
 
@@ -24,16 +26,21 @@ impl Site {
     async fn reaches_reserve(&self) {
         (0..3).for_each(|node| self.0.disk(node).set_capacity(Some(0)));
         self.pass_seconds(8).await;
+        self.lacks(self.broker().core.disk_reserve_bytes() / 16);
+        self.pass_seconds(2).await;
+        assert!((0..3).all(|node| self.0.broker(node).core.is_disk_short()));
+    }
+
+    /// Leaves each disk this much less than its reserve.
+    fn lacks(&self, bytes: u64) {
         for node in 0..3 {
             let disk = self.0.disk(node);
             disk.set_capacity(None);
             let used = disk.capacity_bytes(Path::new("/")).unwrap()
                 - disk.free_bytes(Path::new("/")).unwrap();
             let reserve = self.0.broker(node).core.disk_reserve_bytes();
-            disk.set_capacity(Some(used + reserve - reserve / 16));
+            disk.set_capacity(Some(used + reserve - bytes));
         }
-        self.pass_seconds(2).await;
-        assert!((0..3).all(|node| self.0.broker(node).core.is_disk_short()));
     }
 
     async fn compacts(&self, lag_ms_max: Option<u64>) {
@@ -140,31 +147,83 @@ fn a_full_disk_takes_the_records_that_replace_others_within_a_part_of_its_reserv
     });
 }
 
+fn small_disk(options: &mut NodeOptions) {
+    (options.disk_reserve_bytes, options.journal.file_bytes) = (4 * RESERVE, 2 << 20);
+    options.fit(0);
+}
+
+/// The source replaces all keys by more than fit, and later deletes some of these.
+async fn replaces_all_keys(east: Site, west: Site, link: v1::LinkSpec) {
+    east.compacts(Some(4_000)).await;
+    east.put_all(0..24, Some(500_000)).await;
+    let asked = v1::CreateLinkRequest {
+        spec: Some(link),
+        ..Default::default()
+    };
+    west.broker().create_link(asked).await.unwrap();
+    west.synced().await;
+    west.reaches_reserve().await;
+    let old = west.offsets().await;
+    assert_eq!(old.len(), 26);
+    east.set(Fault::Cut);
+    east.put_all(100..134, Some(500_000)).await;
+    east.put_all(0..24, None).await;
+    east.pass_seconds(10).await;
+    east.set(Fault::None);
+
+    west.pass_seconds(110).await;
+    assert!(west.offsets().await.starts_with(&old));
+    east.put_all(122..134, None).await;
+
+    let until = west.0.host.elapsed() + Duration::from_secs(240);
+    while west.offsets().await != east.offsets().await {
+        assert!(west.0.host.elapsed() < until, "{:?}", west.offsets().await);
+        west.pass_seconds(20).await;
+    }
+}
+
+async fn follows_replaced_keys(east: Site, west: Site) {
+    replaces_all_keys(east.clone(), west.clone(), spec("dr", "shop/*")).await;
+    assert!(west.records().await == east.records().await);
+}
+
 #[test]
 fn a_full_disk_gives_up_old_values_first_only_if_the_state_of_the_source_fits() {
-    let options: fn(&mut NodeOptions) = |it| {
-        (it.disk_reserve_bytes, it.journal.file_bytes) = (4 * RESERVE, 2 << 20);
-        it.fit(0);
+    sites_with(4, [small_disk, small_disk], follows_replaced_keys);
+}
+
+#[test]
+fn a_full_disk_gives_up_old_values_for_a_source_that_cannot_tell_its_size() {
+    let older: fn(&mut NodeOptions) = |it| {
+        small_disk(it);
+        it.feature_level_max = 5;
     };
-    sites_with(4, [options; 2], |east, west| async move {
+    sites_with(4, [older, small_disk], follows_replaced_keys);
+}
+
+#[test]
+fn a_full_disk_gives_up_no_more_values_if_another_program_takes_the_freed_space() {
+    sites_with(4, [small_disk, small_disk], |east, west| async move {
         east.compacts(Some(4_000)).await;
-        east.put_all(0..24, Some(500_000)).await;
+        east.put_all(0..20, Some(500_000)).await;
         west.follows().await;
         west.reaches_reserve().await;
-        let old = west.offsets().await;
-        east.set(Fault::Cut);
-        east.put_all(100..134, Some(500_000)).await;
-        east.put_all(0..24, None).await;
-        east.pass_seconds(10).await;
-        east.set(Fault::None);
+        let other = west.clone();
+        west.0.host.spawn(Box::pin(async move {
+            loop {
+                other.lacks(RESERVE + RESERVE / 16);
+                other.0.host.sleep(Duration::from_millis(20)).await;
+            }
+        }));
+        west.pass_seconds(2).await;
+
+        east.put_all(0..20, None).await;
 
         west.pass_seconds(110).await;
-        assert!(west.offsets().await.starts_with(&old));
-        east.put_all(122..134, None).await;
-
-        west.pass_seconds(170).await;
-        assert_eq!(west.offsets().await, east.offsets().await);
-        assert!(west.records().await == east.records().await);
+        let left = west.offsets().await;
+        assert_eq!((left.len(), left.last()), (15, Some(&21)));
+        west.pass_seconds(190).await;
+        assert_eq!(west.offsets().await, left);
     });
 }
 
