@@ -49,7 +49,6 @@ pub(crate) const EXHAUSTIVE: &str = "\
         | test(::a_shard_is_not_needed_after_its_last_lasting_session_) \
         | test(::letters_for_a_stored_topic_that_is_away_) \
         | test(::letters_for_a_queue_that_is_away_) \
-        | test(cluster::space::a_burst_) \
         | test(::each_replica_takes_at_most_twice_its_live_bytes_) \
         | test(::letters_outlast_a_full_disk_and_the_deletion_) \
         | test(::clients_that_do_not_read_stay_within_a_budget_) \
