@@ -43,7 +43,7 @@ pub(crate) const EXHAUSTIVE: &str = "\
         test(::a_receiver_that_crashes_anywhere_) \
         | test(::a_single_node_shows_everything_or_names_what_is_missing_) \
         | test(::the_replay_may_begin_with_a_checkpoint_after_any_entry) \
-        | test(/cluster::links::(a_promotion_can|garbled|rounds_go_on)/) \
+        | test(/cluster::links::(a_promotion_can|garbled|recreated|rounds_go_on)/) \
         | test(/cluster::links::(deleted|diverged|exchanges|full|members|replication|state)::/) \
         | test(::wills_of_a_killed_node_leave_in_batches_) \
         | test(::a_shard_is_not_needed_after_its_last_lasting_session_) \

@@ -225,11 +225,21 @@ impl Mirrors {
                 let look = move |it: &Shard| handed_groups(it, &topics, after.as_ref());
                 self.ask_encoded(shard, look).await
             }
-            StateQuery::CopiedGroups(epoch, after) => {
-                let look = move |it: &Shard| copied_groups(it, epoch, after);
-                self.ask_encoded(shard, look).await
-            }
+            StateQuery::CopiedGroups(epoch, after) => self.list_groups(shard, epoch, after).await,
         }
+    }
+
+    async fn list_groups(
+        &self,
+        shard: ShardId,
+        epoch: u64,
+        after: Option<GroupName>,
+    ) -> Result<Bytes, Refusal> {
+        let view = self.view();
+        let link = view.topology()?.links().find(|it| it.epoch == epoch);
+        let patterns = link.map(|it| it.patterns.clone()).unwrap_or_default();
+        let look = move |it: &Shard| copied_groups(it, epoch, &patterns, after);
+        self.ask_encoded(shard, look).await
     }
 
     /// The present life of an exchange.
@@ -462,13 +472,23 @@ fn sessions(shard: &Shard, exchange: &Address, clients: &[String], ids: PacketId
     encode(&(read, Vec::from_iter(found.into_iter().flatten())))
 }
 
+/// A link inherits the group of a deleted link only if it has all of its topics. Otherwise the
+/// group may be from another source, and have offsets of its own in this link's topics.
 fn copied_groups(
     shard: &Shard,
     epoch: u64,
+    patterns: &[String],
     after: Option<GroupName>,
 ) -> Vec<(GroupName, GroupCursors)> {
     let own = shard.copied_groups(epoch, after.clone());
-    let inherited = shard.copied_groups(DELETED_EPOCH, after);
+    let inherited = shard.copied_groups(DELETED_EPOCH, after).filter(|name| {
+        let group = shard.groups().get(name);
+        group.is_none_or(|it| {
+            it.cursors()
+                .keys()
+                .all(|topic| link_matches(patterns, topic))
+        })
+    });
     let mut names = BTreeSet::from_iter(own.take(PAGE_GROUPS_MAX));
     names.extend(inherited.take(PAGE_GROUPS_MAX));
     let found = names.into_iter().take(PAGE_GROUPS_MAX).map(|name| {

@@ -6,6 +6,20 @@ use super::state::HOUR;
 use super::*;
 use crate::tests::cluster::last_values::plant;
 
+impl Site {
+    async fn follows_only(&self, topics: &str) {
+        let asked = v1::CreateLinkRequest {
+            spec: Some(v1::LinkSpec {
+                queues: Vec::new(),
+                ..spec("dr", topics)
+            }),
+            ..Default::default()
+        };
+        self.broker().create_link(asked).await.unwrap();
+        self.synced().await;
+    }
+}
+
 #[test]
 fn a_new_link_removes_what_the_source_has_deleted_since_the_old_one() {
     sites(80, |east, west| async move {
@@ -54,15 +68,7 @@ fn a_new_link_removes_what_the_source_has_deleted_since_the_old_one() {
 
 /// The old side has a queue outside the link, and both sides write to its topic after a promotion.
 async fn discards_beside_own_queue(east: Site, west: Site, mode: Mode) {
-    let only_topic = || v1::CreateLinkRequest {
-        spec: Some(v1::LinkSpec {
-            queues: Vec::new(),
-            ..spec("dr", "shop/*")
-        }),
-        ..Default::default()
-    };
-    west.broker().create_link(only_topic()).await.unwrap();
-    west.synced().await;
+    west.follows_only("shop/*").await;
     west.promote(mode).await.unwrap();
     west.shows(|it| it.stage() == Stage::Promoted).await;
     west.pass_seconds(5).await;
@@ -72,8 +78,7 @@ async fn discards_beside_own_queue(east: Site, west: Site, mode: Mode) {
         .unwrap();
     east.publish(TOPIC, "east").await.unwrap();
     west.publish(TOPIC, "west").await.unwrap();
-    east.broker().create_link(only_topic()).await.unwrap();
-    east.synced().await;
+    east.follows_only("shop/*").await;
 
     east.discards(&[TOPIC]).await;
 
@@ -92,5 +97,35 @@ fn a_queue_outside_the_link_keeps_its_position_in_a_new_copy() {
 fn a_queue_outside_the_link_misses_nothing_at_offsets_that_both_sides_have_used() {
     sites(82, |east, west| {
         discards_beside_own_queue(east, west, Mode::Planned)
+    });
+}
+
+#[test]
+fn a_link_spares_the_group_of_a_deleted_link_with_other_topics() {
+    const OTHER: &str = "topic/shop/other";
+    sites(83, |east, west| async move {
+        let group = GroupName::new("shop", "readers").unwrap();
+        east.0.declare(vec![topic(OTHER, 1)]).await;
+        east.publish(OTHER, "1").await.unwrap();
+        east.commit_first(&group).await;
+        west.follows_only("shop/orders").await;
+        assert_eq!(west.broker().delete_link("dr").await, Ok(true));
+        west.follows_only("shop/other").await;
+        let own = vec![NewCursor {
+            topic: address(OTHER),
+            partition: 0,
+            offset: Some(Offset::new(1)),
+            text: String::new(),
+        }];
+
+        west.broker()
+            .commit_cursors(&group, None, own)
+            .await
+            .unwrap();
+        west.caught_up().await;
+
+        let leader = west.0.leader(group.shard(SHARDS), &[0, 1, 2]).await;
+        let found = west.0.broker(leader).group(&group).await.unwrap().group;
+        assert!(found.cursors().contains_key(&address(OTHER)));
     });
 }

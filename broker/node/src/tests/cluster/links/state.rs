@@ -27,7 +27,7 @@ fn numbered(sequence: u32) -> DedupId {
 
 impl Site {
     /// Waits for a round and a pass that begin after this call.
-    async fn caught_up(&self) -> v1::LinkStatus {
+    pub(super) async fn caught_up(&self) -> v1::LinkStatus {
         let (host, since) = (&self.0.host, self.0.host.elapsed());
         self.shows(|it| {
             let lag = Duration::try_from(it.progress_lag.unwrap()).unwrap();
