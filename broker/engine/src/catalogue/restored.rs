@@ -86,6 +86,12 @@ impl Topology {
         self.restored.as_deref()
     }
 
+    /// The time of the latest restore, from a backup or from old volumes.
+    #[must_use]
+    pub const fn renumbered_at(&self) -> Option<Wall> {
+        self.renumbered_at
+    }
+
     /// True while the cluster delivers nothing, and removes nothing because of time.
     #[must_use]
     pub fn is_held(&self) -> bool {

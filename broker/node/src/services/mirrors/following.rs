@@ -27,7 +27,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Permissions and the messages of stopped objects change without a revision.
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
 /// More offsets than a source gives between two comparisons.
-const OUT_OF_REACH: u64 = 1 << 40;
+pub(super) const OUT_OF_REACH: u64 = 1 << 40;
 const COMPARE_PAUSE: Duration = Duration::from_millis(50);
 /// Upper bound of the proposals that a driver makes at a time for objects or progress.
 pub(super) const PROPOSALS_MAX: usize = 64;

@@ -50,6 +50,16 @@ pub(super) enum StateCall {
     /// The first messages that the named partition has from its position on. Reply: `MirrorAppend`,
     /// without records.
     Kept(NamedLogs),
+    /// Reply: `Option<LastRestore>`.
+    LastRestore,
+}
+
+/// The latest restore of a source, from a backup or from old volumes.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct LastRestore {
+    pub(super) at: Wall,
+    /// The backup from which the cluster began, as `CLUSTER-ID/TIME`.
+    pub(super) backup: Option<String>,
 }
 
 /// A call to the leader of a shard, in either cluster.

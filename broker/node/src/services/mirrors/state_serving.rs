@@ -21,8 +21,8 @@ use super::flushing::open;
 use super::readers::uncommitted;
 use super::serving::check_count;
 use super::state_calls::{
-    CursorNames, Inventory, KeyKind, KeyPage, KeyRange, KeyRead, ListedKeys, OfferedPolicies,
-    StateCall, StateQuery, covers,
+    CursorNames, Inventory, KeyKind, KeyPage, KeyRange, KeyRead, LastRestore, ListedKeys,
+    OfferedPolicies, StateCall, StateQuery, covers,
 };
 use super::wire::{PAGE_BYTES, ShardCall, encode, encoded_bytes, unknown_call};
 use super::{LinkRight, LinkRights, Mirrors};
@@ -98,12 +98,26 @@ impl Mirrors {
                 encode(&self.state_query::<u64>(named.shard, query).await?)
             }
             StateCall::Kept(named) => self.offer_kept(named, rights).await?,
-            StateCall::ForcedFrom => {
-                let (view, forced) = (self.view(), LinkStage::Promoted(Promotion::Forced));
-                let links = view.topology()?.links().filter(|it| it.stage == forced);
-                encode(&BTreeSet::from_iter(links.map(|it| &it.source_cluster)))
-            }
+            StateCall::LastRestore => encode(&self.offer_restore()?),
+            StateCall::ForcedFrom => self.offer_forced()?,
         })
+    }
+
+    fn offer_forced(&self) -> Result<Bytes, Refusal> {
+        let (view, forced) = (self.view(), LinkStage::Promoted(Promotion::Forced));
+        let links = view.topology()?.links().filter(|it| it.stage == forced);
+        Ok(encode(&BTreeSet::from_iter(
+            links.map(|it| &it.source_cluster),
+        )))
+    }
+
+    fn offer_restore(&self) -> Result<Option<LastRestore>, Refusal> {
+        let view = self.view();
+        let backup = view.restored_from().map(|it| it.backup.clone());
+        Ok(view
+            .topology()?
+            .renumbered_at()
+            .map(|at| LastRestore { at, backup }))
     }
 
     pub(super) async fn state_query<T: DeserializeOwned>(

@@ -7,6 +7,15 @@ use super::*;
 use crate::tests::cluster::last_values::plant;
 
 impl Site {
+    /// Does what follows a restore from old volumes.
+    async fn renumbers(&self) {
+        let broker = self.broker();
+        let at = broker.wall();
+        for shard in (0..=SHARDS).map(ShardId::new) {
+            broker.begin_anew(shard, at).await.unwrap();
+        }
+    }
+
     async fn follows_only(&self, topics: &str) {
         let asked = v1::CreateLinkRequest {
             spec: Some(v1::LinkSpec {
@@ -127,5 +136,23 @@ fn a_link_spares_the_group_of_a_deleted_link_with_other_topics() {
         let leader = west.0.leader(group.shard(SHARDS), &[0, 1, 2]).await;
         let found = west.0.broker(leader).group(&group).await.unwrap().group;
         assert!(found.cursors().contains_key(&address(OTHER)));
+    });
+}
+
+#[test]
+fn a_queue_of_the_standby_keeps_its_position_when_the_source_is_restored() {
+    sites(84, |east, west| async move {
+        west.follows_only("shop/*").await;
+        west.0.declare(vec![bound(BOUND, TOPIC, "#")]).await;
+        west.accept_one(BOUND).await;
+        west.accept_one(BOUND).await;
+        east.renumbers().await;
+        east.publish(TOPIC, "new").await.unwrap();
+
+        west.discards(&[TOPIC]).await;
+
+        let broker = west.0.broker(west.leader(BOUND).await);
+        let next = broker.receive(receive(BOUND, 1, SOON / 2)).await.unwrap();
+        assert_eq!(texts(&next), ["new"]);
     });
 }
