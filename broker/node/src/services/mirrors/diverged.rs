@@ -1,11 +1,12 @@
 //! What the old side of a forced promotion holds beside its logs: sessions, retained and delayed
 //! messages, and those that wait for a full queue. The way back names all of it, and deletes it
-//! only with `link discard`, which saves it first.
+//! only with `link discard`, which saves it first. The same holds for the sessions and retained
+//! messages of a standby whose source was restored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use futures::future::try_join_all;
+use futures::future::{try_join, try_join_all};
 use millrace_engine::catalogue::Topology;
 use millrace_engine::client_sessions::{CopiedSession, CopiedSessions, PacketIds};
 use millrace_engine::last_values::CopiedValue;
@@ -241,17 +242,23 @@ impl RemoteSource {
         }
     }
 
-    /// On the way back from a forced promotion, counts the keys that are no copies.
+    /// On the way back from a forced promotion, and with a restored source, counts the keys that
+    /// are no copies of its present history.
     pub(super) async fn diverged_keys(&self, offer: &ObjectPage) -> Result<KeyCounts, Refusal> {
         let (mirrors, view, mut found) = (&self.mirrors, self.mirrors.view(), BTreeMap::new());
         // The copies of a deleted link can be promoted without their source.
         if offer.cluster.is_empty() {
             return Ok(found);
         }
-        let forced: Option<BTreeSet<String>> = self.state_if_known(StateCall::ForcedFrom).await?;
-        if !forced
-            .is_some_and(|it| it.contains(&mirrors.cluster_id()) || self.is_forced_back(offer))
-        {
+        let forced = self.state_if_known::<BTreeSet<String>>(StateCall::ForcedFrom);
+        let (forced, restore) = try_join(forced, self.last_restore()).await?;
+        let is_forced = forced
+            .is_some_and(|it| it.contains(&mirrors.cluster_id()) || self.is_forced_back(offer));
+        // A new link is stored first, and an upgrade must not stop one from before level 6.
+        let is_restored = restore.is_some()
+            && self.link.source_cluster == offer.cluster
+            && view.topology()?.link_options(&self.link.name).is_some();
+        if !is_forced && !is_restored {
             return Ok(found);
         }
         let there: Inventory = self.state_call(StateCall::Inventory).await?;
@@ -264,7 +271,12 @@ impl RemoteSource {
         let is_planned =
             (offer.objects.iter()).any(|it| self.taken_over(it) == Some(Promotion::Planned));
         for (exchange, kind) in here.keys.into_keys() {
-            let is_handed = is_planned && topology.handover(&exchange).is_some();
+            let is_handed = topology
+                .handover(&exchange)
+                .is_some_and(|it| match is_forced {
+                    true => is_planned,
+                    false => it.to == offer.cluster,
+                });
             if is_handed || !self.link.matches(&exchange) || topology.exchange(&exchange).is_none()
             {
                 continue;

@@ -77,6 +77,8 @@ struct PassMemory {
     ids: BTreeMap<LogId, Offset>,
     /// What may have copies here; `None` before the first pass.
     keyed: Option<BTreeSet<(Address, KeyKind)>>,
+    /// The latest `Inventory::life`.
+    life: Option<u64>,
     /// When an older source was asked.
     seldom: Option<Instant>,
     /// Number of the keys that the last pass has compared.
@@ -179,6 +181,15 @@ impl LinkDriver {
         let mut uncopied = uncopied::of_state(&self.source.link, inventory.as_ref());
         let mut result = Ok(());
         if let Some(inventory) = &inventory {
+            if memory
+                .life
+                .replace(inventory.life)
+                .is_some_and(|it| it != inventory.life)
+            {
+                // The next pass waits for a comparison, which stops what it would overwrite.
+                self.book.send_modify(|book| book.revision = None);
+                return Err(not_yet("the source has just been restored"));
+            }
             let pass = StatePass {
                 driver: self,
                 number: self.next_pass(),

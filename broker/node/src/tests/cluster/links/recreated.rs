@@ -2,7 +2,7 @@
 
 use millrace_engine::client_sessions::Farewell;
 
-use super::state::HOUR;
+use super::state::{DEVICES, HOUR, PLANT};
 use super::*;
 use crate::tests::cluster::last_values::plant;
 
@@ -154,5 +154,37 @@ fn a_queue_of_the_standby_keeps_its_position_when_the_source_is_restored() {
         let broker = west.0.broker(west.leader(BOUND).await);
         let next = broker.receive(receive(BOUND, 1, SOON / 2)).await.unwrap();
         assert_eq!(texts(&next), ["new"]);
+    });
+}
+
+#[test]
+fn sessions_and_last_values_that_a_restored_source_lacks_are_saved_and_do_not_return() {
+    sites(85, |east, west| async move {
+        east.0.has_exchanges().await;
+        east.0.declare(vec![plant()]).await;
+        east.0.keep(0, ["gone=1", "kept=new"]).await;
+        let session = east.enrol("valve", HOUR).await;
+        session.disconnect(Farewell::Normal, None).await;
+        east.command("late").await;
+        west.follows_all_topics().await;
+        east.set(Fault::Cut);
+        east.0.keep(0, ["gone=", "kept=old"]).await;
+        assert_eq!(east.fetch("valve", 1).await, ["late"]);
+        east.renumbers().await;
+        east.set(Fault::None);
+
+        west.shows(|it| shown(it, PLANT).state() == State::Diverged)
+            .await;
+        west.discards(&[TOPIC, JOBS, BOUND]).await;
+        west.synced().await;
+        let saved = west.discards(&[DEVICES, PLANT]).await;
+
+        for text in ["late ", "new "] {
+            assert!(saved.iter().any(|it| it.contains(text)), "{saved:?}");
+        }
+        west.shows(|it| it.trouble().is_none()).await;
+        west.takes_over().await;
+        assert_eq!(west.0.values(0, "#").await, ["kept=old"]);
+        assert_eq!(west.fetch("valve", 9).await, [""; 0]);
     });
 }

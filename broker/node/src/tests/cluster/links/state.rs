@@ -12,8 +12,8 @@ use crate::services::client_sessions::session::ClientSession;
 use crate::services::live::message::LiveMessage;
 use crate::tests::cluster::last_values::plant;
 
-const DEVICES: &str = "topic/shop/amq.topic";
-const PLANT: &str = "topic/test/plant";
+pub(super) const DEVICES: &str = "topic/shop/amq.topic";
+pub(super) const PLANT: &str = "topic/test/plant";
 pub(super) const HOUR: Duration = Duration::from_secs(3_600);
 
 fn numbered(sequence: u32) -> DedupId {
