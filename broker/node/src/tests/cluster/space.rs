@@ -202,6 +202,32 @@ fn a_full_follower_takes_messages_again_when_a_quarter_of_the_queues_is_purged()
     });
 }
 
+#[test]
+fn a_segment_of_an_incomplete_copy_is_set_aside_and_not_freed() {
+    live(167, small_reserve, |cluster| async move {
+        cluster.declare(vec![queue(QUEUE)]).await;
+        let shard = cluster.shard(QUEUE);
+        cluster.kill(2);
+        let segment = format!("data/shards/{shard}/segments/0000000000000000.seg");
+        let made = cluster
+            .disk(2)
+            .open(Path::new(&segment), OpenMode::CreateNew);
+        drop(made.unwrap());
+
+        cluster.start(2);
+        cluster.send_one(QUEUE, sized(5, "")).await.unwrap();
+        let leader = cluster.leader(shard, &cluster.alive()).await;
+        cluster.catches_up(2, leader, shard).await;
+        cluster.broker(2).checkpoint();
+        cluster.host.sleep(SOON).await;
+        cluster.kill(2);
+        cluster.start(2);
+
+        let aside = cluster.disk(2).list(Path::new("data/aside"));
+        assert_eq!(aside.unwrap(), [format!("{shard}-0000000000000000.seg.0")]);
+    });
+}
+
 fn small_reserve(options: &mut NodeOptions) {
     options.disk_reserve_bytes = 4 * MIB;
     options.journal.links = millrace_storage::LinkOptions::NEVER;
