@@ -46,6 +46,8 @@ enum Fault {
     NoBrowseOf(&'static str),
     /// The receiver has no quota for the messages of this object.
     QuotaOf(&'static str),
+    /// The receiver can never store the next messages of this object.
+    TooLargeOf(&'static str),
 }
 
 /// A cluster, and the line on which the other one reaches it.
@@ -94,15 +96,19 @@ impl LinkTransport for Site {
     }
 
     fn admit(&self, to: Address, bytes: u64) -> BoxFuture<'_, Result<Box<dyn Send>, Refusal>> {
-        let is_refused = matches!(self.fault(), Fault::QuotaOf(full) if to == address(full));
+        let fault = self.fault();
         Box::pin(async move {
-            match is_refused && bytes > 0 {
-                true => Err(
-                    Refusal::new(ErrorCode::QuotaExceeded, "the quota is used up")
-                        .with("limit", "1000")
-                        .with("actual", "1500"),
-                ),
-                false => Ok(Box::new(()) as Box<dyn Send>),
+            match fault {
+                Fault::QuotaOf(full) if to == address(full) && bytes > 0 => Err(Refusal::new(
+                    ErrorCode::QuotaExceeded,
+                    "the quota is used up",
+                )
+                .with("limit", "1000")
+                .with("actual", "1500")),
+                Fault::TooLargeOf(it) if to == address(it) && bytes > 0 => {
+                    Err(Refusal::new(ErrorCode::InvalidArgument, "too large"))
+                }
+                _ => Ok(Box::new(()) as Box<dyn Send>),
             }
         })
     }
@@ -156,11 +162,15 @@ impl Site {
     }
 
     async fn records(&self) -> Vec<(u64, u64, Bytes)> {
-        let (broker, mut from) = (self.0.broker(self.leader(TOPIC).await), Position::Earliest);
+        self.records_of(TOPIC).await
+    }
+
+    async fn records_of(&self, topic: &str) -> Vec<(u64, u64, Bytes)> {
+        let (broker, mut from) = (self.0.broker(self.leader(topic).await), Position::Earliest);
         let mut all = Vec::new();
         loop {
             let read = Read {
-                address: address(TOPIC),
+                address: address(topic),
                 partition: 0,
                 from,
                 messages_max: 100,

@@ -86,6 +86,26 @@ impl Site {
 }
 
 #[test]
+fn a_message_that_the_standby_can_never_store_holds_up_no_ack() {
+    sites(4, |east, west| async move {
+        west.follows().await;
+        east.set(Fault::TooLargeOf(JOBS));
+        east.publish(JOBS, "3").await.unwrap();
+        east.accept_one(JOBS).await;
+        east.accept_one(BOUND).await;
+
+        west.pass_seconds(40).await;
+
+        let status = west.shows(|_| true).await;
+        assert_eq!(shown(&status, JOBS).state(), State::Stopped);
+        west.promote(Mode::Forced).await.unwrap();
+        west.shows(|it| it.stage() == Stage::Promoted).await;
+        assert_eq!(west.take(BOUND).await, ["2"]);
+        assert_eq!(west.take(JOBS).await, ["2"]);
+    });
+}
+
+#[test]
 fn a_full_standby_keeps_the_old_values_of_keys_until_the_new_ones_fit() {
     sites(4, |east, west| async move {
         east.compacts(Some(4_000)).await;

@@ -2,6 +2,7 @@
 
 use millrace_engine::client_sessions::Farewell;
 
+use super::replication::{WORK, with_replicas};
 use super::state::{DEVICES, HOUR, PLANT};
 use super::*;
 use crate::tests::cluster::last_values::plant;
@@ -35,8 +36,10 @@ fn a_new_link_removes_what_the_source_has_deleted_since_the_old_one() {
         east.0.has_exchanges().await;
         east.0.declare(vec![plant()]).await;
         east.0.keep(0, ["gone=1", "kept=1"]).await;
-        let [gone, own] = ["gone", "own"].map(|it| GroupName::new("shop", it).unwrap());
+        let names = ["gone", "moved", "own"];
+        let [gone, moved, own] = names.map(|it| GroupName::new("shop", it).unwrap());
         east.commit_first(&gone).await;
+        east.commit_first(&moved).await;
         for client_id in ["gone", "kept", "moved"] {
             let session = east.enrol(client_id, HOUR).await;
             session.disconnect(Farewell::Normal, None).await;
@@ -48,6 +51,7 @@ fn a_new_link_removes_what_the_source_has_deleted_since_the_old_one() {
         assert_eq!(west.broker().delete_link("dr").await, Ok(true));
         west.pass_seconds(2).await;
         west.commit_first(&own).await;
+        west.commit_first(&moved).await;
         west.0.keep(0, ["own=1"]).await;
         assert_eq!(west.fetch("moved", 1).await, ["1"]);
         assert_eq!(east.fetch("gone", 2).await, ["1", "2"]);
@@ -59,6 +63,7 @@ fn a_new_link_removes_what_the_source_has_deleted_since_the_old_one() {
         }
         east.0.keep(0, ["gone="]).await;
         east.broker().delete_group(&gone).await.unwrap();
+        east.broker().delete_group(&moved).await.unwrap();
 
         west.follows_all_topics().await;
         west.takes_over().await;
@@ -71,6 +76,7 @@ fn a_new_link_removes_what_the_source_has_deleted_since_the_old_one() {
         assert_eq!(values, ["kept=1", "own=1"]);
         assert_eq!(west.find_group(&gone).await, Err(ErrorCode::NoSuchGroup));
         assert_eq!(west.find_group(&own).await, Ok(()));
+        assert_eq!(west.find_group(&moved).await, Ok(()));
         west.sound_bodies().await;
     });
 }
@@ -186,5 +192,46 @@ fn sessions_and_last_values_that_a_restored_source_lacks_are_saved_and_do_not_re
         west.takes_over().await;
         assert_eq!(west.0.values(0, "#").await, ["kept=old"]);
         assert_eq!(west.fetch("valve", 9).await, [""; 0]);
+    });
+}
+
+#[test]
+fn a_standby_that_once_handed_over_saves_its_last_values_from_a_restored_source() {
+    sites(86, |east, west| async move {
+        east.0.has_exchanges().await;
+        east.0.declare(vec![plant()]).await;
+        west.follows_all_topics().await;
+        west.takes_over().await;
+        east.follows_all_topics().await;
+        west.0.keep(0, ["kept=new"]).await;
+        east.caught_up().await;
+        west.set(Fault::Cut);
+        west.0.keep(0, ["kept=old"]).await;
+        west.renumbers().await;
+        west.set(Fault::None);
+
+        east.shows(|it| shown(it, PLANT).state() == State::Diverged)
+            .await;
+        east.discards(&[TOPIC, JOBS, BOUND]).await;
+        east.synced().await;
+
+        assert_eq!(east.discards(&[PLANT]).await, ["new retained"]);
+    });
+}
+
+#[test]
+fn a_source_that_was_once_restored_is_followed_while_another_shard_is_away() {
+    const NEW: &str = "topic/shop/new";
+    sites(87, |east, west| async move {
+        east.renumbers().await;
+        west.0.declare(with_replicas(1)).await;
+        west.follows_only("shop/new").await;
+        west.0.kill(west.leader(WORK).await);
+
+        east.0.declare(vec![topic(NEW, 1)]).await;
+        east.publish(NEW, "1").await.unwrap();
+
+        west.pass_seconds(60).await;
+        assert_eq!(west.records_of(NEW).await.len(), 1);
     });
 }

@@ -3,10 +3,10 @@
 use super::*;
 use crate::model::requests::Taken;
 
-const WORK: &str = "queue/shop/work";
+pub(super) const WORK: &str = "queue/shop/work";
 const EVENTS: &str = "topic/shop/events";
 
-fn with_replicas(replication: u32) -> Vec<Declared> {
+pub(super) fn with_replicas(replication: u32) -> Vec<Declared> {
     let mut all = vec![topic(EVENTS, 1), queue(WORK)];
     for it in &mut all {
         let (class, deletion) = match &mut it.spec {
