@@ -303,8 +303,8 @@ impl LinkDriver {
         Ok(facts)
     }
 
-    /// Replaces the source's log ids, and leaves out what concerns other logs. In a log that lacks
-    /// space, no cursor passes the end of the copy.
+    /// Replaces the source's log ids, and leaves out what concerns other logs. In a log that takes
+    /// only acks, no cursor passes the end of the copy.
     fn translate(
         &self,
         pairs: &[LogPair],
@@ -313,7 +313,7 @@ impl LinkDriver {
         surplus: &BTreeMap<LogId, u64>,
     ) -> Result<Vec<ProgressStep>, Refusal> {
         let (book, epoch) = (self.book.borrow(), self.source.link.epoch);
-        let full = book.logs.values().filter(|it| it.lacks_space());
+        let full = book.logs.values().filter(|it| it.takes_only_acks());
         let mut logs =
             LogsBySource::from_iter(full.map(|it| (it.pair.there.1, (&it.pair, Some(it)))));
         logs.extend(pairs.iter().map(|it| (it.there.1, (it, None))));

@@ -50,12 +50,13 @@ fn is_lasting(refusal: &Refusal) -> bool {
 
 impl LogCopy {
     pub(super) fn note_refusal(&mut self, refusal: Refusal, now: Instant) {
-        if is_lasting(&refusal) {
+        let is_invalid = refusal.code == ErrorCode::InvalidArgument;
+        if is_invalid || is_lasting(&refusal) {
             // Among many refused logs, the attempts of one can be far apart.
             let since = self.refused.map_or(now, |it| it.1.since);
             self.refused = Some((refusal.code, Stall { since, seen: now }));
         }
-        self.blocked = (refusal.code == ErrorCode::InvalidArgument).then_some(self.end);
+        self.blocked = is_invalid.then_some(self.end);
         self.problem = Some(refusal.message);
     }
 
@@ -86,6 +87,11 @@ impl LogCopy {
     /// True if the log is refused for a quota or a full disk. An orphaned one takes no acks either.
     pub(super) fn lacks_space(&self) -> bool {
         self.is_refused() && self.refused.is_some_and(|it| is_lack_of_space(it.0))
+    }
+
+    /// True if the log is refused, but takes the acks of the messages that it has.
+    pub(super) fn takes_only_acks(&self) -> bool {
+        self.lacks_space() || (self.is_refused() && self.is_blocked())
     }
 
     /// True if a queue still lacks space after its topics were compacted up to its bindings.
