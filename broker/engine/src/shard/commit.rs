@@ -172,6 +172,7 @@ impl Shard {
         if let Some(it) = &commit.cursors {
             let moved = self.groups.commit(&it.group, &it.cursors, &[], stamp);
             moved.map_err(of_cursors)?;
+            self.forget_inherited(&it.group);
         }
         self.commits.ids.note(&commit.id, None, stamp.elapsed);
         if let Some((attempt, shards)) = &commit.pinned {

@@ -211,8 +211,15 @@ impl Shard {
     /// Records that a link has set cursors of a group, so that its deletion can follow.
     pub(super) fn note_copied_group(&mut self, epoch: u64, group: &GroupName) {
         if self.keeps_copies() {
-            self.copies.groups.remove(&(DELETED_EPOCH, group.clone()));
+            self.forget_inherited(group);
             self.copies.groups.add((epoch, group.clone()));
+        }
+    }
+
+    /// The group's cursors are no longer those of a deleted link, so no new link removes them.
+    pub(super) fn forget_inherited(&mut self, group: &GroupName) {
+        if !self.copies.groups.is_empty() {
+            self.copies.groups.remove(&(DELETED_EPOCH, group.clone()));
         }
     }
 
@@ -284,7 +291,7 @@ impl Shard {
             let delete = Command::group(name.clone(), GroupChange::Delete);
             self.groups.apply(&delete, self.stamp);
             self.copies.groups.remove(&(epoch, name.clone()));
-            self.copies.groups.remove(&(DELETED_EPOCH, name.clone()));
+            self.forget_inherited(name);
         }
     }
 }

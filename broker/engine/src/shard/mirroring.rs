@@ -88,16 +88,25 @@ impl Shard {
 
     /// Applies `Command::Group`.
     pub(super) fn change_group(&mut self, command: &Command) -> Outcome {
-        if let Command::Group { group_change, .. } = command
+        let mut committer = None;
+        if let Command::Group {
+            group,
+            group_change,
+        } = command
             && let Some(GroupChange::Commit { cursors, .. } | GroupChange::Advance(_, cursors)) =
                 group_change.as_deref()
-            && let Err(refusal) = self.check_unsealed(cursors)
         {
-            return Outcome::Refused(refusal);
+            if let Err(refusal) = self.check_unsealed(cursors) {
+                return Outcome::Refused(refusal);
+            }
+            committer = Some(group);
         }
         let outcome = self.groups.apply(command, self.stamp);
         if outcome == Outcome::Done {
             self.supersede_pending(command);
+            if let Some(group) = committer {
+                self.forget_inherited(group);
+            }
         }
         outcome
     }

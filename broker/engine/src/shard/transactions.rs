@@ -180,6 +180,7 @@ impl Shard {
                 .finish_pending(group, ticket, decision, self.stamp);
             if decision == Decision::Commit {
                 self.supersede(group, Supersession::Transaction(cursors));
+                self.forget_inherited(group);
             }
         }
         Outcome::Done
