@@ -243,40 +243,50 @@ impl RemoteSource {
     }
 
     /// On the way back from a forced promotion, and with a restored source, counts the keys that
-    /// are no copies of its present history.
-    pub(super) async fn diverged_keys(&self, offer: &ObjectPage) -> Result<KeyCounts, Refusal> {
-        let (mirrors, view, mut found) = (&self.mirrors, self.mirrors.view(), BTreeMap::new());
+    /// are no copies of its present history. That needs every shard of both clusters. A restore is
+    /// never forgotten, so with it a failed count is the inner error, which stops only the keys.
+    pub(super) async fn diverged_keys(
+        &self,
+        offer: &ObjectPage,
+    ) -> Result<Result<KeyCounts, Refusal>, Refusal> {
+        let (mirrors, view) = (&self.mirrors, self.mirrors.view());
         // The copies of a deleted link can be promoted without their source.
         if offer.cluster.is_empty() {
-            return Ok(found);
+            return Ok(Ok(KeyCounts::new()));
         }
         let forced = self.state_if_known::<BTreeSet<String>>(StateCall::ForcedFrom);
         let (forced, restore) = try_join(forced, self.last_restore()).await?;
         let is_forced = forced
             .is_some_and(|it| it.contains(&mirrors.cluster_id()) || self.is_forced_back(offer));
-        // A new link is stored first, and an upgrade must not stop one from before level 6.
-        let is_restored = restore.is_some()
-            && self.link.source_cluster == offer.cluster
-            && view.topology()?.link_options(&self.link.name).is_some();
-        if !is_forced && !is_restored {
-            return Ok(found);
+        let mut taken = (offer.objects.iter()).filter(|it| self.taken_over(it).is_some());
+        if is_forced {
+            // A handover may have been cut short by the forced promotion.
+            let is_planned = taken.any(|it| self.taken_over(it) == Some(Promotion::Planned));
+            return self.own_keys(|_| is_planned).await.map(Ok);
         }
+        // A new link is stored first, and an upgrade must not stop one from before level 6.
+        let is_stored = self.link.source_cluster == offer.cluster
+            && view.topology()?.link_options(&self.link.name).is_some();
+        let Some(restore) = restore.filter(|_| is_stored) else {
+            return Ok(Ok(KeyCounts::new()));
+        };
+        // A restore may have lost what was handed over before it.
+        let mut taken = taken.filter_map(|it| it.object.role.source.as_ref());
+        let is_kept = taken.any(|it| it.since > restore.at);
+        Ok(self.own_keys(|to| is_kept && to == offer.cluster).await)
+    }
+
+    /// Leaves out exchanges that were handed to a cluster which `has_them`.
+    async fn own_keys(&self, has_them: impl Fn(&str) -> bool) -> Result<KeyCounts, Refusal> {
+        let (mirrors, view, mut found) = (&self.mirrors, self.mirrors.view(), BTreeMap::new());
         let there: Inventory = self.state_call(StateCall::Inventory).await?;
         let origin = self.origin(there.life);
         let (topology, here) = (
             view.topology()?,
             mirrors.inventory(&self.link.patterns).await?,
         );
-        // A handover may have been cut short by the forced promotion.
-        let is_planned =
-            (offer.objects.iter()).any(|it| self.taken_over(it) == Some(Promotion::Planned));
         for (exchange, kind) in here.keys.into_keys() {
-            let is_handed = topology
-                .handover(&exchange)
-                .is_some_and(|it| match is_forced {
-                    true => is_planned,
-                    false => it.to == offer.cluster,
-                });
+            let is_handed = (topology.handover(&exchange)).is_some_and(|it| has_them(&it.to));
             if is_handed || !self.link.matches(&exchange) || topology.exchange(&exchange).is_none()
             {
                 continue;

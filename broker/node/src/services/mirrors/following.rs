@@ -47,8 +47,17 @@ struct FollowedObjects {
 impl RemoteSource {
     /// Finds the objects that cannot follow their source.
     pub(super) async fn compare(&self, offer: &ObjectPage) -> Result<ObjectHalts, Refusal> {
+        let (halts, unchecked_keys) = self.compare_logs_first(offer).await?;
+        unchecked_keys.map_or(Ok(halts), Err)
+    }
+
+    /// As `compare`, but goes on if a restored source's keys cannot be compared, and says why.
+    async fn compare_logs_first(
+        &self,
+        offer: &ObjectPage,
+    ) -> Result<(ObjectHalts, Option<Refusal>), Refusal> {
         if self.is_kafka() {
-            return Box::pin(self.compare_kafka(offer)).await;
+            return Ok((Box::pin(self.compare_kafka(offer)).await?, None));
         }
         let view = self.mirrors.current_view().await?;
         let (topology, mut pairs, mut halts) = (view.topology()?, Vec::new(), ObjectHalts::new());
@@ -103,8 +112,9 @@ impl RemoteSource {
                 });
             }
         }
-        Box::pin(self.add_held(offer, keys, &mut halts)).await?;
-        Ok(halts)
+        let unchecked_keys = keys.as_ref().err().cloned();
+        Box::pin(self.add_held(offer, keys.unwrap_or_default(), &mut halts)).await?;
+        Ok((halts, unchecked_keys))
     }
 
     /// True if the source's log ends before its mirror: a broker without peers cannot know that its
@@ -293,10 +303,10 @@ impl LinkDriver {
         if !is_older {
             self.source.follow_deletions(&offer).await?;
         }
-        let mut halts = self.source.compare(&offer).await?;
+        let (mut halts, mut unchecked_keys) = self.source.compare_logs_first(&offer).await?;
         if self.source.seal_diverged(&offer, &halts).await? {
             // Messages may have become due meanwhile.
-            halts = Box::pin(self.source.compare(&offer)).await?;
+            (halts, unchecked_keys) = Box::pin(self.source.compare_logs_first(&offer)).await?;
         }
         if self.declare(&offer, &mut halts, followed).await? {
             followed.told.clear();
@@ -308,6 +318,7 @@ impl LinkDriver {
         };
         let mut cautions = self.source.cautions(&offer).await?;
         cautions.uncopied.extend(policies);
+        cautions.unchecked_keys = unchecked_keys;
         self.pull_told(&offer, (halts, cautions), followed).await?;
         followed.compared = Some((own, self.mirrors.host.now()));
         Ok(())

@@ -262,7 +262,7 @@ impl StatePass<'_> {
         all.retain(|it| link.matches(&it.0));
         let (mut keys, mut in_use, mut result) = (0_u32, Vec::new(), Ok(()));
         for key in all.clone() {
-            if !self.follows_exchange(&key.0) {
+            if !self.follows_exchange(&key.0)? {
                 (self.driver.book).send_if_modified(|it| it.state.missing.remove(&key).is_some());
                 continue;
             }
@@ -290,18 +290,21 @@ impl StatePass<'_> {
     }
 
     /// False for an exchange that is not copied, and while the source is known to be an older copy
-    /// of itself.
-    fn follows_exchange(&self, exchange: &Address) -> bool {
+    /// of itself. Fails while it is unknown whether the exchange has diverged.
+    fn follows_exchange(&self, exchange: &Address) -> Result<bool, Refusal> {
         let (view, book) = (self.driver.mirrors.view(), self.driver.book.borrow());
+        if let Some(why) = &book.cautions.unchecked_keys {
+            return Err(why.clone());
+        }
         let (Ok(topology), Some(objects)) = (view.topology(), &book.objects) else {
-            return false;
+            return Ok(false);
         };
         let mut faults = objects.values().flatten().filter_map(|it| it.fault);
         let is_restored =
             book.logs.is_empty() && faults.any(|it| it == MirrorFault::SourceReplaced);
         let is_builtin = topology.lookup(exchange).is_none();
         let is_copied = objects.get(exchange).map_or(is_builtin, Option::is_none);
-        is_copied && !is_restored && topology.exchange(exchange).is_some()
+        Ok(is_copied && !is_restored && topology.exchange(exchange).is_some())
     }
 
     /// Ids come only with messages, so a log is asked when its mirror has grown.
