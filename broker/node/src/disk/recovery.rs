@@ -65,6 +65,8 @@ pub(crate) struct Recovered<T> {
     upto: Upto,
     /// Size of the entries after the checkpoint.
     journal_bytes: u64,
+    /// One of these entries has a message body.
+    has_bodies: bool,
     /// Where the checkpoint would be, if there is none.
     absent_checkpoint: Option<PathBuf>,
     cleanup: Option<Cleanup>,
@@ -173,6 +175,7 @@ impl<T: Apply> Recovered<T> {
             beyond: VecDeque::new(),
             upto,
             journal_bytes: 0,
+            has_bodies: false,
             absent_checkpoint: None,
             cleanup: None,
         }
@@ -223,6 +226,7 @@ impl<T: Apply> Recovered<T> {
                     )));
                 }
                 self.journal_bytes += entry.bytes();
+                self.has_bodies |= !entry.body.is_empty();
                 self.beyond.push_back(entry);
             }
         }
@@ -291,12 +295,12 @@ impl<T: Apply> Recovered<T> {
         options: &NodeOptions,
         seed: u64,
     ) -> Result<Opened<T>, Unusable> {
-        let (covered, applied, last) = (self.covered(), self.applied(), self.last());
+        let (covered, applied) = (self.covered(), self.applied());
         let mut hard_state = self.hard_state;
         if millrace_types::mutant!(QuarantinedVotes)
             && let Some(state) = &mut hard_state
         {
-            state.commit = state.commit.min(last);
+            state.commit = state.commit.min(self.last());
         }
         let shards = dir.data_shards().max(1);
         let busy = u64::from(shards.min(BUSY_SHARDS));
@@ -330,7 +334,9 @@ impl<T: Apply> Recovered<T> {
         let broken = |error| Unusable::Shard(format!("its log cannot be continued: {error}"));
         let log = Replica::open(options, recovered, seed).map_err(broken)?;
         let term = hard_state.unwrap_or_default().term;
-        self.cleanup.map_or(Ok(()), |it| it.run(term, last))?;
+        if let Some(cleanup) = self.cleanup {
+            cleanup.run(term, self.has_bodies)?;
+        }
         Ok(Opened {
             state: self.state,
             log,
@@ -509,6 +515,7 @@ mod tests {
             beyond: VecDeque::new(),
             upto,
             journal_bytes: 0,
+            has_bodies: false,
             absent_checkpoint: None,
             cleanup: None,
         }

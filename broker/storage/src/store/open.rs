@@ -14,7 +14,7 @@
 //!
 //! A shard without a checkpoint keeps its segments, and skips their numbers: a crash during the
 //! first checkpoint looks like a copy whose checkpoint has not arrived yet. If the journal has the
-//! shard's entries, the next checkpoint retires these segments.
+//! shard's bodies, the next checkpoint retires these segments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -85,19 +85,18 @@ impl Store {
 
 impl Cleanup {
     /// Removes what a crash has left of checkpoints and segments. Call it only when the journal
-    /// has shown that the checkpoint is the latest. `term` and `last` are the shard's last term
-    /// and entry.
+    /// has shown that the checkpoint is the latest. `term` is the shard's last one in the journal.
     ///
     /// # Errors
     /// If a disk operation fails.
-    pub fn run(self, term: Term, last: LogIndex) -> Result<(), OpenError> {
+    pub fn run(self, term: Term, journal_has_bodies: bool) -> Result<(), OpenError> {
         let (index, manifest) = self.checkpoint.unzip();
         if manifest.is_none() {
             self.store.files.lock().next = term.get() % TERMS_MAX * SEGMENTS_PER_TERM;
         }
         checkpoint::clean_up(&self.store.dir, self.store.shard, index)?;
         let unlisted = sweep(&self.store, manifest.as_ref(), &self.tails)?;
-        if last > LogIndex::default() {
+        if journal_has_bodies {
             let files = &self.store.files;
             for (number, source) in unlisted {
                 files.set_source(number, source);

@@ -1,14 +1,14 @@
 //! A crash during a shard's first checkpoint leaves segments that no checkpoint lists.
 
-use millrace_types::{LogIndex, Term};
+use millrace_types::Term;
 
 use super::{LOG, SHARD, append, checkpoint, checkpointer, present, reopen, segment_path};
 use crate::testing::open_dir;
 use crate::{Disk as _, MemoryDisk, Store};
 
-/// Starts with such a segment and a journal that ends at `last`, makes a checkpoint, and starts
-/// again. Returns the files that are set aside.
-fn set_aside_after_a_start(last: LogIndex) -> Vec<String> {
+/// Starts with such a segment, makes a checkpoint, and starts again. Returns the files that are set
+/// aside.
+fn set_aside_after_a_start(journal_has_bodies: bool) -> Vec<String> {
     let disk = MemoryDisk::new();
     let dir = open_dir(&disk);
     let store = Store::open(&dir, SHARD, None).unwrap();
@@ -19,7 +19,7 @@ fn set_aside_after_a_start(last: LogIndex) -> Vec<String> {
     disk.remove(&unfinished).unwrap();
 
     let (store, cleanup) = Store::open_unchanged(&dir, SHARD, None).unwrap();
-    cleanup.run(Term::new(1), last).unwrap();
+    cleanup.run(Term::new(1), journal_has_bodies).unwrap();
     assert!(disk.content(&unlisted).is_ok());
     assert_eq!(store.segment_after(None), None, "the scrubber skips it");
     append(&store, LOG, 0..5);
@@ -32,11 +32,11 @@ fn set_aside_after_a_start(last: LogIndex) -> Vec<String> {
 
 #[test]
 fn the_next_checkpoint_frees_a_segment_whose_bodies_the_journal_has() {
-    assert_eq!(set_aside_after_a_start(LogIndex::new(1)), [""; 0]);
+    assert_eq!(set_aside_after_a_start(true), [""; 0]);
 }
 
 #[test]
-fn a_segment_is_kept_if_the_journal_has_no_entry_of_its_shard() {
-    let aside = set_aside_after_a_start(LogIndex::default());
+fn a_segment_is_kept_if_the_journal_has_no_body_of_its_shard() {
+    let aside = set_aside_after_a_start(false);
     assert_eq!(aside, ["1-0000000000000000.seg.0"]);
 }
