@@ -224,6 +224,47 @@ fn a_late_publish_of_a_connection_does_not_replace_its_will() {
     });
 }
 
+#[test]
+fn a_late_will_does_not_replace_what_its_device_has_retained_under_a_new_id() {
+    for (seed, drains, has_left) in [(450, true, false), (451, false, false), (452, false, true)] {
+        with_fleet(seed, move |fleet| async move {
+            let [other, node, _] = fleet.around("old").await;
+            let device = |client_id| {
+                let mut connect = fleet.with_will(client_id);
+                connect.will.as_mut().unwrap().message.retain = true;
+                connect.expiry = Duration::ZERO;
+                connect
+            };
+            let wills = fleet.watch(other, "will").await;
+            let old = fleet.connect(node, device("old")).await;
+            let broker = fleet.broker(node);
+            if drains {
+                broker.leave().await;
+                broker.begin_drain();
+                drop(old);
+                broker.drain().await;
+            }
+            fleet.kill(node);
+            fleet.host.sleep(Duration::from_secs(4)).await;
+
+            let new = fleet.connect(other, device("new")).await;
+            let mut online = fleet.live_message("will", "online", Qos::AtLeastOnce);
+            (online.retain, online.sender) = (true, Some("new".into()));
+            let (broker, exchange) = (fleet.broker(other), exchange());
+            let kept = broker.keep_last_value(&exchange, Arc::new(online)).await;
+            kept.await.unwrap();
+            if has_left {
+                new.disconnect(Farewell::Normal, None).await;
+            }
+
+            let will = fleet.watched(&wills, 2 * SILENCE).await;
+            assert_eq!(will.as_deref(), has_left.then_some("old"));
+            let value = fleet.last_value(other, "will").await;
+            assert_eq!(value, will.as_deref().unwrap_or("online"));
+        });
+    }
+}
+
 impl Fleet {
     async fn last_value(&self, node: usize, subject: &str) -> String {
         let filter = SubjectFilter::parse_pattern(subject).unwrap();

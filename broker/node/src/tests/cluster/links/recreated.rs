@@ -164,6 +164,27 @@ fn a_queue_of_the_standby_keeps_its_position_when_the_source_is_restored() {
 }
 
 #[test]
+fn a_group_of_the_standby_keeps_its_offset_when_the_source_is_restored() {
+    sites(88, |east, west| async move {
+        let group = GroupName::new("shop", "own").unwrap();
+        west.follows_only("shop/*").await;
+        west.commit_first(&group).await;
+        east.renumbers().await;
+
+        west.discards(&[TOPIC]).await;
+
+        west.pass_seconds(90).await;
+        let leader = west.0.leader(group.shard(SHARDS), &[0, 1, 2]).await;
+        let broker = west.0.broker(leader);
+        let found = broker.group(&group).await.unwrap().group;
+        let cursor = &found.cursors()[&address(TOPIC)][&0];
+        let view = broker.catalogue().borrow().clone();
+        let log = view.lookup(&address(TOPIC)).unwrap().partitions()[0].1;
+        assert_eq!((cursor.log, cursor.offset), (log, Offset::new(1)));
+    });
+}
+
+#[test]
 fn sessions_and_last_values_that_a_restored_source_lacks_are_saved_and_do_not_return() {
     sites(85, |east, west| async move {
         east.0.has_exchanges().await;
