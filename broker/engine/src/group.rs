@@ -16,7 +16,7 @@ mod table;
 
 use alloc::collections::BTreeMap;
 
-use millrace_types::{Address, Elapsed, mutant};
+use millrace_types::{Address, Elapsed, LogId, Offset, mutant};
 use serde::{Deserialize, Serialize};
 
 use crate::transaction::Ticket;
@@ -99,6 +99,25 @@ impl Group {
     #[must_use]
     pub const fn cursors(&self) -> &GroupCursors {
         &self.cursors
+    }
+
+    /// A copy with the cursors that `place` gives a new log and offset; `None` if there are none.
+    #[must_use]
+    pub fn with_moved_cursors(
+        &self,
+        place: impl Fn(&Address, u32, &GroupCursor) -> Option<(LogId, Offset)>,
+    ) -> Option<Self> {
+        let mut moved = None;
+        for (topic, cursors) in &self.cursors {
+            for (partition, old) in cursors {
+                if let Some(new) = place(topic, *partition, old) {
+                    let copy = moved.get_or_insert_with(|| self.clone());
+                    let cursor = copy.cursors.get_mut(topic)?.get_mut(partition)?;
+                    (cursor.log, cursor.offset) = new;
+                }
+            }
+        }
+        moved
     }
 
     /// The topics and partitions whose cursors an open transaction may still move.

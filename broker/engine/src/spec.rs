@@ -136,7 +136,7 @@ numbered! { struct BoundTopic {
     893: replaced since COPIES_LEVEL,
 } }
 
-/// A partition that was discarded for a new copy, in which bound queues keep their positions.
+/// A partition that was discarded for a new copy, in which its readers keep their positions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ReplacedLog {
     /// The id that the partition had.

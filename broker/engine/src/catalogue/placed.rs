@@ -9,8 +9,8 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use millrace_types::{
-    Address, CLIENT_OBJECTS_LEVEL, DELETED_OUTBOX_LEVEL, EXCHANGES_LEVEL, LogId, PATTERNS_LEVEL,
-    RULES_LEVEL, ShardId, Wall,
+    Address, CLIENT_OBJECTS_LEVEL, DELETED_OUTBOX_LEVEL, EXCHANGES_LEVEL, LogId, Offset,
+    PATTERNS_LEVEL, RULES_LEVEL, ShardId, Wall,
 };
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +25,7 @@ use super::starts::Starts;
 use super::subscriptions::Bars;
 use crate::codec::fields::numbered;
 use crate::exchange::DeclaredExchange;
+use crate::group::GroupCursor;
 use crate::mirror::{COPIES_LEVEL, LINKS_LEVEL, LinkRole};
 use crate::partitioner::Partitioner;
 use crate::rules::Ordering;
@@ -322,6 +323,7 @@ impl Placed {
                 DeclaredSpec::Queue(_) | DeclaredSpec::Exchange(_) => Partitioner::default(),
             },
             former_layouts: &self.former_layouts,
+            replaced: &self.replaced,
             is_compacted: matches!(
                 &*self.spec,
                 DeclaredSpec::Topic(topic) if topic.partition.compaction.is_some()
@@ -385,6 +387,8 @@ pub struct Object<'a> {
     pub partitioner: Partitioner,
     /// How a topic chose partitions before. Some of these may have expired.
     pub former_layouts: &'a [FormerLayout],
+    /// By partition, the log that a link has last discarded for a new copy.
+    pub replaced: &'a [ReplacedLog],
     /// True for a topic that keeps only the newest message of each key.
     pub is_compacted: bool,
     /// True for a topic with a bound of age or size.
@@ -444,6 +448,7 @@ impl<'a> Object<'a> {
             message_bytes_max: DeclaredExchange::builtin(address)?.message_bytes_max,
             partitioner: Partitioner::default(),
             former_layouts: &[],
+            replaced: &[],
             is_compacted: false,
             has_retention: false,
             uid: "",
@@ -471,6 +476,14 @@ impl<'a> Object<'a> {
             ObjectKind::Queue { log: own, .. } => own == log,
             ObjectKind::Topic { partitions } => partitions.iter().any(|(_, own)| *own == log),
         }
+    }
+
+    /// The log and offset at which a reader of a discarded partition goes on in its new copy.
+    #[must_use]
+    pub fn carry_over(&self, partition: u32, cursor: &GroupCursor) -> Option<(LogId, Offset)> {
+        let old = self.replaced.get(partition as usize)?;
+        let (_, log) = self.partitions().get(partition as usize)?;
+        (old.log == cursor.log).then(|| (*log, cursor.offset.min(old.shared_end)))
     }
 
     /// Shard and log of a queue; `None` for a topic.

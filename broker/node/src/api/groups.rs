@@ -24,6 +24,7 @@ use crate::model::groups::calls::{MemberCall, MemberReply};
 use crate::model::groups::subscription::{asked_for, read_by, subscribed};
 use crate::shards::calls::log_facts::LOGS_SLICE;
 use crate::shards::worker::input::{GroupInput, Input};
+use crate::view::catalogue_view::CatalogueView;
 
 /// A cursor that a client sets.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,6 +96,17 @@ impl PartitionEnds {
             .or(width.checked_sub(facts.skipped))
             .or(Some(width))
     }
+}
+
+/// Adds the keys under which these cursors are stored if they were carried over to a new copy.
+fn with_discarded(view: &CatalogueView, mut keys: Vec<CursorKey>) -> Vec<CursorKey> {
+    let discarded = Vec::from_iter(keys.iter().filter_map(|key| {
+        let replaced = view.lookup(&key.topic)?.replaced;
+        let log = replaced.get(key.partition as usize)?.log;
+        Some(CursorKey { log, ..key.clone() })
+    }));
+    keys.extend(discarded);
+    keys
 }
 
 impl Broker {
@@ -254,6 +266,7 @@ impl Broker {
         };
         let results: Vec<_> = new.into_iter().map(add).collect();
         if results.iter().any(Result::is_ok) {
+            let removed = with_discarded(&view, removed);
             self.order_for_group(name, command(cursors, removed))
                 .await?;
         }
@@ -318,6 +331,7 @@ impl Broker {
             })
         };
         let keys = partitions.iter().filter_map(key).collect();
+        let keys = with_discarded(&self.core.view(), keys);
         self.change_group(name, GroupChange::Forget(keys)).await?;
         Ok(read)
     }
@@ -389,10 +403,15 @@ impl Broker {
         let (reply, pending) = Reply::channel();
         self.tell_coordinator(shard, GroupInput::Joining(reply))?;
         let joining = self.core.soon(shard, pending.answer()).await?;
-        let facts = |(name, group)| GroupFacts {
+        let view = self.core.view();
+        // A cursor in a discarded partition stays as it is stored until the next commit.
+        let place = |topic: &Address, partition, cursor: &GroupCursor| {
+            view.lookup(topic)?.carry_over(partition, cursor)
+        };
+        let facts = |(name, group): (GroupName, Arc<Group>)| GroupFacts {
             is_joining: joining.contains(&name),
             name,
-            group,
+            group: group.with_moved_cursors(place).map_or(group, Arc::new),
         };
         Ok(found.into_iter().map(facts).collect())
     }

@@ -169,11 +169,13 @@ impl DataShard {
 fn stale_cursors(group: &Group, view: &CatalogueView) -> Vec<CursorKey> {
     let mut stale = Vec::new();
     for (topic, cursors) in group.cursors().iter().filter(|_| view.topology().is_ok()) {
-        let partitions = view.lookup(topic).map_or(&[][..], |it| it.partitions());
+        let object = view.lookup(topic);
+        let partitions = object.map_or(&[][..], |it| it.partitions());
         for (&partition, cursor) in cursors {
             let log = partitions.get(partition as usize).map(|(_, log)| *log);
             let revision = cursor.revision & !GroupCursor::FROM_KAFKA;
-            if revision <= view.revision() && log != Some(cursor.log) {
+            let goes_on = object.is_some_and(|it| it.carry_over(partition, cursor).is_some());
+            if revision <= view.revision() && log != Some(cursor.log) && !goes_on {
                 stale.push(CursorKey {
                     topic: topic.clone(),
                     partition,
