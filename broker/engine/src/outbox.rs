@@ -88,7 +88,10 @@ pub struct Unrouted {
 /// Only the leader reads this. It is no part of the state, and is unknown after a checkpoint is
 /// loaded.
 #[derive(Clone, Copy, Debug, Default, Eq)]
-struct WillOrigin(Option<(u64, u64)>);
+struct WillOrigin {
+    session: Option<(u64, u64)>,
+    is_late: bool,
+}
 
 impl PartialEq for WillOrigin {
     fn eq(&self, _: &Self) -> bool {
@@ -112,7 +115,13 @@ impl Unrouted {
     /// For a will: an epoch above that of its connection, and not above that of the next one.
     #[must_use]
     pub fn will_epoch(&self) -> Option<u64> {
-        self.origin.0.map(|(_, epoch)| epoch)
+        self.origin.session.map(|(_, epoch)| epoch)
+    }
+
+    /// True for a will that an outage of the broker has delayed.
+    #[must_use]
+    pub const fn is_late_will(&self) -> bool {
+        self.origin.is_late
     }
 
     /// The time at which a will became due; `None` for other messages.
@@ -207,7 +216,7 @@ impl Outbox {
         let mut own = BTreeMap::from_iter(hashes.iter().map(|hash| (*hash, None)));
         let mut unknown = BTreeMap::new();
         for (&number, message) in self.unrouted.iter() {
-            match (message.cause, message.origin.0) {
+            match (message.cause, message.origin.session) {
                 (Cause::Publish(hash), _) | (_, Some((hash, _))) => {
                     own.entry(hash).and_modify(|last| *last = Some(number));
                 }
@@ -421,7 +430,14 @@ impl Outbox {
     /// Notes whose will the latest message is.
     pub(crate) fn note_will_origin(&mut self, client_id: &str, epoch: u64) {
         if let Some((_, will)) = self.unrouted.last_mut() {
-            will.origin = WillOrigin(Some((session_hash(&will.exchange, client_id), epoch)));
+            will.origin.session = Some((session_hash(&will.exchange, client_id), epoch));
+        }
+    }
+
+    /// Notes that the latest message is a late will.
+    pub(crate) fn note_late_will(&mut self) {
+        if let Some((_, will)) = self.unrouted.last_mut() {
+            will.origin.is_late = true;
         }
     }
 

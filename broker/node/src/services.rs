@@ -60,18 +60,32 @@ impl Services {
         let transactions = Arc::new(Transactions::new(core));
         let pumps = Pumps::new(core, &delays, &last_values, &live, &transactions);
         let pumps = Arc::new(pumps);
+        let sessions = Arc::new(ClientSessions::new(core, &live, &pumps));
+        let weak = Arc::downgrade(&sessions);
+        pumps.is_connected.get_or_init(|| {
+            Box::new(move |exchange, client_id| {
+                let sessions = weak.upgrade();
+                Box::pin(async move {
+                    let Some(sessions) = sessions else {
+                        return false;
+                    };
+                    let details = sessions.describe_client(&exchange, &client_id).await;
+                    details.is_ok_and(|it| it.summary.node.is_some())
+                })
+            })
+        });
         Self {
             core: Arc::clone(core),
             backups: Arc::new(Backups::new(core)),
             commits: Commits::new(core, &pumps),
             compaction: Arc::new(Compaction::new(core)),
             mirrors: Arc::new(Mirrors::new(core, &delays, &transactions)),
-            sessions: Arc::new(ClientSessions::new(core, &live, &pumps)),
             usage: UsageMeter::new(core),
             delays,
             last_values,
             live,
             pumps,
+            sessions,
             transactions,
         }
     }

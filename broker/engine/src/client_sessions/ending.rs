@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use millrace_types::mutant;
 use millrace_types::{Address, Elapsed, LiveSource, Wall};
 
-use super::limits::SESSION_WORK;
+use super::limits::{DRAIN_GRACE_MS, SESSION_WORK};
 use super::session::Will;
 use super::stored::HostLoss;
 use super::{ClientHost, ClientTable, ConnectionEnd, Farewell, StoredClients, StoredSession, Work};
@@ -158,7 +158,11 @@ impl ClientTable {
             work.news.ended.extend(ended);
             session.leave(farewell, None, work);
         });
+        let wills = work.counts.wills;
         self.on_time(number, work);
+        if end == ConnectionEnd::HostGone && work.counts.wills > wills {
+            work.outbox.note_late_will();
+        }
     }
 
     /// Does what is due for one session.
@@ -229,7 +233,12 @@ impl ClientTable {
 
     /// Moves a will into the outbox, unless its exchange is removed.
     fn send_will(&self, session: &StoredSession, will: Option<Will>, work: &mut Work<'_>) {
-        let Some(Will { body, bytes, .. }) = will else {
+        let Some(Will {
+            body,
+            bytes,
+            delay_ms,
+        }) = will
+        else {
             return;
         };
         let exchange = self.stored.exchanges.get(&session.exchange);
@@ -244,6 +253,10 @@ impl ClientTable {
         };
         work.outbox.push(will, work.stamp, work.changes);
         (work.outbox).note_will_origin(&session.client_id, self.stored.epoch + 1);
+        let due = session.since.plus_millis(delay_ms.min(session.expiry_ms));
+        if session.link().is_none() && work.stamp.wall.millis_since(due) > DRAIN_GRACE_MS / 2 {
+            work.outbox.note_late_will();
+        }
         work.counts.wills += 1;
     }
 }

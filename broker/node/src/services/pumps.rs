@@ -110,6 +110,7 @@ pub(crate) struct Pumps {
     /// Notified after each step of an outbox's pump.
     outbox_moved: Notify,
     pub(crate) copy_quota: OnceLock<Box<CopyQuota>>,
+    pub(crate) is_connected: OnceLock<Box<outbox::IsConnected>>,
 }
 
 /// The pumps of some shards.
@@ -180,6 +181,7 @@ impl Pumps {
             full_at_start: transfer::FullAtStart::default(),
             outbox_moved: Notify::new(),
             copy_quota: OnceLock::new(),
+            is_connected: OnceLock::new(),
         }
     }
 

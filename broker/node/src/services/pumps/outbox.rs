@@ -8,6 +8,7 @@ mod arrival;
 mod bypass;
 mod delaying;
 mod lane;
+mod late_wills;
 mod routing;
 mod wills;
 
@@ -21,6 +22,7 @@ use super::{PumpEnd, Pumps};
 use crate::base::options::STEP_BYTES_MAX;
 use crate::services::live::message::LiveMessage;
 use crate::shards::core::Core;
+pub(super) use late_wills::IsConnected;
 
 /// Runs until the unrouted messages, or those of one lane, have left the outbox.
 pub(super) async fn run(pumps: &Arc<Pumps>, shard: ShardId, lane: Option<LogId>) -> PumpEnd {

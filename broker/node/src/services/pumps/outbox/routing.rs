@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use millrace_engine::Shard;
 use millrace_engine::balance::Intake;
 use millrace_engine::catalogue::Object;
@@ -18,6 +19,7 @@ use millrace_types::{Address, Refusal, ShardId, Wall};
 
 use super::bypass::{ByExchange, Bypass, Recipients};
 use super::delaying::{self, DelayedCopy};
+use super::late_wills::is_outdated;
 use super::{confirm, read, refused};
 use crate::base::death_counts::{for_routing, is_cycle};
 use crate::base::options::STEP_MESSAGES_MAX;
@@ -44,6 +46,8 @@ struct Routes<'a> {
     /// The exchange of each due message without a route.
     dropped: Vec<&'a Address>,
     reached: BTreeMap<&'a Address, ReachCounts>,
+    /// The wills that go nowhere, because their devices are back.
+    outdated: BTreeSet<u64>,
     now: Wall,
     copies: usize,
     /// The messages of the step, without those that stay.
@@ -80,7 +84,14 @@ pub(super) async fn step(
     let view = pumps.routing_view().await.map_err(refused)?;
     // Without a catalogue, every exchange would seem to be removed.
     view.topology().map_err(refused)?;
+    let mut late = Vec::new();
+    for ((number, entry), will) in waiting.iter().zip(&messages) {
+        if entry.is_late_will() && will.retain && !bypass.held.contains(&entry.exchange) {
+            late.push(async move { is_outdated(pumps, entry, will).await.then_some(*number) });
+        }
+    }
     let mut routes = Routes {
+        outdated: join_all(late).await.into_iter().flatten().collect(),
         now: pumps.system_time(),
         ..Routes::default()
     };
@@ -195,6 +206,12 @@ impl<'a> Routes<'a> {
             if entry.committed() != Some(ExchangeWay::Listeners) {
                 self.count(entry, Reach::DeletedTarget);
             }
+            return Ok(());
+        }
+        if self.outdated.contains(&number) {
+            self.numbers.push(number);
+            // As for a will that nobody subscribes to.
+            self.count(entry, Reach::Subscribers);
             return Ok(());
         }
         if let Some(way) = entry.committed() {
