@@ -31,6 +31,7 @@ impl LinkRights for CallerRights {
             let copying = &caller.doing("link_copy");
             match right {
                 LinkRight::Browse(it) => cluster.use_right(copying, Verb::Browse, &it).await,
+                LinkRight::AllSubjects(it) => cluster.may_receive_all_subjects(copying, &it).await,
                 LinkRight::Manage(it) => {
                     let promoting = &caller.doing("link_promote");
                     cluster.use_right(promoting, Verb::Manage, &it).await

@@ -119,6 +119,8 @@ pub trait LinkTransport: Send + Sync + 'static {
 pub enum LinkRight {
     /// To copy an object.
     Browse(Address),
+    /// To copy the sessions and last values of an exchange, which may have rules by subject.
+    AllSubjects(Address),
     /// To stop an object, or let it serve again.
     Manage(Address),
     /// To copy the offsets of a group.

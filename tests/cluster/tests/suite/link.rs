@@ -381,6 +381,50 @@ async fn a_wrong_address_ca_token_or_pattern_is_named_and_changes_nothing() -> R
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_link_gets_retained_messages_only_with_a_rule_for_all_subjects() -> Result<()> {
+    let topology = "{apiVersion: millrace.dev/v1alpha1, kind: Topic, metadata: {name: devices}, \
+        spec: {storage: None, subjects: [{users: [app], publish: ['#'], subscribe: ['#']}]}}";
+    let access = "users: [{name: app, token: app-secret}, {name: support, token: other-secret}]\n\
+        rights: [{users: [app, support], verbs: [browse, publish], topics: ['*/*']}]";
+    let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
+    let mut node = Node::new(topology)?;
+    for (option, content) in [
+        ("--auth", access.to_owned()),
+        ("--tls-certificate", own.cert.pem()),
+        ("--tls-key", own.signing_key.serialize_pem()),
+    ] {
+        let file = node.file(option);
+        fs::write(&file, content)?;
+        node.set([option, &file.to_string_lossy()]);
+    }
+    let (east, (disk, west)) = tokio::try_join!(node.start(), given::broker())?;
+    let files = disk.data_dir().join("link-credentials/east");
+    let (token, ca) = (files.join("token"), files.join("ca.crt"));
+    fs::create_dir_all(&files)?;
+    fs::write(&ca, own.cert.pem())?;
+    fs::write(&token, "app-secret")?;
+    let url = east.url().replace("http", "https");
+    let set = format!(
+        "last-values set pin -e topic/devices --message 1234 --server {url} \
+         --token-file {} --tls-authorities {}",
+        token.display(),
+        ca.display()
+    );
+    let said = program::run(program::command(&set)?, "").await?;
+    ensure!(said.code == Some(0), "{said:?}");
+    fs::write(&token, "other-secret")?;
+
+    let create = format!("link create east --source {url} --topics default/devices");
+    says(&west, &create).await?;
+
+    soon_says(&west, "link show east", "rules by subject").await?;
+    let list = "last-values list # -e topic/devices";
+    assert!(!says(&west, list).await?.contains("1234"));
+    fs::write(&token, "app-secret")?;
+    soon_says(&west, list, "1234").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_old_side_closes_without_a_reply_to_a_kafka_consumer_that_joins() -> Result<()> {
     // Version 0 of JoinGroup, for the group `g` and the topic `events`.
     const JOIN: &[u8] = b"\0\0\0\x3a\0\x0b\0\0\0\0\0\x01\0\0\0\x01g\0\0\x75\x30\0\0\0\x08consumer\

@@ -173,6 +173,20 @@ impl AuthLayer {
         })
     }
 
+    /// As `admit_all_subjects`, but records no refusal: a link asks every second.
+    pub(crate) async fn may_receive_all_subjects(
+        &self,
+        caller: &Caller,
+        exchange: &Address,
+    ) -> Result<bool, Refusal> {
+        if self.access().mode() != Mode::Enforce {
+            return Ok(true);
+        }
+        let view = self.broker().catalogue().borrow().clone();
+        let SubjectScope(narrowed) = self.subject_scope(caller, &view, exchange).await?;
+        Ok(narrowed.is_none_or(|it| it.subscribe.has_pattern(ALL_SUBJECTS)))
+    }
+
     /// Checks that the rules of an exchange let a caller publish to, or else receive, all subjects
     /// of a binding's pattern. Does not check its verbs. Passes for every other kind of object.
     pub(crate) async fn admit_pattern(

@@ -108,6 +108,8 @@ pub(super) struct Inventory {
     pub(super) shards_with_ids: BTreeSet<ShardId>,
     /// The number of keys. For sessions within the patterns it only says that there are some.
     pub(super) keys: BTreeMap<(Address, KeyKind), u64>,
+    /// The exchanges whose rules by subject hide their keys from the caller.
+    pub(super) restricted: BTreeSet<Address>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

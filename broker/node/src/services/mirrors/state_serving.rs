@@ -320,8 +320,17 @@ impl Mirrors {
         Ok(encode(&(read, both)))
     }
 
-    /// False also for an exchange that this cluster follows itself: links copy from no copy.
     async fn offers_keys(
+        &self,
+        exchange: &Address,
+        rights: &dyn LinkRights,
+    ) -> Result<bool, Refusal> {
+        Ok(self.offers_exchange(exchange, rights).await?
+            && rights.has(LinkRight::AllSubjects(exchange.clone())).await?)
+    }
+
+    /// False also for an exchange that this cluster follows itself: links copy from no copy.
+    async fn offers_exchange(
         &self,
         exchange: &Address,
         rights: &dyn LinkRights,
@@ -343,6 +352,8 @@ impl Mirrors {
         for (key, count) in std::mem::take(&mut all.keys) {
             if self.offers_keys(&key.0, rights).await? {
                 all.keys.insert(key, count);
+            } else if self.offers_exchange(&key.0, rights).await? {
+                all.restricted.insert(key.0);
             }
         }
         Ok(all)

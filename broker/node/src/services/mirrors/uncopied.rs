@@ -75,6 +75,11 @@ pub(super) fn of_state(link: &ClusterLink, inventory: Option<&Inventory>) -> Vec
     let kinds = [
         summed("MQTT sessions", outside(KeyKind::Sessions), ADD_EXCHANGE),
         summed("retained messages", outside(KeyKind::Values), ADD_EXCHANGE),
+        counted(
+            "exchanges whose rules by subject hide their MQTT sessions and retained messages",
+            &inventory.restricted,
+            "let the link's login subscribe to # in their spec.subjects",
+        ),
     ];
     kinds.into_iter().flatten().collect()
 }
