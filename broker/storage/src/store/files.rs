@@ -51,6 +51,8 @@ pub(crate) struct FilesState {
     pub(super) lent: Vec<u64>,
     /// The start has found finished segments of an import, and left them for the next one.
     pub(super) has_import: bool,
+    /// A segment was removed since the directory was last synced.
+    pub(super) has_removed: bool,
     /// Number of cuts that do not know yet which segments they need, and so pin all of them.
     pub(crate) holds: u32,
     /// Pinned segments that have to be removed when they are no longer pinned.
@@ -237,6 +239,7 @@ impl Files {
         self.cache.forget_segment(number);
         let removed = self.dir.disk().remove(&path);
         removed.map_err(failed(Action::Remove, &path))?;
+        self.lock().has_removed = true;
         self.dir.links().removed(&self.dir, &path);
         Ok(bytes)
     }

@@ -306,6 +306,7 @@ fn sweep(store: &Store, manifest: Option<&Manifest>, tails: &Tails) -> Result<Un
         {
             tracing::info!(path = %file.display(), "removed a segment no checkpoint needs");
             disk.remove(&file).map_err(failed(Action::Remove, &file))?;
+            store.files.lock().has_removed = true;
             dir.links().removed(dir, &file);
         } else if let Some(number) = number.filter(may_be_listed) {
             let mut state = store.files.lock();

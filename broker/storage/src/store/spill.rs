@@ -182,9 +182,10 @@ impl Store {
     }
 
     /// Syncs the directory if there are new segments, because their names have to be durable, too.
+    /// So have removals: this checkpoint no longer names these files, and a start would keep them.
     fn finish_names(&self, spill: &mut Spill) -> Result<bool, DiskFailure> {
         let new = spill.touched.iter().any(|touched| touched.before.is_none());
-        if spill.dir_synced || !new {
+        if spill.dir_synced || !(std::mem::take(&mut self.files.lock().has_removed) || new) {
             return Ok(true);
         }
         spill.dir_synced = true;

@@ -102,7 +102,6 @@ fn present(store: &Store, log: LogId) -> Vec<u64> {
 mod backup;
 mod cache;
 mod crashes;
-mod first_checkpoint;
 mod index;
 mod linking;
 mod memory;
@@ -111,6 +110,7 @@ mod reclaiming;
 mod rewriting;
 mod space;
 mod thinning;
+mod unlisted;
 mod walking;
 
 #[test]

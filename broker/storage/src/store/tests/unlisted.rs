@@ -1,10 +1,10 @@
-//! A crash during a shard's first checkpoint leaves segments that no checkpoint lists.
+//! Crashes that can leave segments which no checkpoint lists.
 
 use millrace_types::Term;
 
-use super::{LOG, SHARD, append, checkpoint, checkpointer, present, reopen, segment_path};
+use super::{LOG, SHARD, append, checkpoint, checkpointer, discard, present, reopen, segment_path};
 use crate::testing::open_dir;
-use crate::{Disk as _, MemoryDisk, Store};
+use crate::{Crash, Disk as _, MemoryDisk, Store};
 
 /// Starts with such a segment, makes a checkpoint, and starts again. Returns the files that are set
 /// aside.
@@ -39,4 +39,22 @@ fn the_next_checkpoint_frees_a_segment_whose_bodies_the_journal_has() {
 fn a_segment_is_kept_if_the_journal_has_no_body_of_its_shard() {
     let aside = set_aside_after_a_start(false);
     assert_eq!(aside, ["1-0000000000000000.seg.0"]);
+}
+
+#[test]
+fn a_removed_segment_does_not_return_with_a_power_failure() {
+    let disk = MemoryDisk::new();
+    let store = Store::open(&open_dir(&disk), SHARD, None).unwrap();
+    append(&store, LOG, 0..5);
+    checkpoint(&checkpointer(), &store, 1).unwrap();
+    discard(&store, LOG, 0..5);
+    checkpoint(&checkpointer(), &store, 2).unwrap();
+    checkpoint(&checkpointer(), &store, 3).unwrap();
+
+    disk.crash(Crash::DropAll);
+
+    let disk = disk.clone();
+    let dir = open_dir(&disk);
+    reopen(&dir);
+    assert_eq!(disk.list(&dir.aside_path()).unwrap_or_default(), [""; 0]);
 }
