@@ -203,11 +203,15 @@ impl Pair {
         self.pods.iter().filter(|pod| pod.process.is_some())
     }
 
-    /// The first member that runs.
+    /// The first member that runs. Cordoned ones come last: they give up the catalogue and then
+    /// refuse, so the operator asks the next.
     fn asked(&self) -> Result<&Wire> {
-        let is_member = |pod: &&LocalPod| self.model.nodes.contains_key(&pod.node_id);
-        let member = self.running().find(is_member);
-        member.map(|pod| &pod.wire).context("no member runs")
+        let members = self.running().filter_map(|pod| {
+            let node = self.model.nodes.get(&pod.node_id)?;
+            Some((node.is_cordoned, &pod.wire))
+        });
+        let member = members.min_by_key(|it| it.0);
+        member.map(|it| it.1).context("no member runs")
     }
 
     async fn apply(&mut self, verb: &str, number: usize) -> Result<()> {
