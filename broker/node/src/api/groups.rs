@@ -404,14 +404,10 @@ impl Broker {
         self.tell_coordinator(shard, GroupInput::Joining(reply))?;
         let joining = self.core.soon(shard, pending.answer()).await?;
         let view = self.core.view();
-        // A cursor in a discarded partition stays as it is stored until the next commit.
-        let place = |topic: &Address, partition, cursor: &GroupCursor| {
-            view.lookup(topic)?.carry_over(partition, cursor)
-        };
-        let facts = |(name, group): (GroupName, Arc<Group>)| GroupFacts {
+        let facts = |(name, group)| GroupFacts {
             is_joining: joining.contains(&name),
             name,
-            group: group.with_moved_cursors(place).map_or(group, Arc::new),
+            group: view.carry_over(group),
         };
         Ok(found.into_iter().map(facts).collect())
     }

@@ -198,7 +198,17 @@ impl Broker {
                 })
             })
         };
-        let copies_kafka = move |it: &Shard| it.partition(log).is_some_and(|it| it.copies_kafka());
+        // A reader can be ahead of a copy, and must not be reset: if it comes from Kafka, or has
+        // read the partition that this copy replaces.
+        let will_come = |offset| {
+            let view = self.core.view();
+            let replaced = view.lookup(&read.address).map_or(&[][..], |it| it.replaced);
+            let replaced = replaced.get(read.partition as usize);
+            let role = view.topology().ok().and_then(|it| it.role(&read.address));
+            let refills = role.is_some_and(|it| it.mirror().is_some())
+                && replaced.is_some_and(|it| offset <= it.shared_end);
+            move |it: &Shard| refills || it.partition(log).is_some_and(|it| it.copies_kafka())
+        };
         match read.from {
             Position::Earliest => Ok(extent.start),
             Position::Latest => Ok(end(isolation).await?.unwrap_or(extent.end)),
@@ -206,8 +216,9 @@ impl Broker {
             Position::Offset(offset) if Some(offset) <= end(Isolation::Uncommitted).await? => {
                 Ok(offset)
             }
-            // A reader that comes from Kafka can be ahead of the copy, and must not be reset.
-            Position::Offset(offset) if self.core.ask(shard, copies_kafka).await? => Ok(offset),
+            Position::Offset(offset) if self.core.ask(shard, will_come(offset)).await? => {
+                Ok(offset)
+            }
             Position::Offset(offset) => Err(Refusal::new(
                 ErrorCode::OffsetOutOfRange,
                 format!(

@@ -7,6 +7,7 @@ use millrace_engine::OutboxTarget;
 use millrace_engine::catalogue::{
     BackupRecords, DeadRoute, Object, ObjectKind, Roster, Topology, not_stored,
 };
+use millrace_engine::group::Group;
 use millrace_engine::routing::TopicIndex;
 use millrace_engine::spec::DeadLetters;
 use millrace_types::{
@@ -100,6 +101,16 @@ impl CatalogueView {
             Some(refusal) => Err(refusal.clone()),
             None => Ok(&self.topology),
         }
+    }
+
+    /// A group with the cursors of discarded partitions in their new copies. Its coordinator stores
+    /// this only once it has no members.
+    #[must_use]
+    pub fn carry_over(&self, group: Arc<Group>) -> Arc<Group> {
+        let moved = group.with_moved_cursors(|topic, partition, cursor| {
+            self.lookup(topic)?.carry_over(partition, cursor)
+        });
+        moved.map_or(group, Arc::new)
     }
 
     /// The nodes, and the replicas of each shard. This node's view may be behind.

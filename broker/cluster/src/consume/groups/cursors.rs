@@ -117,6 +117,8 @@ impl Operation for FetchCursors {
         let topics = topics.map(|it| argument::address(&it.topic));
         let topics = topics.collect::<Result<BTreeSet<_>, _>>()?;
         let view = cluster.broker().current_catalogue().await?;
+        // The coordinator's own view may have been older.
+        let group = view.carry_over(group);
         let live = live_cursors(&group, &view).into_iter();
         let wanted = live.filter(|it| topics.is_empty() || topics.contains(it.topic));
         reply.cursors = wanted.map(|it| it.wire()).collect();

@@ -121,6 +121,7 @@ impl Mirrors {
         let found = self.ask_current(shard, find).await?;
         let (mut page, mut bytes) = (GroupPage::default(), 0);
         for (index, (name, group)) in found.into_iter().enumerate() {
+            let group = self.view().carry_over(group);
             page.is_pending |= group.pending().any(|it| link_matches(patterns, it.0));
             let linked = group
                 .cursors()

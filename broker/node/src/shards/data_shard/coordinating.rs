@@ -2,6 +2,7 @@
 //! and carries out what it decides. Also removes expired groups, and cursors in removed topics.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -101,6 +102,8 @@ impl DataShard {
                 changes.push(Command::group(name.clone(), GroupChange::Expire));
             } else if !stale.is_empty() {
                 changes.push(Command::group(name.clone(), GroupChange::Forget(stale)));
+            } else if let Some(carry) = carrying_over(group, &view) {
+                changes.push(Command::group(name.clone(), carry));
             }
             let cursors: usize = group.cursors().values().map(BTreeMap::len).sum();
             left = left.saturating_sub(GROUP_COST + cursors);
@@ -148,7 +151,7 @@ impl DataShard {
             tracing::info!(group = %name, ?members, "members have left their group or timed out");
         }
         let (shard, term) = (self.id, self.log.term());
-        let inbox = std::sync::Arc::clone(&self.core.slots.owned(shard).inbox);
+        let inbox = Arc::clone(&self.core.slots.owned(shard).inbox);
         let command = Command::group(name.clone(), change);
         let reply = Reply::to(move |outcome: Result<Outcome, Refusal>| {
             let stored = GroupInput::Stored(term, name, outcome.map(drop));
@@ -162,6 +165,29 @@ impl DataShard {
         };
         self.propose(proposal, now);
     }
+}
+
+/// Stores the cursors that an idle group has in discarded partitions as those of their new copies.
+fn carrying_over(group: &Arc<Group>, view: &CatalogueView) -> Option<GroupChange> {
+    if group.member_count() > 0 || group.pending().next().is_some() {
+        return None;
+    }
+    let carried = view.carry_over(Arc::clone(group));
+    if Arc::ptr_eq(&carried, group) {
+        return None;
+    }
+    let (mut moved, mut left) = (GroupCursors::new(), COMMIT_CURSORS_MAX);
+    for ((topic, new), old) in carried.cursors().iter().zip(group.cursors().values()) {
+        for ((partition, new), old) in new.iter().zip(old.values()) {
+            if new.log != old.log && left > 0 {
+                let mut cursor = new.clone();
+                cursor.revision = view.revision() | (old.revision & GroupCursor::FROM_KAFKA);
+                (moved.entry(topic.clone()).or_default()).insert(*partition, cursor);
+                left -= 1;
+            }
+        }
+    }
+    Some(GroupChange::Advance(None, moved))
 }
 
 /// The cursors in logs that the catalogue has removed. A view that is older than a cursor says

@@ -170,13 +170,25 @@ fn a_group_of_the_standby_keeps_its_offset_when_the_source_is_restored() {
         west.follows_only("shop/*").await;
         west.commit_first(&group).await;
         east.renumbers().await;
+        east.set(Fault::PullsCut);
 
         west.discards(&[TOPIC]).await;
 
         west.pass_seconds(90).await;
+        let ahead = Read {
+            address: address(TOPIC),
+            partition: 0,
+            from: Position::Offset(Offset::new(1)),
+            messages_max: 1,
+            bytes_max: 1,
+        };
+        let reader = west.0.broker(west.leader(TOPIC).await);
+        assert!(reader.read(ahead).await.unwrap().records.is_empty());
         let leader = west.0.leader(group.shard(SHARDS), &[0, 1, 2]).await;
         let broker = west.0.broker(leader);
-        let found = broker.group(&group).await.unwrap().group;
+        let shard = group.shard(SHARDS);
+        let stored = move |it: &millrace_engine::Shard| it.groups().get(&group).cloned();
+        let found = broker.core.ask(shard, stored).await.unwrap().unwrap();
         let cursor = &found.cursors()[&address(TOPIC)][&0];
         let view = broker.catalogue().borrow().clone();
         let log = view.lookup(&address(TOPIC)).unwrap().partitions()[0].1;
