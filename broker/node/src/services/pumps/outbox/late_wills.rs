@@ -12,19 +12,24 @@ use crate::services::pumps::Pumps;
 
 /// A will is sent if the shards of its subject and of the other client take longer to answer.
 const WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long before a late will its device may have returned: the grace after a drain, or an
+/// election and the silence of a dead node.
+const OUTAGE_MS_MAX: u64 = 30_000;
 
 /// Tells whether a client id is connected to an exchange.
 pub(crate) type IsConnected = dyn Fn(Address, String) -> BoxFuture<'static, bool> + Send + Sync;
 
 /// True if a client that is still connected has retained a message at the subject of a late will,
-/// after the will's own client had connected.
+/// during the outage.
 pub(super) async fn is_outdated(pumps: &Pumps, entry: &Unrouted, will: &LiveMessage) -> bool {
     let has_successor = async {
         let words = will.subject.split('.');
         let filter = SubjectFilter::new(words.map(|it| FilterWord::Text(it.into())).collect());
         let mut values = pumps.last_values.last_values(&entry.exchange, filter.ok()?);
         let value = values.next_page().await.ok()??.pop()?;
-        if value.sender == will.sender || value.published_at <= will.published_at {
+        let is_recent = value.published_at > will.published_at
+            && entry.will_due()?.millis_since(value.published_at) <= OUTAGE_MS_MAX;
+        if value.sender == will.sender || !is_recent {
             return None;
         }
         let is_connected = pumps.is_connected.get()?;

@@ -224,9 +224,21 @@ fn a_late_publish_of_a_connection_does_not_replace_its_will() {
     });
 }
 
+/// What happens around a retained message of another client at a will's subject.
+#[derive(Clone, Copy, PartialEq)]
+enum Outage {
+    Drain,
+    Kill,
+    /// The other client disconnects after it.
+    KillAndLeave,
+    /// It comes long before.
+    LaterKill,
+}
+
 #[test]
 fn a_late_will_does_not_replace_what_its_device_has_retained_under_a_new_id() {
-    for (seed, drains, has_left) in [(450, true, false), (451, false, false), (452, false, true)] {
+    use Outage::{Drain, Kill, KillAndLeave, LaterKill};
+    for (seed, outage) in (450..).zip([Drain, Kill, KillAndLeave, LaterKill]) {
         with_fleet(seed, move |fleet| async move {
             let [other, node, _] = fleet.around("old").await;
             let device = |client_id| {
@@ -237,14 +249,16 @@ fn a_late_will_does_not_replace_what_its_device_has_retained_under_a_new_id() {
             };
             let wills = fleet.watch(other, "will").await;
             let old = fleet.connect(node, device("old")).await;
-            let broker = fleet.broker(node);
-            if drains {
+            if outage == Drain {
+                let broker = fleet.broker(node);
                 broker.leave().await;
                 broker.begin_drain();
                 drop(old);
                 broker.drain().await;
             }
-            fleet.kill(node);
+            if outage != LaterKill {
+                fleet.kill(node);
+            }
             fleet.host.sleep(Duration::from_secs(4)).await;
 
             let new = fleet.connect(other, device("new")).await;
@@ -253,12 +267,16 @@ fn a_late_will_does_not_replace_what_its_device_has_retained_under_a_new_id() {
             let (broker, exchange) = (fleet.broker(other), exchange());
             let kept = broker.keep_last_value(&exchange, Arc::new(online)).await;
             kept.await.unwrap();
-            if has_left {
+            if outage == KillAndLeave {
                 new.disconnect(Farewell::Normal, None).await;
+            } else if outage == LaterKill {
+                fleet.host.sleep(3 * SILENCE).await;
+                fleet.kill(node);
             }
 
             let will = fleet.watched(&wills, 2 * SILENCE).await;
-            assert_eq!(will.as_deref(), has_left.then_some("old"));
+            let is_sent = matches!(outage, KillAndLeave | LaterKill);
+            assert_eq!(will.as_deref(), is_sent.then_some("old"));
             let value = fleet.last_value(other, "will").await;
             assert_eq!(value, will.as_deref().unwrap_or("online"));
         });
