@@ -381,13 +381,17 @@ async fn a_wrong_address_ca_token_or_pattern_is_named_and_changes_nothing() -> R
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_link_gets_retained_messages_only_with_a_rule_for_all_subjects() -> Result<()> {
-    let topology = "{apiVersion: millrace.dev/v1alpha1, kind: Topic, metadata: {name: devices}, \
-        spec: {storage: None, subjects: [{users: [app], publish: ['#'], subscribe: ['#']}]}}";
+async fn a_link_gets_retained_and_delayed_messages_only_with_a_rule_for_all_subjects() -> Result<()>
+{
+    let rules = "storage: None, subjects: [{users: [app], publish: ['#'], subscribe: ['#']}]";
+    let topology = [("devices", ""), ("later", ", delayed: true")].map(|(name, more)| {
+        let head = "---\napiVersion: millrace.dev/v1alpha1\nkind: Topic";
+        format!("{head}\nmetadata: {{name: {name}}}\nspec: {{{rules}{more}}}\n")
+    });
     let access = "users: [{name: app, token: app-secret}, {name: support, token: other-secret}]\n\
         rights: [{users: [app, support], verbs: [browse, publish], topics: ['*/*']}]";
     let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
-    let mut node = Node::new(topology)?;
+    let mut node = Node::new(&topology.concat())?;
     for (option, content) in [
         ("--auth", access.to_owned()),
         ("--tls-certificate", own.cert.pem()),
@@ -414,14 +418,16 @@ async fn a_link_gets_retained_messages_only_with_a_rule_for_all_subjects() -> Re
     ensure!(said.code == Some(0), "{said:?}");
     fs::write(&token, "other-secret")?;
 
-    let create = format!("link create east --source {url} --topics default/devices");
+    let create = format!("link create east --source {url} --topics default/*");
     says(&west, &create).await?;
 
     soon_says(&west, "link show east", "rules by subject").await?;
     let list = "last-values list # -e topic/devices";
     assert!(!says(&west, list).await?.contains("1234"));
+    assert!(!says(&west, "link show east").await?.contains("later"));
     fs::write(&token, "app-secret")?;
-    soon_says(&west, list, "1234").await
+    soon_says(&west, list, "1234").await?;
+    soon_says(&west, "link show east", "topic/default/later").await
 }
 
 #[tokio::test(flavor = "multi_thread")]

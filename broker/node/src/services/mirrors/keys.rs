@@ -71,7 +71,7 @@ impl StatePass<'_> {
                 }
                 ListedKeys::NotOffered if here.keys.values().any(|it| is_copy(it.0)) => {
                     return Err(invalid(
-                        "the source has deleted it, or the link may not browse it",
+                        "the source has deleted it, or the link may not browse all of its subjects",
                     ));
                 }
                 ListedKeys::NotOffered => return Ok(0),
