@@ -401,33 +401,32 @@ async fn a_link_gets_retained_and_delayed_messages_only_with_a_rule_for_all_subj
         fs::write(&file, content)?;
         node.set([option, &file.to_string_lossy()]);
     }
-    let (east, (disk, west)) = tokio::try_join!(node.start(), given::broker())?;
-    let files = disk.data_dir().join("link-credentials/east");
-    let (token, ca) = (files.join("token"), files.join("ca.crt"));
-    fs::create_dir_all(&files)?;
-    fs::write(&ca, own.cert.pem())?;
-    fs::write(&token, "app-secret")?;
-    let url = east.url().replace("http", "https");
+    let (east, (app_disk, app), (support_disk, support)) =
+        tokio::try_join!(node.start(), given::broker(), given::broker())?;
+    let files = [&app_disk, &support_disk].map(|it| it.data_dir().join("link-credentials/east"));
+    for (files, token) in files.iter().zip(["app-secret", "other-secret"]) {
+        fs::create_dir_all(files)?;
+        fs::write(files.join("ca.crt"), own.cert.pem())?;
+        fs::write(files.join("token"), token)?;
+    }
+    let (url, login) = (east.url().replace("http", "https"), files[0].display());
     let set = format!(
         "last-values set pin -e topic/devices --message 1234 --server {url} \
-         --token-file {} --tls-authorities {}",
-        token.display(),
-        ca.display()
+         --token-file {login}/token --tls-authorities {login}/ca.crt"
     );
     let said = program::run(program::command(&set)?, "").await?;
     ensure!(said.code == Some(0), "{said:?}");
-    fs::write(&token, "other-secret")?;
 
     let create = format!("link create east --source {url} --topics default/*");
-    says(&west, &create).await?;
+    tokio::try_join!(says(&app, &create), says(&support, &create))?;
 
-    soon_says(&west, "link show east", "rules by subject").await?;
-    let list = "last-values list # -e topic/devices";
-    assert!(!says(&west, list).await?.contains("1234"));
-    assert!(!says(&west, "link show east").await?.contains("later"));
-    fs::write(&token, "app-secret")?;
-    soon_says(&west, list, "1234").await?;
-    soon_says(&west, "link show east", "topic/default/later").await
+    let (show, list) = ("link show east", "last-values list # -e topic/devices");
+    soon_says(&app, list, "1234").await?;
+    soon_says(&app, show, "topic/default/later").await?;
+    soon_says(&support, show, "rules by subject").await?;
+    assert!(!says(&support, list).await?.contains("1234"));
+    assert!(!says(&support, show).await?.contains("later"));
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

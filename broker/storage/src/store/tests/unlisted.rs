@@ -53,8 +53,8 @@ fn a_removed_segment_does_not_return_with_a_power_failure() {
 
     disk.crash(Crash::DropAll);
 
-    let disk = disk.clone();
     let dir = open_dir(&disk);
     reopen(&dir);
-    assert_eq!(disk.list(&dir.aside_path()).unwrap_or_default(), [""; 0]);
+    let aside = dir.disk().list(&dir.aside_path());
+    assert_eq!(aside.unwrap_or_default(), [""; 0]);
 }

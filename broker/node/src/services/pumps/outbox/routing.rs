@@ -46,8 +46,6 @@ struct Routes<'a> {
     /// The exchange of each due message without a route.
     dropped: Vec<&'a Address>,
     reached: BTreeMap<&'a Address, ReachCounts>,
-    /// The wills that go nowhere, because their devices are back.
-    outdated: BTreeSet<u64>,
     now: Wall,
     copies: usize,
     /// The messages of the step, without those that stay.
@@ -90,13 +88,17 @@ pub(super) async fn step(
             late.push(async move { is_outdated(pumps, entry, will).await.then_some(*number) });
         }
     }
+    let outdated = BTreeSet::from_iter(join_all(late).await.into_iter().flatten());
     let mut routes = Routes {
-        outdated: join_all(late).await.into_iter().flatten().collect(),
         now: pumps.system_time(),
         ..Routes::default()
     };
     for ((number, entry), message) in waiting.iter().zip(messages) {
-        if routes.copies < STEP_COPIES_MAX {
+        if routes.copies >= STEP_COPIES_MAX {
+            break;
+        } else if outdated.contains(number) {
+            routes.drop_will(*number, entry);
+        } else {
             let added = routes.add(&view, &mut bypass.held, *number, entry, message);
             added.map_err(refused)?;
         }
@@ -165,6 +167,13 @@ impl<'a> Routes<'a> {
         }
     }
 
+    /// Counts as a will that nobody subscribes to.
+    fn drop_will(&mut self, number: u64, entry: &'a Unrouted) {
+        self.end = number + 1;
+        self.numbers.push(number);
+        self.count(entry, Reach::Subscribers);
+    }
+
     fn count(&mut self, entry: &'a Unrouted, reach: Reach) {
         let exchange = &entry.exchange;
         if entry.was_delayed() && matches!(reach, Reach::Nobody | Reach::DeletedTarget) {
@@ -206,12 +215,6 @@ impl<'a> Routes<'a> {
             if entry.committed() != Some(ExchangeWay::Listeners) {
                 self.count(entry, Reach::DeletedTarget);
             }
-            return Ok(());
-        }
-        if self.outdated.contains(&number) {
-            self.numbers.push(number);
-            // As for a will that nobody subscribes to.
-            self.count(entry, Reach::Subscribers);
             return Ok(());
         }
         if let Some(way) = entry.committed() {
