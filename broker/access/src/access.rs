@@ -218,7 +218,7 @@ impl Access {
             accounts: Mutex::default(),
             account_used: Notify::new(),
             accounts_checked: Notify::new(),
-            reviews: Mutex::default(),
+            reviews: Mutex::new(Reviews::new(now)),
             review_wanted: Notify::new(),
             reviewed: Notify::new(),
             failed: Mutex::default(),

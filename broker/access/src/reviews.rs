@@ -36,7 +36,6 @@ pub enum Review {
 }
 
 /// Verdicts and open questions.
-#[derive(Default)]
 pub(crate) struct Reviews {
     /// With the time of the verdict.
     valid: HashMap<Fingerprint, Instant>,
@@ -44,11 +43,22 @@ pub(crate) struct Reviews {
     open: HashMap<Fingerprint, (Review, Instant)>,
     /// Tokens that the operator has not got yet.
     waiting: VecDeque<(Fingerprint, Sensitive)>,
-    /// When the operator last called for tokens.
-    heard: Option<Instant>,
+    /// When the operator last called for tokens, or the broker started.
+    heard: Instant,
 }
 
 impl Reviews {
+    /// The operator needs some seconds to find a new broker. Clients give up after a refusal, so
+    /// their tokens wait for it.
+    pub(crate) fn new(now: Instant) -> Self {
+        Self {
+            valid: HashMap::new(),
+            open: HashMap::new(),
+            waiting: VecDeque::new(),
+            heard: now,
+        }
+    }
+
     pub(crate) fn is_valid(&self, id: &Fingerprint) -> bool {
         self.valid.contains_key(id)
     }
@@ -66,7 +76,7 @@ impl Reviews {
     fn ask(&mut self, id: Fingerprint, token: &str, now: Instant) -> Review {
         match self.open.get(&id) {
             Some((review, asked)) if now < *asked + OPEN_FOR => return *review,
-            _ if self.heard.is_none_or(|at| now >= at + ATTENDED_FOR) => return Review::Refused,
+            _ if now >= self.heard + ATTENDED_FOR => return Review::Refused,
             _ => {}
         }
         if self.open.len() >= OPEN_MAX {
@@ -86,7 +96,7 @@ impl Reviews {
 
     /// The tokens that the operator has to review next.
     pub(crate) fn take(&mut self, now: Instant) -> Vec<Sensitive> {
-        self.heard = Some(now);
+        self.heard = now;
         self.waiting.retain(|(id, _)| self.open.contains_key(id));
         let taken = self.waiting.drain(..self.waiting.len().min(TAKEN_MAX));
         taken.map(|(_, token)| token).collect()
@@ -122,7 +132,8 @@ mod tests {
 
     #[test]
     fn a_token_counts_from_one_verdict_until_another() {
-        let (mut reviews, start) = (Reviews::default(), Instant::now());
+        let opened = Instant::now();
+        let (mut reviews, start) = (Reviews::new(opened), opened + ATTENDED_FOR);
         let at = |seconds| start + Duration::from_secs(seconds);
         assert_eq!(reviews.verdict(id(1), "t", at(0)), Review::Refused);
         reviews.decide(id(1), Review::Valid, at(0));
@@ -144,8 +155,8 @@ mod tests {
 
     #[test]
     fn invented_tokens_cause_a_bounded_number_of_reviews() {
-        let (mut reviews, now) = (Reviews::default(), Instant::now());
-        reviews.take(now);
+        let now = Instant::now();
+        let mut reviews = Reviews::new(now);
         for n in 0..2 * OPEN_MAX {
             reviews.verdict(id(n), "t", now);
             reviews.decide(id(n), Review::Refused, now);

@@ -423,11 +423,10 @@ async fn a_token_with_a_new_key_waits_until_the_operator_has_brought_that() {
     let (old, new) = (TestKey::elliptic("old"), TestKey::elliptic("new"));
     let node = enforcing(&accepting(&old, "decisions: Operator\n")).await;
     let token = new.token("test", "worker", Moment::now().wall);
-    let refused = publish(&node, &token, QUEUE).await;
+    let (_, reason) = publish(&node, &token, QUEUE).await.unwrap_err();
     assert_eq!(
-        refused,
-        refused_as("UNAUTHENTICATED"),
-        "nobody can be asked"
+        reason, "AUTHORIZATION_UNAVAILABLE",
+        "no operator has called"
     );
 
     let control = node.running().addresses().control.to_string();

@@ -144,7 +144,12 @@ async fn a_token_without_a_known_key_counts_if_the_api_server_accepts_it() {
     let for_others = token_with(&hidden, "/aud", json!("others"));
     let of_another_user = hidden.token("test", "admin", now);
     let forged = TestKey::elliptic("hidden").token("test", "worker", now);
-    assert_eq!(refusal_cause(&node, &of_hidden_key).await, "key");
+    let early = hidden.token("test", "early", now);
+    let (_, reason) = publish(&node, &early, QUEUE).await.unwrap_err();
+    assert_eq!(
+        reason, "AUTHORIZATION_UNAVAILABLE",
+        "no operator has called"
+    );
 
     let control = node.running().addresses().control.to_string();
     let mut access = AccessClient::new(channel(control).await);
