@@ -167,7 +167,7 @@ impl<'a> Routes<'a> {
         }
     }
 
-    /// Counts as a will that nobody subscribes to.
+    /// Takes a will out of the outbox unrouted. The balance counts it like one without subscribers.
     fn drop_will(&mut self, number: u64, entry: &'a Unrouted) {
         self.end = number + 1;
         self.numbers.push(number);
