@@ -25,6 +25,7 @@ mod reading;
 mod remote;
 mod removing;
 mod replacing;
+mod rollback;
 mod rounds;
 pub(crate) mod serving;
 pub(crate) mod shard_calls;

@@ -84,6 +84,24 @@ impl Delays {
             })
     }
 
+    /// The newest of the shard's own messages in an exchange that is older than a body.
+    #[must_use]
+    pub fn newest_below(&self, exchange: &Address, body: Offset) -> Option<DelayKey> {
+        let last = Offset::new(body.get().checked_sub(1)?);
+        let (body, due) = self.exchanges.get(exchange)?.by_body.last_upto(&last)?;
+        Some((*due, *body))
+    }
+
+    /// True if the shard has a copy of this message of a source.
+    #[must_use]
+    pub fn has_copy(&self, exchange: &Address, source: &DelaySource, key: DelayKey) -> bool {
+        let copies = self
+            .linked
+            .get(exchange)
+            .and_then(|it| it.copies.get(source));
+        copies.is_some_and(|it| it.waiting.contains_key(&key))
+    }
+
     /// What the shard has copied.
     pub fn copies(&self) -> impl Iterator<Item = DelayFacts> {
         self.linked.iter().flat_map(|(exchange, linked)| {

@@ -64,6 +64,9 @@ pub(super) struct LinkBook {
     pub(super) refused_delays: BTreeMap<Address, (Refusal, Stall)>,
     /// The numbers of delayed messages that are not copied yet, by exchange and source's shard.
     pub(super) missing_delays: BTreeMap<(Address, ShardId), u64>,
+    /// The delayed exchanges, by the source's shard, that were found not to be rolled back since
+    /// the source last failed to answer.
+    pub(super) checked_delays: BTreeSet<(Address, ShardId)>,
     /// The highest number of a round that the driver has given, or has found in a shard.
     pub(super) last_round: u64,
     pub(super) rounds: u64,
@@ -111,6 +114,8 @@ pub(super) struct LogCopy {
     /// The mirror has all below this offset of the source's `life`.
     pub(super) end: Offset,
     pub(super) life: Option<u64>,
+    /// True if the source was found not to be rolled back, and its stream has not failed since.
+    pub(super) is_checked: bool,
     pub(super) source: LogSize,
     pub(super) lost: u64,
     /// While the source has more: when it stored the last message that has arrived.
@@ -227,6 +232,7 @@ impl LinkBook {
                 pair,
                 end: Offset::default(),
                 life: None,
+                is_checked: false,
                 source: LogSize::default(),
                 lost: 0,
                 reached: None,

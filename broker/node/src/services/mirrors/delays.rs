@@ -61,10 +61,7 @@ impl LinkDriver {
             }
             let here = own.get(&(there.exchange.clone(), there.source.clone()));
             let (oldest, from) = here.map_or_else(Default::default, |it| (it.first, it.end));
-            if there.end < from {
-                let text = "has an older state than its copy, as after a restore of its disk";
-                return Err(invalid(format!("{} at the source {text}", there.exchange)));
-            }
+            Box::pin(self.check_not_rolled_back(&there, from)).await?;
             if oldest.is_some_and(|oldest| there.first.is_none_or(|first| oldest < first)) {
                 let (source, first, end) = (there.source.clone(), there.first, there.end);
                 let step = DelayStep::Remove { source, first, end };
@@ -99,6 +96,24 @@ impl LinkDriver {
             self.flush(BTreeSet::new()).await?;
         }
         Ok(removals)
+    }
+
+    /// Refuses if the source has gone back to before `from`, the end of the copies.
+    async fn check_not_rolled_back(&self, there: &DelayFacts, from: Offset) -> Result<(), Refusal> {
+        let place = (there.exchange.clone(), there.source.shard);
+        let is_checked = self.book.borrow().checked_delays.contains(&place);
+        if there.end < from || (!is_checked && self.source.lacks_delayed(there, from).await?) {
+            return Err(invalid(format!(
+                "{} at the source has an older state than its copy, as after a restore of its \
+                 disk; run `millrace restore` there",
+                there.exchange
+            )));
+        }
+        if !is_checked {
+            self.book
+                .send_modify(|it| it.checked_delays.extend([place]));
+        }
+        Ok(())
     }
 
     /// Applies the removals of `flush_source`. On the way back it also drops what this cluster had

@@ -7,9 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::{join_all, try_join};
 use millrace_engine::catalogue::{LinkCommand, Origin, SourceObject, Topology};
-use millrace_engine::mirror::{
-    Demotion, MirrorAppend, MirrorChange, MirrorFacts, MirrorFault, Promotion, SourceMark,
-};
+use millrace_engine::mirror::{Demotion, MirrorFacts, MirrorFault, Promotion, SourceMark};
 use millrace_types::{Address, CLUSTER_ID_BYTES_MAX, ErrorCode, Refusal, Wall};
 use tokio_util::sync::DropGuard;
 
@@ -28,8 +26,6 @@ const HIDDEN_SUBJECTS: &str = "rules by subject hide its delayed messages; let t
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Permissions and the messages of stopped objects change without a revision.
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
-/// More offsets than a source gives between two comparisons.
-pub(super) const OUT_OF_REACH: u64 = 1 << 40;
 const COMPARE_PAUSE: Duration = Duration::from_millis(50);
 /// Upper bound of the proposals that a driver makes at a time for objects or progress.
 pub(super) const PROPOSALS_MAX: usize = 64;
@@ -94,7 +90,8 @@ impl RemoteSource {
                     Err(MirrorFault::SourceReplaced)
                 }
                 (_, Some(source)) => match own.check_source(&source.mark, &cluster) {
-                    Ok(()) if self.has_gone_back(pair, own, source).await? => {
+                    Ok(()) if own.followed.is_some() && source.end < own.end => {
+                        self.skip_ahead(pair, own, &source.mark, source.end).await?;
                         Err(MirrorFault::SourceReplaced)
                     }
                     checked => checked,
@@ -118,40 +115,6 @@ impl RemoteSource {
         let unchecked_keys = keys.as_ref().err().cloned().or(stopped.err());
         Box::pin(self.add_held(offer, keys.unwrap_or_default(), &mut halts)).await?;
         Ok((halts, unchecked_keys))
-    }
-
-    /// True if the source's log ends before its mirror: a broker without peers cannot know that its
-    /// disk is an old copy. The mirror then skips so far ahead that the source never reaches it.
-    async fn has_gone_back(
-        &self,
-        pair: &LogPair,
-        own: &MirrorFacts,
-        source: &MirrorFacts,
-    ) -> Result<bool, Refusal> {
-        if own.followed.is_none() {
-            return Ok(false);
-        }
-
-        let (from, to, behind) = (
-            own.end,
-            own.end.plus(2 * OUT_OF_REACH),
-            source.end.until(own.end),
-        );
-        if (1..OUT_OF_REACH).contains(&behind) {
-            let skip = MirrorChange::Append(MirrorAppend {
-                log: pair.here.1,
-                epoch: own.role.mirror().map_or(0, |it| it.epoch),
-                source: source.mark.clone(),
-                from,
-                to,
-                skips: Vec::from_iter(Some(from..to)),
-                runs: Vec::new(),
-            });
-            self.mirrors
-                .order(pair.here.0, skip.into(), Default::default())
-                .await?;
-        }
-        Ok(behind > 0)
     }
 
     pub(super) async fn cautions(&self, offer: &ObjectPage) -> Result<Cautions, Refusal> {
@@ -269,6 +232,7 @@ impl LinkDriver {
                     tracing::warn!(link = self.source.link.name, why, "a link cannot follow");
                 }
                 book.source_problem = problem;
+                book.checked_delays.retain(|_| !has_failed);
             });
             self.mirrors.host.sleep(COMPARE_PAUSE).await;
             tokio::select! {

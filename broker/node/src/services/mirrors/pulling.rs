@@ -44,7 +44,8 @@ impl LinkDriver {
         loop {
             if let Err(refusal) = self.stream(shard, &pairs, &mut failed).await {
                 for pair in &pairs {
-                    self.note(pair, |it| it.problem = Some(refusal.message.clone()));
+                    let problem = Some(refusal.message.clone());
+                    self.note(pair, |it| (it.problem, it.is_checked) = (problem, false));
                 }
                 self.mirrors.host.sleep(PAUSE).await;
             }
@@ -58,7 +59,7 @@ impl LinkDriver {
         pairs: &[LogPair],
         failed: &mut BTreeSet<LogId>,
     ) -> Result<(), Refusal> {
-        let (logs, pulled) = self.positions(pairs, failed).await;
+        let (logs, pulled) = self.positions(pairs, failed).await?;
         let until = (logs.len() < pairs.len()).then(|| self.mirrors.host.now() + LEFT_OUT);
         let mut frames = self.source.pull(NamedLogs { shard, logs }).await?;
         let mut is_first = true;
@@ -95,20 +96,28 @@ impl LinkDriver {
         &self,
         pairs: &[LogPair],
         failed: &BTreeSet<LogId>,
-    ) -> (Vec<(Address, LogPosition)>, BTreeMap<LogId, LogPair>) {
-        let (facts, epoch) = (self.mirrors.own_facts(pairs).await, self.source.link.epoch);
+    ) -> Result<(Vec<(Address, LogPosition)>, BTreeMap<LogId, LogPair>), Refusal> {
+        let (mut facts, epoch) = (self.mirrors.own_facts(pairs).await, self.source.link.epoch);
+        facts.retain(|_, own| own.role.mirror().is_some_and(|it| it.epoch == epoch));
+        let mut unchecked = pairs.to_vec();
+        unchecked.retain(|it| {
+            !(self.book.borrow().logs.get(&it.here.1)).is_some_and(|copy| copy.is_checked)
+        });
+        let rolled_back = Box::pin(self.source.rolled_back(&unchecked, &facts)).await?;
         let (mut positions, mut ready) = (Vec::new(), BTreeMap::new());
         for pair in pairs.iter().filter(|it| !failed.contains(&it.here.1)) {
-            let own = facts.get(&pair.here.1);
-            let Some(own) = own.filter(|it| it.role.mirror().is_some_and(|it| it.epoch == epoch))
-            else {
+            if rolled_back.contains(&pair.here.1) {
+                self.doubt.notify_one();
+                continue;
+            }
+            let Some(own) = facts.get(&pair.here.1) else {
                 let text = format!("shard {} is not ready", pair.here.0);
                 self.note(pair, |it| it.problem = Some(text));
                 continue;
             };
             let (log, from, life) = (pair.there.1, own.end, own.followed);
             self.note(pair, |it| {
-                (it.end, it.life, it.lost) = (from, life, own.lost)
+                (it.end, it.life, it.lost, it.is_checked) = (from, life, own.lost, true);
             });
             let position = LogPosition {
                 log,
@@ -119,7 +128,7 @@ impl LinkDriver {
             positions.push((Address::clone(&pair.address), position));
             ready.insert(log, pair.clone());
         }
-        (positions, ready)
+        Ok((positions, ready))
     }
 
     /// The next frame and those that wait behind it, by the source's logs.

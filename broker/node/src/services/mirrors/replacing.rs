@@ -6,8 +6,8 @@ use millrace_engine::mirror::{COPIES_LEVEL, MirrorFacts, MirrorFault};
 use millrace_types::{Offset, Refusal};
 
 use super::book::LogPair;
-use super::following::OUT_OF_REACH;
 use super::remote::RemoteSource;
+use super::rollback::OUT_OF_REACH;
 use super::state_calls::{LastRestore, StateCall};
 use crate::base::refusals::not_yet;
 

@@ -143,6 +143,16 @@ impl Mirrors {
                 let call = ShardCall::Delayed(exchange.clone(), from);
                 self.offer_delayed(shard, exchange, call, rights).await?
             }
+            SourceCall::Newest(named) => {
+                self.check_handover_level()?;
+                let call = ShardCall::Newest(self.permitted(&named, rights).await?);
+                self.encoded_mirror_call(named.shard, call).await?
+            }
+            SourceCall::NewestDelayed(shard, exchange, below) => {
+                self.check_handover_level()?;
+                let call = ShardCall::NewestDelayed(exchange.clone(), below);
+                self.offer_delayed(shard, exchange, call, rights).await?
+            }
             SourceCall::State(call) => Box::pin(self.answer_state(patterns, call, rights)).await?,
             SourceCall::MayBrowse(addresses) => encode(&may_browse(addresses, rights).await?),
             SourceCall::Demote(addresses, stage) => {

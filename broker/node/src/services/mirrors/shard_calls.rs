@@ -100,6 +100,15 @@ impl Mirrors {
                     let copies = |it: &Shard| Vec::from_iter(it.delays().copies());
                     encode(&self.ask_current(shard, copies).await?)
                 }
+                ShardCall::Newest(logs) => encode(&self.read_newest(shard, logs).await?),
+                ShardCall::NewestDelayed(exchange, below) => {
+                    let look = move |it: &Shard| it.delays().newest_below(&exchange, below);
+                    encode(&self.ask_current(shard, look).await?)
+                }
+                ShardCall::HasCopy(exchange, source, key) => {
+                    let look = move |it: &Shard| it.delays().has_copy(&exchange, &source, key);
+                    encode(&self.ask_current(shard, look).await?)
+                }
                 ShardCall::Read(logs, bytes) => encode(&self.read_news(shard, logs, bytes).await?),
                 ShardCall::Status(name) => {
                     encode(&Bytes::from(self.links_here(&name)?.encode_to_vec()))

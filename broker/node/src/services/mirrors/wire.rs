@@ -10,10 +10,11 @@ use bytes::Bytes;
 use millrace_engine::catalogue::{HandoverStage, SourceObject};
 use millrace_engine::group::{GroupCursors, GroupName};
 use millrace_engine::mirror::{
-    DelayFacts, DelayKey, Demotion, MirrorAppend, MirrorChange, ProgressPage,
+    DelayFacts, DelayKey, DelaySource, Demotion, MirrorAppend, MirrorChange, ProgressPage,
+    SourceMark,
 };
 use millrace_engine::transaction::Ticket;
-use millrace_types::{Address, LogId, Offset, Refusal, ShardId};
+use millrace_types::{Address, LogId, Offset, Refusal, ShardId, Wall};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -70,6 +71,10 @@ pub(super) enum SourceCall {
     /// the attempt has ended.
     Step(u64, HandoverStage, Vec<Address>),
     State(StateCall),
+    /// Reply: a `NewestMessage` for each of the first logs, below its position.
+    Newest(NamedLogs),
+    /// The newest message of a delayed exchange in a shard, below a body. Reply: `Option<DelayKey>`.
+    NewestDelayed(ShardId, Address, Offset),
 }
 
 /// A call of any node to the leader of a shard in its own cluster. Replies are encoded.
@@ -97,6 +102,10 @@ pub(crate) enum ShardCall {
     Checksums(LogId, Offset, Offset),
     /// Stores a change with its records in the disk's reserve. Reply: whether it is stored.
     Borrow(Box<MirrorChange>, Bytes),
+    Newest(Vec<LogPosition>),
+    NewestDelayed(Address, Offset),
+    /// Of a delayed message. Reply: `bool`.
+    HasCopy(Address, DelaySource, DelayKey),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -209,6 +218,18 @@ pub(crate) struct LogChunk {
     pub(crate) append: MirrorAppend,
     pub(crate) body: Bytes,
     pub(super) size: LogSize,
+}
+
+/// The last message that a log holds below some offset.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct NewestMessage {
+    pub(super) mark: SourceMark,
+    /// The end of the whole log.
+    pub(super) end: Offset,
+    /// Its offset and stored time.
+    pub(super) message: Option<(Offset, Wall)>,
+    /// The latest stored time that a partition has copied.
+    pub(super) copied_until: Wall,
 }
 
 /// How far a log of the source reaches.

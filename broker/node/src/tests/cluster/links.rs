@@ -10,6 +10,7 @@ mod promotions;
 mod recreated;
 mod replication;
 mod retention;
+mod rolled_back;
 mod state;
 
 use futures::StreamExt as _;

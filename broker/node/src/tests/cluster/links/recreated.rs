@@ -10,7 +10,7 @@ use crate::tests::cluster::last_values::plant;
 
 impl Site {
     /// Does what follows a restore from old volumes.
-    async fn renumbers(&self) {
+    pub(super) async fn renumbers(&self) {
         let broker = self.broker();
         let at = broker.wall();
         for shard in (0..=SHARDS).map(ShardId::new) {

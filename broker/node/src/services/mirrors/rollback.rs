@@ -1,0 +1,239 @@
+//! Finds a source that runs on an old copy of its disks without knowing it. It gives offsets a
+//! second time, so below the end of a mirror it has messages that the mirror never got.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use millrace_engine::mirror::{
+    COPIES_LEVEL, DelayFacts, DelayKey, MirrorAppend, MirrorChange, MirrorFacts, SourceMark,
+};
+use millrace_engine::{BrowseCursor, PageSize, ReadOrder, Shard};
+use millrace_storage::Limits;
+use millrace_types::{LogId, Offset, Refusal, ShardId, Wall};
+
+use super::Mirrors;
+use super::book::LogPair;
+use super::remote::{FactsByLog, RemoteSource, named, sliced};
+use super::wire::{LogPosition, NewestMessage, ShardCall, SourceCall};
+
+/// More offsets than a source gives between two comparisons.
+pub(super) const OUT_OF_REACH: u64 = 1 << 40;
+/// Each log of a call can cost a read from the disk.
+const LOGS_MAX: usize = 32;
+/// A further look is needed only if consumers or compaction have removed the message meanwhile.
+const LOOKS_MAX: usize = 4;
+const TAIL: PageSize = PageSize {
+    messages: 16,
+    bytes: 64 << 10,
+};
+
+/// A mirror, and the offset below which it is compared with its source.
+type Probe<'a> = (&'a LogPair, &'a MirrorFacts, Offset);
+
+impl RemoteSource {
+    /// Returns the mirrors whose sources have gone back, and stops them for good. Finds none while
+    /// a cluster is below `COPIES_LEVEL`.
+    pub(super) async fn rolled_back(
+        &self,
+        pairs: &[LogPair],
+        here: &FactsByLog,
+    ) -> Result<BTreeSet<LogId>, Refusal> {
+        let mut shards = Vec::new();
+        if self.mirrors.has_level(COPIES_LEVEL) && !self.is_kafka() {
+            for (shard, pairs) in sliced(pairs, |it| it.there.0) {
+                shards.push(self.rolled_back_in(shard, pairs, here));
+            }
+        }
+        Ok(try_join_all(shards).await?.into_iter().flatten().collect())
+    }
+
+    async fn rolled_back_in(
+        &self,
+        shard: ShardId,
+        pairs: Vec<LogPair>,
+        here: &FactsByLog,
+    ) -> Result<BTreeSet<LogId>, Refusal> {
+        let used = Vec::from_iter(pairs.iter().filter_map(|pair| {
+            let own = here.get(&pair.here.1)?;
+            (own.followed.is_some() && !own.is_unused).then_some((pair, own, own.end))
+        }));
+        let mut found = BTreeSet::new();
+        for some in used.chunks(LOGS_MAX) {
+            let mut probes = some.to_vec();
+            for _ in 0..LOOKS_MAX {
+                if !probes.is_empty() {
+                    probes = self.look(shard, &probes, &mut found).await?;
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// Compares the newest messages of both sides. Returns the probes that have to look lower.
+    async fn look<'a>(
+        &self,
+        shard: ShardId,
+        probes: &[Probe<'a>],
+        found: &mut BTreeSet<LogId>,
+    ) -> Result<Vec<Probe<'a>>, Refusal> {
+        // The mirror comes first: what it has removed, a sound source has removed before.
+        let here = self.mirrors.own_newest(probes).await?;
+        let mut asked = named(shard, &Vec::from_iter(probes.iter().map(|it| it.0.clone())));
+        for ((_, position), probe) in asked.logs.iter_mut().zip(probes) {
+            position.from = probe.2;
+        }
+        let there: Option<Vec<NewestMessage>> =
+            self.call_if_known(SourceCall::Newest(asked)).await?;
+        let (there, mut lower) = (there.unwrap_or_default(), Vec::new());
+        for &(pair, own, below) in probes {
+            let source = (there.iter())
+                .find(|it| (it.mark.log, Some(it.mark.life)) == (pair.there.1, own.followed));
+            let Some((source, copy)) = source.zip(here.get(&pair.here.1)) else {
+                continue;
+            };
+            let has_gone_back = match source.message {
+                _ if source.end < own.end => true,
+                Some((offset, at)) if offset < below && source.message != copy.message => {
+                    if offset.plus(1) < below {
+                        lower.push((pair, own, offset.plus(1)));
+                        continue;
+                    }
+                    // A partition's copy may have compacted or trimmed a record before its source.
+                    let is_other = copy.message.is_some_and(|it| it.0 == offset);
+                    own.is_queue || is_other || at > copy.copied_until
+                }
+                _ => false,
+            };
+            if has_gone_back {
+                self.skip_ahead(pair, own, &source.mark, source.end).await?;
+                found.insert(pair.here.1);
+            }
+        }
+        Ok(lower)
+    }
+
+    /// Makes a mirror skip so far that its source never reaches it, so the fault is remembered.
+    pub(super) async fn skip_ahead(
+        &self,
+        pair: &LogPair,
+        own: &MirrorFacts,
+        source: &SourceMark,
+        source_end: Offset,
+    ) -> Result<(), Refusal> {
+        if source_end.until(own.end) >= OUT_OF_REACH {
+            return Ok(());
+        }
+        let (from, to) = (own.end, own.end.max(source_end).plus(2 * OUT_OF_REACH));
+        let skip = MirrorChange::Append(MirrorAppend {
+            log: pair.here.1,
+            epoch: own.role.mirror().map_or(0, |it| it.epoch),
+            source: source.clone(),
+            from,
+            to,
+            skips: Vec::from_iter(Some(from..to)),
+            runs: Vec::new(),
+        });
+        let (mirrors, shard) = (&self.mirrors, pair.here.0);
+        let order = || mirrors.order(shard, skip.clone().into(), Bytes::new());
+        let ordered = mirrors.soon(shard, mirrors.awaiting_leader(order));
+        ordered.await.map(drop)
+    }
+
+    /// True if a delayed message waits at the source below `end`, and this cluster has no copy.
+    pub(super) async fn lacks_delayed(
+        &self,
+        there: &DelayFacts,
+        end: Offset,
+    ) -> Result<bool, Refusal> {
+        if !self.mirrors.has_level(COPIES_LEVEL) {
+            return Ok(false);
+        }
+        let (exchange, source) = (there.exchange.clone(), there.source.clone());
+        let call = SourceCall::NewestDelayed(source.shard, exchange.clone(), end);
+        let Some(key) = self
+            .call_if_known::<Option<DelayKey>>(call)
+            .await?
+            .flatten()
+        else {
+            return Ok(false);
+        };
+        let home = self.mirrors.delay_home(&exchange);
+        let call = ShardCall::HasCopy(exchange, source, key);
+        Ok(!self.mirrors.mirror_call::<bool>(home, call).await?)
+    }
+}
+
+impl Mirrors {
+    async fn own_newest(
+        &self,
+        probes: &[Probe<'_>],
+    ) -> Result<BTreeMap<LogId, NewestMessage>, Refusal> {
+        let mut by_shard = BTreeMap::<ShardId, Vec<LogPosition>>::new();
+        for &(pair, _, from) in probes {
+            by_shard.entry(pair.here.0).or_default().push(LogPosition {
+                from,
+                ..LogPosition::start(pair.here.1)
+            });
+        }
+        let mut all = BTreeMap::new();
+        for (shard, logs) in by_shard {
+            let some: Vec<NewestMessage> = self.mirror_call(shard, ShardCall::Newest(logs)).await?;
+            all.extend(some.into_iter().map(|it| (it.mark.log, it)));
+        }
+        Ok(all)
+    }
+
+    /// Answers `ShardCall::Newest`. Leaves out a log that is gone, or cannot be read.
+    pub(super) async fn read_newest(
+        &self,
+        shard: ShardId,
+        mut logs: Vec<LogPosition>,
+    ) -> Result<Vec<NewestMessage>, Refusal> {
+        logs.truncate(LOGS_MAX);
+        let now = self.time_of_day().wall;
+        let look = move |it: &Shard| Vec::from_iter(logs.iter().filter_map(|of| tail(it, of, now)));
+        let (tails, bodies) = (self.ask_current(shard, look).await?, self.bodies(shard)?);
+        let limits = Limits {
+            messages_max: TAIL.messages,
+            bytes_max: TAIL.bytes,
+        };
+        let mut all = Vec::new();
+        'logs: for (mut newest, mut from, end) in tails {
+            while from < end {
+                let Ok(records) = bodies.range(newest.mark.log, from, end, limits).await else {
+                    continue 'logs;
+                };
+                let last = records.last().map(|it| (it.offset, it.stored_at));
+                from = last.map_or(end, |it| it.0.plus(1));
+                newest.message = last.or(newest.message);
+            }
+            all.push(newest);
+        }
+        all.retain(|_| !bodies.is_replaced());
+        Ok(all)
+    }
+}
+
+/// What is known without the disk, and from where to where the newest message is looked for.
+fn tail(shard: &Shard, of: &LogPosition, now: Wall) -> Option<(NewestMessage, Offset, Offset)> {
+    let facts = shard.mirror_facts(of.log, now)?;
+    let below = of.from.min(facts.stable_end);
+    let offsets = facts.mark.first.min(below)..below;
+    let (from, end) = match shard.queue(of.log) {
+        Some(queue) => {
+            let order = ReadOrder::NewestFirst;
+            let times = Wall::default()..Wall::from_millis(u64::MAX);
+            let page = queue.browse(&mut BrowseCursor { offsets, order }, &times, TAIL);
+            (page.first()).map_or((below, below), |it| (it.offset, it.offset.plus(1)))
+        }
+        None => (shard.partition(of.log)?.last_page(offsets, TAIL), below),
+    };
+    let newest = NewestMessage {
+        mark: facts.mark,
+        end: facts.end,
+        message: None,
+        copied_until: shard.stored_time(of.log, Wall::default()),
+    };
+    Some((newest, from, end))
+}

@@ -1,0 +1,130 @@
+//! A source returns to old disks without a restore, and outgrows its copies while the line is cut.
+
+use super::exchanges::{DELAYED, DUE};
+use super::*;
+
+impl Site {
+    fn disks(&self) -> [MemoryDisk; 3] {
+        [0, 1, 2].map(|node| self.0.disk(node).duplicate())
+    }
+
+    /// Leaves the line cut.
+    async fn returns_to(&self, disks: [MemoryDisk; 3], other: &Self) {
+        other.synced().await;
+        self.set(Fault::Cut);
+        other.pass_seconds(3).await;
+        (0..3).for_each(|node| self.0.kill(node));
+        for (node, disk) in disks.into_iter().enumerate() {
+            self.0.members()[node].disk = disk;
+            self.0.start(node);
+            self.0.broker(node).run_links(Arc::new(other.clone()));
+        }
+        other.pass_seconds(10).await;
+    }
+
+    async fn publish_each(&self, texts: &[&str]) {
+        for text in texts {
+            for to in [TOPIC, JOBS] {
+                self.publish(to, text).await.unwrap();
+            }
+        }
+    }
+
+    async fn shows_replaced(&self) {
+        let all = [TOPIC, JOBS, BOUND];
+        self.shows(|it| (all.iter()).all(|of| shown(it, of).state() == State::SourceReplaced))
+            .await;
+    }
+}
+
+#[test]
+fn a_source_that_has_outgrown_its_copies_is_not_followed_until_they_are_discarded() {
+    sites(91, |east, west| async move {
+        west.follows().await;
+        let disks = east.disks();
+        east.publish_each(&["lost"]).await;
+        let copied = east.records().await;
+        east.returns_to(disks, &west).await;
+        east.publish_each(&["3", "4"]).await;
+        east.pass_seconds(5).await;
+        east.set(Fault::None);
+
+        west.shows_replaced().await;
+        assert_eq!(west.records().await, copied);
+        west.discards(&[TOPIC, JOBS, BOUND]).await;
+
+        west.shows(|it| it.trouble().is_none()).await;
+        west.takes_over().await;
+        assert_eq!(west.records().await, east.records().await);
+        assert_eq!(west.take(JOBS).await, ["1", "2", "3", "4"]);
+        assert_eq!(west.take(BOUND).await, ["1", "2", "3", "4"]);
+    });
+}
+
+#[test]
+fn a_source_with_equal_ends_is_found_also_if_the_copy_has_no_message_left() {
+    sites(92, |east, west| async move {
+        west.follows().await;
+        let disks = east.disks();
+        east.publish_each(&["lost"]).await;
+        for _ in 0..3 {
+            east.accept_one(JOBS).await;
+        }
+        east.returns_to(disks, &west).await;
+        east.publish_each(&["3"]).await;
+        east.pass_seconds(5).await;
+        east.set(Fault::None);
+
+        west.shows_replaced().await;
+
+        east.publish_each(&["4", "5"]).await;
+        east.take(JOBS).await;
+        west.pass_seconds(30).await;
+        west.shows_replaced().await;
+        assert!(west.promote(Mode::Planned).await.is_err());
+    });
+}
+
+#[test]
+fn delayed_messages_at_offsets_that_were_given_before_stop_the_link_until_the_restore() {
+    sites(93, |east, west| async move {
+        east.declare_delayed().await;
+        west.follows().await;
+        let disks = east.disks();
+        east.delay(&[300_000]).await.unwrap();
+        east.returns_to(disks, &west).await;
+        east.delay(&[200_000, 210_000]).await.unwrap();
+        east.set(Fault::None);
+
+        west.shows(|it| it.problem.contains("run `millrace restore` there"))
+            .await;
+        east.renumbers().await;
+        west.shows(|it| shown(it, DELAYED).state() == State::SourceReplaced)
+            .await;
+        let saved = west.discards(&[DELAYED, DUE, TOPIC, JOBS, BOUND]).await;
+
+        assert_eq!(saved, ["300000 delayed"]);
+        west.shows(|it| it.trouble().is_none()).await;
+        west.takes_over().await;
+        west.pass_seconds(300).await;
+        assert_eq!(west.take(DUE).await, ["200000", "210000"]);
+    });
+}
+
+#[test]
+fn a_source_that_only_restarts_and_goes_on_is_followed() {
+    sites(94, |east, west| async move {
+        east.declare_delayed().await;
+        east.delay(&[200_000]).await.unwrap();
+        west.follows().await;
+        east.returns_to(east.disks(), &west).await;
+        east.accept_one(JOBS).await;
+        east.publish_each(&["3"]).await;
+        east.set(Fault::None);
+
+        west.synced().await;
+        west.takes_over().await;
+
+        assert_eq!(west.take(JOBS).await, ["2", "3"]);
+    });
+}
