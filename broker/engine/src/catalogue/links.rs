@@ -428,7 +428,11 @@ impl Catalogue {
             let mut role = placed.role.as_deref().cloned().unwrap_or_default();
             match (&role.demoted, stage) {
                 (Some(old), Some(_)) if old.to != to => {
-                    let text = format!("{} is handed over to cluster {}", placed.address, old.to);
+                    let text = format!(
+                        "{} is handed over to cluster {}; if that cluster is lost or restored, \
+                         run `link reclaim` at the source",
+                        placed.address, old.to
+                    );
                     return Err(Refusal::new(ErrorCode::InUse, text));
                 }
                 (Some(old), None) if old.to == to => role.demoted = None,

@@ -73,7 +73,7 @@ pub(super) enum SourceCall {
     State(StateCall),
     /// Reply: a `NewestMessage` for each of the first logs, below its position.
     Newest(NamedLogs),
-    /// The newest message of a delayed exchange in a shard, below a body. Reply: `Option<DelayKey>`.
+    /// A delayed exchange's newest message in a shard, below a body. Reply: `Option<DelayKey>`.
     NewestDelayed(ShardId, Address, Offset),
 }
 
