@@ -145,14 +145,8 @@ pub(crate) fn explain(source: &str, status: &Status) -> String {
             format!("{source} is not the gRPC port of a broker of version 0.4.0 or later: {said}")
         }
         (_, Some(error)) => {
-            let hint = match source.starts_with("http://") {
-                true => "; if it requires TLS, use https://",
-                false => "",
-            };
-            format!(
-                "the connection to the source {source} has failed: {}{hint}",
-                cause(error)
-            )
+            let why = cause(error);
+            format!("the connection to the source {source} has failed: {why}")
         }
         (_, None) => format!("the source {source} says: {said}"),
     }

@@ -1,6 +1,7 @@
 //! Carries the calls of this node's links to their sources, over one connection for each link.
 
 use std::collections::BTreeMap;
+use std::error::Error as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,7 +18,7 @@ use millrace_proto::v1::{LinkFrame, TopologyObject};
 use millrace_types::{Address, ErrorCode, Refusal};
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, watch};
 use tonic::Status;
 
 use crate::config::Config;
@@ -34,6 +35,7 @@ type SharedChannel = Arc<OnceCell<Result<SourceChannel, Refusal>>>;
 struct GrpcLinks {
     dialer: LinkDialer,
     fallback: LinkFallback,
+    sources: watch::Sender<Vec<LinkEndpoint>>,
     budget: Budget,
     /// Weak, because the cluster owns the node that owns this.
     cluster: std::sync::Weak<Cluster>,
@@ -43,18 +45,24 @@ struct GrpcLinks {
 /// Lets the node run its links.
 pub(crate) fn start(broker: &Broker, services: &Services, config: &Config) {
     let cluster = Arc::new(services.cluster.clone());
-    broker.run_links(Arc::new(GrpcLinks {
+    let links = Arc::new(GrpcLinks {
         dialer: LinkDialer::new(config),
-        fallback: LinkFallback::default(),
+        fallback: LinkFallback::open(&config.data_dir),
+        sources: watch::Sender::default(),
         budget: services.budget.clone(),
         cluster: Arc::downgrade(&cluster),
         channels: Mutex::default(),
-    }));
+    });
+    broker.run_links(Arc::clone(&links) as Arc<dyn LinkTransport>);
     services
         .cluster
         .tasks()
         .spawn(Kind::Stream, "links", async move {
-            cluster.tasks().stop().draining().await;
+            tokio::select! {
+                biased;
+                () = cluster.tasks().stop().draining() => {}
+                () = links.fallback.follow(&links.dialer, links.sources.subscribe()) => {}
+            }
             Ok::<(), Refusal>(())
         });
 }
@@ -86,7 +94,11 @@ impl GrpcLinks {
         if refusal_in(status).is_none_or(|it| it.code != ErrorCode::InvalidArgument) {
             self.channels().remove(to);
         }
-        refusal(to, status)
+        let mut refusal = refusal(to, status);
+        if status.source().is_some() && to.address.starts_with("http://") {
+            refusal.message += "; if it requires TLS, use https://";
+        }
+        refusal
     }
 }
 
@@ -115,6 +127,12 @@ impl LinkTransport for GrpcLinks {
             };
             Ok(frames.map(content).boxed())
         })
+    }
+
+    fn prepare(&self, sources: Vec<LinkEndpoint>) {
+        if *self.sources.borrow() != sources {
+            self.sources.send_replace(sources);
+        }
     }
 
     fn kafka(&self, to: LinkEndpoint) -> BoxFuture<'_, Result<Arc<dyn KafkaSource>, String>> {

@@ -53,6 +53,7 @@ use millrace_engine::group::GroupName;
 use millrace_engine::mirror::LINKS_LEVEL;
 use millrace_proto::v1;
 use millrace_types::{Address, ErrorCode, Refusal};
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 pub use kafka::{KafkaSettings, KafkaSource};
@@ -73,7 +74,7 @@ const APPLIED_WITHIN: Duration = Duration::from_secs(5);
 pub type LinkFrames = BoxStream<'static, Result<Bytes, Refusal>>;
 
 /// Where a link's source is reached.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LinkEndpoint {
     /// Name of the link, which chooses the credentials.
     pub link: String,
@@ -88,6 +89,9 @@ pub trait LinkTransport: Send + Sync + 'static {
 
     /// Has any node of the source run `Broker::serve_pull`, and read ahead within a window.
     fn pull(&self, to: LinkEndpoint, request: Bytes) -> BoxFuture<'_, Result<LinkFrames, Refusal>>;
+
+    /// Names the sources, other than Kafka, that this node has to reach once it drives the links.
+    fn prepare(&self, _sources: Vec<LinkEndpoint>) {}
 
     /// A client for a source that is Kafka. The error is for people.
     fn kafka(&self, _to: LinkEndpoint) -> BoxFuture<'_, Result<Arc<dyn KafkaSource>, String>> {

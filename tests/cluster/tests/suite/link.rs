@@ -120,20 +120,58 @@ async fn consumers_go_on_after_a_planned_promotion_and_after_the_way_back() -> R
     refuses(&west, "link show east", "has no link").await
 }
 
+async fn three_brokers() -> Result<Nodes> {
+    let mut nodes = Nodes::new(3, given::TOPOLOGY, &[]).await?;
+    nodes.start_all().await?;
+    nodes.whole().await?;
+    Ok(nodes)
+}
+
+async fn learns_the_source(disk: &Node) -> Result<()> {
+    let file = disk.data_dir().join("link-sources.json");
+    let look = async || Ok(file.exists().then_some(()));
+    until("the source's brokers to be known", SOON, look).await
+}
+
+async fn copies(from: &Broker, to: &Broker, word: &str) -> Result<()> {
+    publish(from, word).await?;
+    soon_says(to, "peek queue/orders", word).await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_link_goes_on_without_the_broker_that_it_names() -> Result<()> {
-    let mut east = Nodes::new(3, given::TOPOLOGY, &[]).await?;
-    east.start_all().await?;
-    east.whole().await?;
-    let (_west, west) = given::broker().await?;
-    link(east.broker(0)?, &west, "east").await?;
-    publish(east.broker(1)?, "before").await?;
-    soon_says(&west, "peek queue/orders", "before").await?;
+    let (mut east, mut west) = tokio::try_join!(three_brokers(), three_brokers())?;
+    link(east.broker(0)?, west.broker(0)?, "east").await?;
+    copies(east.broker(1)?, west.broker(0)?, "before").await?;
+    for node in 0..3 {
+        learns_the_source(west.disk(node)).await?;
+    }
 
     east.kill(0);
-    publish(east.broker(1)?, "after").await?;
 
-    soon_says(&west, "peek queue/orders", "after").await?;
+    // One of them drives the link.
+    for node in 0..3 {
+        west.kill(node);
+        let other = west.broker((node + 1) % 3)?;
+        copies(east.broker(1)?, other, &format!("without-{node}")).await?;
+        west.start(node).await?;
+    }
+    west.stop_all().await?;
+    west.start_all().await?;
+    copies(east.broker(1)?, west.broker(0)?, "restarted").await?;
+    says(west.broker(0)?, "link promote east").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_link_goes_on_without_a_named_broker_that_is_cut_off_from_its_peers() -> Result<()> {
+    let (east, (disk, west)) = tokio::try_join!(three_brokers(), given::broker())?;
+    link(east.broker(0)?, &west, "east").await?;
+    copies(east.broker(1)?, &west, "before").await?;
+    learns_the_source(&disk).await?;
+
+    east.isolate(0);
+
+    copies(east.broker(1)?, &west, "after").await?;
     says(&west, "link promote east").await.map(drop)
 }
 

@@ -15,7 +15,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::book::{LinkBook, LogCopy, LogPair, SharedBook};
 use super::remote::RemoteSource;
 use super::rounds::AppliedProgress;
-use super::{LinkTransport, Mirrors};
+use super::{LinkEndpoint, LinkTransport, Mirrors};
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// The pause between two rounds, and after a failure.
@@ -70,6 +70,14 @@ fn adjust(mirrors: &Arc<Mirrors>, running: &mut BTreeMap<u64, DriverTasks>) -> b
         link.stage == LinkStage::Paused || (link.is_promoted() && is_over)
     };
     let links = Vec::from_iter(links.filter(|it| !rests(it)));
+    if let Some(transport) = mirrors.transport.get().filter(|_| topology.is_some()) {
+        let sources = links.iter().map(|it| LinkEndpoint {
+            link: it.name.clone(),
+            address: it.address.clone(),
+        });
+        let sources = sources.filter(|it| !LinkSpec::is_kafka_source(&it.address));
+        transport.prepare(sources.collect());
+    }
     let (mut before, leads) = (
         std::mem::take(running),
         mirrors.check_leads(ShardId::METADATA).is_ok(),
