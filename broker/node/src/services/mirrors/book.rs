@@ -114,7 +114,7 @@ pub(super) struct LogCopy {
     /// The mirror has all below this offset of the source's `life`.
     pub(super) end: Offset,
     pub(super) life: Option<u64>,
-    /// True if the source was found not to be rolled back, and its stream has not failed since.
+    /// True if the source was found not to be rolled back, and has not failed to answer since.
     pub(super) is_checked: bool,
     pub(super) source: LogSize,
     pub(super) lost: u64,
@@ -144,6 +144,10 @@ pub(super) struct Halt {
     pub(super) text: String,
     /// By `LogPair::index`.
     pub(super) only_here: Vec<(u32, Range<Offset>)>,
+    /// True if the source has gone back without a restore, which only logs show.
+    pub(super) is_rolled_back: bool,
+    /// True if sessions or last values are a reason.
+    pub(super) has_keys: bool,
 }
 
 impl Cautions {
@@ -221,6 +225,11 @@ impl LogCopy {
 impl LinkBook {
     pub(super) fn pairs(&self) -> Vec<LogPair> {
         self.logs.values().map(|it| it.pair.clone()).collect()
+    }
+
+    pub(super) fn unchecked(&self) -> Vec<LogPair> {
+        let logs = self.logs.values().filter(|it| !it.is_checked);
+        logs.map(|it| it.pair.clone()).collect()
     }
 
     /// Keeps what is known of the logs that stay.

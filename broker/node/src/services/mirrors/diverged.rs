@@ -25,7 +25,7 @@ use super::keys::{REMOVED_MAX, removal};
 use super::remote::RemoteSource;
 use super::state_calls::{Inventory, KeyKind, KeyRange, StateCall, StateQuery};
 use super::wire::{NAMES_MAX, ObjectPage};
-use super::{APPLIED_WITHIN, Mirrors};
+use super::{APPLIED_WITHIN, Mirrors, invalid};
 
 /// The numbers of sessions and of last values, by their exchange.
 type KeyCounts = BTreeMap<Address, [usize; 2]>;
@@ -63,7 +63,7 @@ impl RemoteSource {
                     "its {sessions} MQTT sessions and {values} retained messages may have what \
                      the source has not"
                 );
-                diverge(halts, &exchange, &what);
+                diverge(halts, &exchange, &what).has_keys = true;
             }
         }
         delayed.extend(self.delayed_only_here(offer, topology));
@@ -240,7 +240,7 @@ impl RemoteSource {
         if is_forced {
             // A handover may have been cut short by the forced promotion.
             let is_planned = taken.any(|it| self.taken_over(it) == Some(Promotion::Planned));
-            return self.own_keys(|_| is_planned).await.map(Ok);
+            return self.own_keys(None, |_| is_planned).await.map(Ok);
         }
         // A new link is stored first, and an upgrade must not stop one from before level 6.
         let is_stored = self.link.source_cluster == offer.cluster
@@ -251,14 +251,31 @@ impl RemoteSource {
         // A restore may have lost what was handed over before it.
         let mut taken = taken.filter_map(|it| it.object.role.source.as_ref());
         let is_kept = taken.any(|it| it.since > restore.at);
-        Ok(self.own_keys(|to| is_kept && to == offer.cluster).await)
+        Ok((self.own_keys(None, |to| is_kept && to == offer.cluster)).await)
     }
 
-    /// Leaves out exchanges that were handed to a cluster which `has_them`.
-    async fn own_keys(&self, has_them: impl Fn(&str) -> bool) -> Result<KeyCounts, Refusal> {
+    /// Counts all keys, since a source that is rolled back gives old ones under the same origin.
+    pub(super) async fn keys_in_doubt(&self) -> Result<KeyCounts, Refusal> {
+        match self.mirrors.has_level(COPIES_LEVEL) {
+            true => self.own_keys(Some(0), |_| false).await,
+            false => Ok(KeyCounts::new()),
+        }
+    }
+
+    /// Leaves out the copies of an origin, by default the source's present one, and exchanges that
+    /// were handed to a cluster which `has_them`.
+    async fn own_keys(
+        &self,
+        origin: Option<u64>,
+        has_them: impl Fn(&str) -> bool,
+    ) -> Result<KeyCounts, Refusal> {
         let (mirrors, view, mut found) = (&self.mirrors, self.mirrors.view(), BTreeMap::new());
-        let there: Inventory = self.state_call(StateCall::Inventory).await?;
-        let origin = self.origin(there.life);
+        let origin = if let Some(origin) = origin {
+            origin
+        } else {
+            let there: Inventory = self.state_call(StateCall::Inventory).await?;
+            self.origin(there.life)
+        };
         let (topology, here) = (
             view.topology()?,
             mirrors.inventory(&self.link.patterns).await?,
@@ -374,7 +391,27 @@ impl Mirrors {
     }
 }
 
-fn diverge(halts: &mut ObjectHalts, address: &Address, what: &str) {
+/// Refuses to discard the last log that shows a rollback before the sessions and last values,
+/// which would then be overwritten unsaved.
+pub(super) fn check_keys_are_chosen(
+    halts: &ObjectHalts,
+    chosen: &[Address],
+) -> Result<(), Refusal> {
+    let all = (halts.iter()).filter_map(|(address, halt)| Some((address, halt.as_ref()?)));
+    let mut left = all.clone().filter(|it| chosen.binary_search(it.0).is_err());
+    let ends_doubt =
+        all.clone().any(|it| it.1.is_rolled_back) && !left.clone().any(|it| it.1.is_rolled_back);
+    match left.find(|it| ends_doubt && it.1.has_keys) {
+        None => Ok(()),
+        Some((exchange, _)) => Err(invalid(format!(
+            "the source is rolled back, and would overwrite the MQTT sessions and retained \
+             messages of {exchange}; discard it too, or run `millrace restore` there first; \
+             nothing was discarded"
+        ))),
+    }
+}
+
+fn diverge<'a>(halts: &'a mut ObjectHalts, address: &Address, what: &str) -> &'a mut Halt {
     let halt = halts.entry(address.clone()).or_default();
     let halt = halt.get_or_insert_default();
     halt.text = match halt.fault {
@@ -384,6 +421,7 @@ fn diverge(halts: &mut ObjectHalts, address: &Address, what: &str) {
     halt.fault = halt
         .fault
         .or(Some(MirrorFault::Diverged(Offset::default())));
+    halt
 }
 
 pub(super) fn key_range(exchange: &Address, kind: KeyKind, after: Option<String>) -> KeyRange {

@@ -73,7 +73,7 @@ impl RemoteSource {
         let here = self.mirrors.own_facts(&pairs).await;
         // Read last, so that no sound source ends before its mirror.
         let keys = Box::pin(self.diverged_keys(offer));
-        let (there, keys) = try_join(self.facts(&pairs[..shared]), keys).await?;
+        let (there, mut keys) = try_join(self.facts(&pairs[..shared]), keys).await?;
         let cluster = self.mirrors.cluster_id();
         for pair in &pairs {
             let address = &*pair.address;
@@ -92,6 +92,8 @@ impl RemoteSource {
                 (_, Some(source)) => match own.check_source(&source.mark, &cluster) {
                     Ok(()) if own.followed.is_some() && source.end < own.end => {
                         self.skip_ahead(pair, own, &source.mark, source.end).await?;
+                        let halt = halts.entry(address.clone()).or_default();
+                        halt.get_or_insert_default().is_rolled_back = true;
                         Err(MirrorFault::SourceReplaced)
                     }
                     checked => checked,
@@ -110,6 +112,9 @@ impl RemoteSource {
                     ..Halt::because(format!("{address} is not copied: {LACKS_OLDER}"))
                 });
             }
+        }
+        if halts.values().flatten().any(|it| it.is_rolled_back) {
+            keys = Box::pin(self.keys_in_doubt()).await;
         }
         let stopped = Box::pin(self.stop_stale(&offer.cluster, &mut halts)).await;
         let unchecked_keys = keys.as_ref().err().cloned().or(stopped.err());
@@ -232,7 +237,10 @@ impl LinkDriver {
                     tracing::warn!(link = self.source.link.name, why, "a link cannot follow");
                 }
                 book.source_problem = problem;
-                book.checked_delays.retain(|_| !has_failed);
+                if has_failed {
+                    book.checked_delays.clear();
+                    book.logs.values_mut().for_each(|it| it.is_checked = false);
+                }
             });
             self.mirrors.host.sleep(COMPARE_PAUSE).await;
             tokio::select! {

@@ -22,6 +22,7 @@ use super::state_calls::{KeyKind, KeyPage, KeyRange, KeyRead, ListedKeys, StateC
 use super::stuck::is_lack_of_space;
 use super::wire::NAMES_MAX;
 use crate::base::partition::shard_of;
+use crate::base::refusals::not_yet;
 
 /// Upper bound of the bodies that one call asks for.
 const BODIES_MAX: usize = 4_000;
@@ -79,6 +80,9 @@ impl StatePass<'_> {
             if let Some(last) = &there.upto {
                 here.end_at(last);
                 here.trim();
+            }
+            if !self.follows_exchange(exchange)? {
+                return Err(not_yet("its copying has just been stopped"));
             }
             count += here.keys.len().max(there.keys.len());
             let changes = self.compare_keys(exchange, &here, there.keys, in_use);

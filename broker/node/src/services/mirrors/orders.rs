@@ -15,6 +15,7 @@ use millrace_proto::v1::promote_link_request::Mode;
 use millrace_types::{Address, ErrorCode, Refusal, ShardId, Wall};
 
 use super::book::{LinkBook, ObjectHalts};
+use super::diverged::check_keys_are_chosen;
 use super::promoting::busy;
 use super::remote::RemoteSource;
 use super::status::{members, patterns, status};
@@ -248,6 +249,7 @@ impl Mirrors {
             }
         }
         chosen.sort();
+        check_keys_are_chosen(&halts, &chosen)?;
         if asked.copy_anew {
             for exchange in &chosen {
                 if self.view().topology()?.exchange(exchange).is_some() {

@@ -12,7 +12,7 @@ use millrace_engine::catalogue::{
     HANDOVER_LEVEL, HandoverCommand, HandoverStage, LinkCommand, LinkStage,
 };
 use millrace_engine::group::GroupName;
-use millrace_engine::mirror::{Demotion, MirrorFacts, MirrorFault, Promotion};
+use millrace_engine::mirror::{Demotion, MirrorFacts, Promotion};
 use millrace_types::{Address, ErrorCode, Offset, Refusal};
 
 use super::driver::{LinkDriver, PAUSE};
@@ -286,7 +286,9 @@ impl LinkDriver {
         }
         let copied = self.copied()?;
         self.source.check_promotion().await?;
-        Box::pin(self.check_sources()).await?;
+        // A pass misses a source that is rolled back if both ends are equal.
+        let pairs = self.book.borrow().pairs();
+        Box::pin(self.check_sources(&pairs)).await?;
         self.stop_source(attempt, &copied).await?;
         let pairs = self.book.borrow().pairs();
         if self.round(&mut AppliedProgress::default()).await? {
@@ -321,17 +323,6 @@ impl LinkDriver {
             incomplete,
         };
         self.mirrors.order_link(command).await.map(drop)
-    }
-
-    /// Refuses a log whose source is rolled back, which a pass misses if both ends are equal.
-    async fn check_sources(&self) -> Result<(), Refusal> {
-        let pairs = self.book.borrow().pairs();
-        let here = self.mirrors.own_facts(&pairs).await;
-        let rolled_back = self.source.rolled_back(&pairs, &here).await?;
-        match pairs.iter().find(|it| rolled_back.contains(&it.here.1)) {
-            Some(pair) => Err(MirrorFault::SourceReplaced.refusal(&pair.address)),
-            None => Ok(()),
-        }
     }
 
     async fn stop_source(&self, attempt: AttemptNumber, all: &[Address]) -> Result<(), Refusal> {

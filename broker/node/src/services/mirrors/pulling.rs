@@ -99,10 +99,7 @@ impl LinkDriver {
     ) -> Result<(Vec<(Address, LogPosition)>, BTreeMap<LogId, LogPair>), Refusal> {
         let (mut facts, epoch) = (self.mirrors.own_facts(pairs).await, self.source.link.epoch);
         facts.retain(|_, own| own.role.mirror().is_some_and(|it| it.epoch == epoch));
-        let mut unchecked = pairs.to_vec();
-        unchecked.retain(|it| {
-            !(self.book.borrow().logs.get(&it.here.1)).is_some_and(|copy| copy.is_checked)
-        });
+        let unchecked = self.unchecked(pairs);
         let rolled_back = Box::pin(self.source.rolled_back(&unchecked, &facts)).await?;
         let (mut positions, mut ready) = (Vec::new(), BTreeMap::new());
         for pair in pairs.iter().filter(|it| !failed.contains(&it.here.1)) {

@@ -1,6 +1,7 @@
 //! Replaces a discarded object by a new copy. Queues outside the link may be bound to a topic, and
 //! must not get its records twice.
 
+use futures::{StreamExt as _, TryStreamExt as _};
 use millrace_engine::catalogue::{CopyCommand, LinkCommand, SourceObject};
 use millrace_engine::mirror::{COPIES_LEVEL, MirrorFacts, MirrorFault};
 use millrace_types::{Offset, Refusal};
@@ -10,6 +11,9 @@ use super::remote::RemoteSource;
 use super::rollback::OUT_OF_REACH;
 use super::state_calls::{LastRestore, StateCall};
 use crate::base::refusals::not_yet;
+
+/// Number of partitions that are compared with the source at a time.
+const SEARCHES_AT_ONCE: usize = 32;
 
 impl RemoteSource {
     pub(super) async fn copy_anew(&self, object: Box<SourceObject>) -> Result<(), Refusal> {
@@ -55,7 +59,20 @@ impl RemoteSource {
             let silent = || not_yet(format!("a shard of {} has not answered", pair.address));
             logs.push(both.ok_or_else(silent)?);
         }
-        Ok(lineage.shared_ends(&logs))
+        let mut searches = Vec::new();
+        for ((pair, (own, _)), end) in pairs.iter().zip(&logs).zip(lineage.shared_ends(&logs)) {
+            let copied = own.role.mirror().and_then(|it| it.logs.first());
+            // Where the lineage proves nothing, the records themselves may.
+            let is_open = end == Offset::default() && copied == Some(&pair.there.1);
+            searches.push(async move {
+                match is_open {
+                    true => self.last_shared(pair, own).await,
+                    false => Ok(end),
+                }
+            });
+        }
+        let searches = futures::stream::iter(searches).buffered(SEARCHES_AT_ONCE);
+        Box::pin(searches.try_collect()).await
     }
 
     /// `None` also while one of the clusters is below `COPIES_LEVEL`.

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use millrace_engine::mirror::{
-    COPIES_LEVEL, DelayFacts, DelayKey, MirrorAppend, MirrorChange, MirrorFacts, SourceMark,
+    COPIES_LEVEL, DelayFacts, DelayKey, MirrorAppend, MirrorChange, MirrorFacts, MirrorFault,
+    SourceMark,
 };
 use millrace_engine::{BrowseCursor, PageSize, ReadOrder, Shard};
 use millrace_storage::Limits;
@@ -14,6 +15,7 @@ use millrace_types::{LogId, Offset, Refusal, ShardId, Wall};
 
 use super::Mirrors;
 use super::book::LogPair;
+use super::driver::LinkDriver;
 use super::remote::{FactsByLog, RemoteSource, named, sliced};
 use super::wire::{LogPosition, NewestMessage, ShardCall, SourceCall};
 
@@ -30,6 +32,37 @@ const TAIL: PageSize = PageSize {
 
 /// A mirror, and the offset below which it is compared with its source.
 type Probe<'a> = (&'a LogPair, &'a MirrorFacts, Offset);
+
+impl LinkDriver {
+    /// The logs that were not compared since the source last failed to answer.
+    pub(super) fn unchecked(&self, pairs: &[LogPair]) -> Vec<LogPair> {
+        let book = self.book.borrow();
+        let is_checked = |it: &LogPair| book.logs.get(&it.here.1).is_some_and(|it| it.is_checked);
+        Vec::from_iter(pairs.iter().filter(|it| !is_checked(it)).cloned())
+    }
+
+    /// Refuses if the source of a log is rolled back. Comes between reading what the source has
+    /// removed and removing it here. Returns the mirrors whose shards have not answered.
+    pub(super) async fn check_sources(
+        &self,
+        pairs: &[LogPair],
+    ) -> Result<BTreeSet<LogId>, Refusal> {
+        let (here, mut silent) = (self.mirrors.own_facts(pairs).await, BTreeSet::new());
+        let rolled_back = self.source.rolled_back(pairs, &here).await?;
+        if let Some(pair) = pairs.iter().find(|it| rolled_back.contains(&it.here.1)) {
+            self.note(pair, |it| it.is_checked = false);
+            self.doubt.notify_one();
+            return Err(MirrorFault::SourceReplaced.refusal(&pair.address));
+        }
+        for pair in pairs {
+            match here.contains_key(&pair.here.1) {
+                true => self.note(pair, |it| it.is_checked = true),
+                false => drop(silent.insert(pair.here.1)),
+            }
+        }
+        Ok(silent)
+    }
+}
 
 impl RemoteSource {
     /// Returns the mirrors whose sources have gone back, and stops them for good. Finds none while
@@ -79,13 +112,7 @@ impl RemoteSource {
     ) -> Result<Vec<Probe<'a>>, Refusal> {
         // The mirror comes first: what it has removed, a sound source has removed before.
         let here = self.mirrors.own_newest(probes).await?;
-        let mut asked = named(shard, &Vec::from_iter(probes.iter().map(|it| it.0.clone())));
-        for ((_, position), probe) in asked.logs.iter_mut().zip(probes) {
-            position.from = probe.2;
-        }
-        let there: Option<Vec<NewestMessage>> =
-            self.call_if_known(SourceCall::Newest(asked)).await?;
-        let (there, mut lower) = (there.unwrap_or_default(), Vec::new());
+        let (there, mut lower) = (self.newest(shard, probes).await?, Vec::new());
         for &(pair, own, below) in probes {
             let source = (there.iter())
                 .find(|it| (it.mark.log, Some(it.mark.life)) == (pair.there.1, own.followed));
@@ -113,6 +140,50 @@ impl RemoteSource {
         Ok(lower)
     }
 
+    async fn newest(
+        &self,
+        shard: ShardId,
+        probes: &[Probe<'_>],
+    ) -> Result<Vec<NewestMessage>, Refusal> {
+        let mut asked = named(shard, &Vec::from_iter(probes.iter().map(|it| it.0.clone())));
+        for ((_, position), probe) in asked.logs.iter_mut().zip(probes) {
+            position.from = probe.2;
+        }
+        let there = self.call_if_known(SourceCall::Newest(asked)).await?;
+        Ok(there.unwrap_or_default())
+    }
+
+    /// The offset after the last record that both sides hold with the same stored time, found by
+    /// bisection. Below it, they have the same history.
+    pub(super) async fn last_shared(
+        &self,
+        pair: &LogPair,
+        own: &MirrorFacts,
+    ) -> Result<Offset, Refusal> {
+        let (mut shared, mut open) = (Offset::default(), Offset::default()..own.end);
+        let mut below = open.end;
+        while !open.is_empty() {
+            let there = self.newest(pair.there.0, &[(pair, own, below)]).await?;
+            let Some(there) = there.first() else { break };
+            match there
+                .message
+                .filter(|it| (open.start..below).contains(&it.0))
+            {
+                Some((offset, _)) => {
+                    let probe = [(pair, own, offset.plus(1))];
+                    let here = self.mirrors.own_newest(&probe).await?;
+                    match here.values().any(|it| it.message == there.message) {
+                        true => (shared, open.start) = (offset.plus(1), below),
+                        false => open.end = offset,
+                    }
+                }
+                None => open.start = below,
+            }
+            below = open.start.plus(open.start.until(open.end).div_ceil(2));
+        }
+        Ok(shared)
+    }
+
     /// Makes a mirror skip so far that its source never reaches it, so the fault is remembered.
     pub(super) async fn skip_ahead(
         &self,
@@ -128,7 +199,12 @@ impl RemoteSource {
         let skip = MirrorChange::Append(MirrorAppend {
             log: pair.here.1,
             epoch: own.role.mirror().map_or(0, |it| it.epoch),
-            source: source.clone(),
+            // What the source has removed since may be other messages than those here.
+            source: SourceMark {
+                first: Offset::default(),
+                tombstones: own.tombstones_seen,
+                ..source.clone()
+            },
             from,
             to,
             skips: Vec::from_iter(Some(from..to)),

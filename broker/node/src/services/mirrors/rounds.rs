@@ -126,7 +126,8 @@ impl LinkDriver {
             (applied.changes, applied.refreshed) = (BTreeMap::new(), Some(start));
         }
         let surplus = self.surplus_of_copies().await;
-        let steps = self.translate(&pairs, pages, groups, &surplus)?;
+        let silent = Box::pin(self.check_progress(&pairs)).await?;
+        let steps = self.translate(&pairs, pages, groups, (&surplus, &silent))?;
         self.apply_all(steps, round, applied).await?;
         Box::pin(self.apply_trims(trims)).await;
         self.remove_delayed(removals, &mut applied.returned).await?;
@@ -147,7 +148,15 @@ impl LinkDriver {
             applied.recorded = Some(start);
         }
         let has_skipped = self.book.borrow().skips != skips;
-        check_hidden(hidden).map(|()| is_partial || has_skipped)
+        check_hidden(hidden).map(|()| is_partial || has_skipped || !silent.is_empty())
+    }
+
+    /// Checks the sources of all logs that can get progress: also those that lack space, and
+    /// those that were stopped since the last pass.
+    async fn check_progress(&self, passed: &[LogPair]) -> Result<BTreeSet<LogId>, Refusal> {
+        let mut all = BTreeSet::from_iter(self.unchecked(passed));
+        all.extend(self.book.borrow().unchecked());
+        self.check_sources(&Vec::from_iter(all)).await
     }
 
     pub(super) fn note_round(&self, round: u64) {
@@ -310,13 +319,14 @@ impl LinkDriver {
         pairs: &[LogPair],
         pages: Vec<Vec<ProgressPage>>,
         groups: GroupPage,
-        surplus: &BTreeMap<LogId, u64>,
+        (surplus, unchecked): (&BTreeMap<LogId, u64>, &BTreeSet<LogId>),
     ) -> Result<Vec<ProgressStep>, Refusal> {
         let (book, epoch) = (self.book.borrow(), self.source.link.epoch);
         let full = book.logs.values().filter(|it| it.takes_only_acks());
         let mut logs =
             LogsBySource::from_iter(full.map(|it| (it.pair.there.1, (&it.pair, Some(it)))));
         logs.extend(pairs.iter().map(|it| (it.there.1, (it, None))));
+        logs.retain(|_, it| !unchecked.contains(&it.0.here.1));
         let (round, mut steps) = (0, Vec::new());
         for mut page in pages.into_iter().flatten() {
             let Some(&(pair, full)) = logs.get(&page.source.log) else {

@@ -238,6 +238,8 @@ impl StatePass<'_> {
         step: CopyStep,
         body: Bytes,
     ) -> Result<(), Refusal> {
+        let unchecked = self.driver.book.borrow().unchecked();
+        Box::pin(self.driver.check_sources(&unchecked)).await?;
         let done = self.driver.change(shard, self.change_of(step), body).await;
         done.map(drop).inspect_err(|refusal| {
             let latest = refusal.metadata.get("round").and_then(|it| it.parse().ok());
@@ -291,7 +293,7 @@ impl StatePass<'_> {
 
     /// False for an exchange that is not copied, and while the source is known to be an older copy
     /// of itself. Fails while it is unknown whether the exchange has diverged.
-    fn follows_exchange(&self, exchange: &Address) -> Result<bool, Refusal> {
+    pub(super) fn follows_exchange(&self, exchange: &Address) -> Result<bool, Refusal> {
         let (view, book) = (self.driver.mirrors.view(), self.driver.book.borrow());
         if let Some(why) = &book.cautions.unchecked_keys {
             return Err(why.clone());

@@ -547,11 +547,9 @@ fn rounds_go_on_while_queues_come_and_go_and_one_that_is_made_anew_stops() {
             east.0.host.sleep(3 * ROUND_TRIP).await;
         }
 
-        west.shows(|it| {
-            assert!(it.progress_lag.unwrap().seconds < 4, "{it:?}");
-            true
-        })
-        .await;
+        // The changes have lasted 9 s. A round takes 3 s meanwhile, and the lag is up to two.
+        let busy = west.shows(|_| true).await;
+        assert!(busy.progress_lag.unwrap().seconds < 7, "{busy:?}");
         let status = west
             .shows(|it| shown(it, &name(20)).state() == State::SourceReplaced)
             .await;

@@ -18,7 +18,7 @@ impl Site {
         }
     }
 
-    async fn follows_only(&self, topics: &str) {
+    pub(super) async fn follows_only(&self, topics: &str) {
         let asked = v1::CreateLinkRequest {
             spec: Some(v1::LinkSpec {
                 queues: Vec::new(),

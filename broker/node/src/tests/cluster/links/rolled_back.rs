@@ -1,7 +1,9 @@
 //! A source returns to old disks without a restore, and outgrows its copies while the line is cut.
 
 use super::exchanges::{DELAYED, DUE};
+use super::state::PLANT;
 use super::*;
+use crate::tests::cluster::last_values::plant;
 
 impl Site {
     fn disks(&self) -> [MemoryDisk; 3] {
@@ -126,5 +128,131 @@ fn a_source_that_only_restarts_and_goes_on_is_followed() {
         west.takes_over().await;
 
         assert_eq!(west.take(JOBS).await, ["2", "3"]);
+    });
+}
+
+#[test]
+fn acks_trims_and_missing_groups_of_a_shorter_source_take_nothing_from_the_copies() {
+    sites(95, |east, west| async move {
+        west.follows().await;
+        let (disks, group) = (east.disks(), GroupName::new("shop", "readers").unwrap());
+        east.publish_each(&["lost", "lost", "lost"]).await;
+        east.commit_first(&group).await;
+        let copied = east.records().await;
+        east.returns_to(disks, &west).await;
+        east.publish_each(&["3", "4"]).await;
+        for _ in 0..3 {
+            east.accept_one(JOBS).await;
+        }
+        let (topic, before) = (address(TOPIC), Some(Offset::new(3)));
+        east.broker().trim(&topic, 0, before).await.unwrap();
+        east.set(Fault::None);
+
+        west.shows_replaced().await;
+        west.pass_seconds(10).await;
+        west.promote(Mode::Forced).await.unwrap();
+
+        assert_eq!(west.records().await, copied);
+        assert_eq!(west.take(JOBS).await, ["1", "2", "lost", "lost", "lost"]);
+        assert_eq!(west.find_group(&group).await, Ok(()));
+    });
+}
+
+#[test]
+fn acks_at_offsets_that_were_given_before_wait_for_the_comparison() {
+    for seed in 96..100 {
+        sites(seed, |east, west| async move {
+            west.follows().await;
+            let disks = east.disks();
+            east.publish(JOBS, "lost").await.unwrap();
+            east.publish(JOBS, "lost").await.unwrap();
+            east.returns_to(disks, &west).await;
+            for text in ["3", "4"] {
+                east.publish(JOBS, text).await.unwrap();
+                east.accept_one(JOBS).await;
+            }
+            east.accept_one(JOBS).await;
+            east.set(Fault::None);
+
+            west.shows(|it| shown(it, JOBS).state() == State::SourceReplaced)
+                .await;
+            west.synced().await;
+            west.promote(Mode::Forced).await.unwrap();
+
+            assert_eq!(west.take(JOBS).await, ["1", "2", "lost", "lost"]);
+        });
+    }
+}
+
+#[test]
+fn last_values_are_kept_until_they_are_saved() {
+    sites(100, |east, west| async move {
+        east.0.has_exchanges().await;
+        east.0.declare(vec![plant()]).await;
+        east.0.keep(0, ["kept=old"]).await;
+        west.follows_all_topics().await;
+        let disks = east.disks();
+        east.0.keep(0, ["kept=new", "only=1"]).await;
+        east.publish(JOBS, "lost").await.unwrap();
+        west.caught_up().await;
+        east.returns_to(disks, &west).await;
+        east.set(Fault::None);
+
+        west.shows(|it| shown(it, JOBS).state() == State::SourceReplaced)
+            .await;
+        west.pass_seconds(10).await;
+        let only_jobs = v1::DiscardLinkRequest {
+            name: "dr".into(),
+            addresses: vec![JOBS.into()],
+            copy_anew: true,
+        };
+        let refusal = west.broker().discard_link(only_jobs).await.unwrap_err();
+        let saved = west.discards(&[JOBS, PLANT]).await;
+
+        assert!(refusal.message.contains(PLANT), "{refusal:?}");
+        assert_eq!(saved, ["1 retained", "new retained"]);
+        west.shows(|it| it.trouble().is_none()).await;
+        west.takes_over().await;
+        assert_eq!(west.0.values(0, "#").await, ["kept=old"]);
+    });
+}
+
+/// The standby has a queue outside the link, and sees the source before it is restored.
+async fn discards_beside_own_queue(east: Site, west: Site, early: &[&str]) {
+    west.follows_only("shop/*").await;
+    west.0.declare(vec![bound(BOUND, TOPIC, "#")]).await;
+    east.publish(TOPIC, "3").await.unwrap();
+    let disks = east.disks();
+    for _ in 0..3 {
+        east.publish(TOPIC, "lost").await.unwrap();
+    }
+    east.returns_to(disks, &west).await;
+    let mut expected = west.take(BOUND).await;
+    east.set(Fault::None);
+    west.shows(|it| shown(it, TOPIC).state() == State::SourceReplaced)
+        .await;
+    for text in early {
+        east.publish(TOPIC, text).await.unwrap();
+    }
+    east.renumbers().await;
+    east.publish(TOPIC, "new").await.unwrap();
+
+    west.discards(&[TOPIC]).await;
+
+    west.pass_seconds(60).await;
+    assert!(expected.ends_with(&["3", "lost", "lost", "lost"].map(String::from)));
+    expected.extend(early.iter().chain(&["new"]).map(ToString::to_string));
+    assert_eq!(west.take(BOUND).await, expected);
+}
+
+#[test]
+fn a_queue_outside_the_link_repeats_nothing_after_the_restore() {
+    sites(101, |east, west| discards_beside_own_queue(east, west, &[]));
+}
+
+#[test]
+fn a_queue_outside_the_link_gets_what_was_published_before_the_restore() {
+    sites(102, |east, west| {
+        discards_beside_own_queue(east, west, &["4", "5", "6", "7"])
     });
 }
