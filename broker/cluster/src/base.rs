@@ -6,6 +6,7 @@ pub(crate) mod caller;
 pub(crate) mod content;
 pub(crate) mod dedup_id;
 pub(crate) mod failed;
+mod freezes;
 pub(crate) mod memory;
 pub(crate) mod reply_address;
 pub(crate) mod reply_subject;
@@ -17,13 +18,16 @@ pub mod topology;
 pub(crate) mod wire;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use millrace_engine::Needs;
 use millrace_node::{Broker, check_level};
 use millrace_proto::v1;
 use millrace_types::{ROUTING_HEADERS_LEVEL, Refusal};
+use parking_lot::Mutex;
 
 use caller::Recipient;
+use freezes::Freezes;
 use tasks::Tasks;
 
 /// The lowest layer of the cluster: this node and its tasks.
@@ -35,16 +39,20 @@ struct BaseParts {
     broker: Broker,
     recipient: Recipient,
     tasks: Tasks,
+    freezes: Mutex<Freezes>,
 }
 
 impl BaseLayer {
     pub(crate) fn new(broker: Broker, tasks: Tasks) -> Self {
         let recipient = Recipient::new(&broker.map().cluster_id, broker.node_id());
-        Self(Arc::new(BaseParts {
+        let base = Self(Arc::new(BaseParts {
             broker,
             recipient,
             tasks,
-        }))
+            freezes: Mutex::new(Freezes::new(Instant::now())),
+        }));
+        base.watch_freezes();
+        base
     }
 
     /// The tasks that serve calls and streams of clients, and the signal that stops them.

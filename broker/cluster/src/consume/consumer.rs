@@ -170,14 +170,13 @@ impl ConsumeLayer {
             || self.access().mode() == Mode::Enforce
             || caller.was_decided(Mode::Enforce);
         let user = caller.principal().filter(|_| counts).map(|it| it.user());
-        let tasks = self.tasks();
         let (caller, client) = self.introduced(caller);
         let opening = Opening {
             open,
             user,
             name: crate::consume::clients::telling_name(&open.consumer, &caller),
             client,
-            tasks,
+            cluster: self,
         };
         self.at_leader(&caller, shard, opening).await
     }

@@ -1,7 +1,6 @@
 //! Receives messages of a queue in single calls, and shows messages without taking them.
 
 use std::num::NonZeroU64;
-use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use millrace_access::Verb;
@@ -10,13 +9,11 @@ use millrace_node::{
 };
 use millrace_proto::v1;
 use millrace_types::{RECEIVE_ID_LEVEL, RULES_LEVEL, Refusal};
-use tokio::time::timeout;
 
 use crate::base::argument::invalid;
 use crate::base::caller::Caller;
 use crate::base::retry::RetryPolicy;
 use crate::base::system::random;
-use crate::base::tasks::Stop;
 use crate::base::wire;
 use crate::consume::ConsumeLayer;
 use crate::forward::leader::AtLeader;
@@ -33,8 +30,6 @@ const ON_ITS_WAY_MAX: Duration = Duration::from_millis(200);
 /// For calls with a short deadline, this part of the remaining time is reserved instead, if that is
 /// less.
 const ON_ITS_WAY_PARTS: u32 = 10;
-/// The shortest lease, and so the shortest freeze that can outlast one.
-const FREEZE_MIN: Duration = Duration::from_secs(1);
 
 /// Checks how many tags are settled together.
 ///
@@ -136,7 +131,7 @@ impl ConsumeLayer {
             until,
             room,
             remaining,
-            stop: self.tasks().stop(),
+            cluster: self,
         };
         tokio::select! {
             biased;
@@ -175,14 +170,32 @@ struct Receiving<'a, F> {
     until: Option<Instant>,
     room: F,
     remaining: Remaining,
-    stop: &'a Stop,
+    cluster: &'a ConsumeLayer,
 }
 
-impl<F> Receiving<'_, F> {
+impl<F: FnMut(u64) -> u64 + Send> Receiving<'_, F> {
     /// The rest of the wait, so that it does not begin anew at the next leader.
     fn wait_left(&self) -> Duration {
         let wait = self.receive.wait.min(WAIT_MAX);
         wait.saturating_sub(self.began.elapsed())
+    }
+
+    /// True if this node was frozen during a try, so that the leases of its answer may have ended.
+    /// Another try with the same id gets the messages that the call holds now.
+    fn must_ask_again(&self, began: Instant) -> bool {
+        self.receive.id.is_some() && self.cluster.freeze_since(began).is_some()
+    }
+
+    async fn take(&mut self, broker: &Broker, wait: Duration) -> Result<Received, Refusal> {
+        let mut receive = self.receive.clone();
+        receive.wait = wait;
+        let _poll = broker.begin_poll(&self.receive.address, &self.client);
+        let messages = broker.receive_within(receive, &mut self.room).await?;
+        let ready = match self.remaining {
+            Remaining::Ignored => 0,
+            Remaining::Counted => broker.ready(&self.receive.address).await,
+        };
+        Ok(Received { messages, ready })
     }
 }
 
@@ -194,19 +207,15 @@ impl<F: FnMut(u64) -> u64 + Send> AtLeader for Receiving<'_, F> {
     }
 
     async fn here(&mut self, broker: &Broker) -> Result<Received, Refusal> {
-        let mut receive = self.receive.clone();
-        receive.wait = self.wait_left();
+        let (began, mut wait) = (Instant::now(), self.wait_left());
         if let Some(until) = self.until {
-            let left = until.saturating_duration_since(Instant::now());
-            receive.wait = receive.wait.min(left);
+            wait = wait.min(until.saturating_duration_since(began));
         }
-        let _poll = broker.begin_poll(&self.receive.address, &self.client);
-        let messages = broker.receive_within(receive, &mut self.room).await?;
-        let ready = match self.remaining {
-            Remaining::Ignored => 0,
-            Remaining::Counted => broker.ready(&self.receive.address).await,
-        };
-        Ok(Received { messages, ready })
+        let received = self.take(broker, wait).await?;
+        if received.messages.is_empty() || !self.must_ask_again(began) {
+            return Ok(received);
+        }
+        self.take(broker, Duration::ZERO).await
     }
 
     async fn there(&mut self, remote: Remote, caller: &Caller) -> Result<Received, Refusal> {
@@ -229,13 +238,13 @@ impl<F: FnMut(u64) -> u64 + Send> AtLeader for Receiving<'_, F> {
             count_ready: self.remaining == Remaining::Counted,
             receive_id: id.map_or(0, NonZeroU64::get),
         };
-        let mut consumer = remote.consumer();
+        let (mut consumer, began) = (remote.consumer(), Instant::now());
         let call = consumer.receive(remote.request(caller, request.clone()));
         let answer = tokio::select! {
             biased;
-            () = self.stop.draining() => None,
-            (answer, has_frozen) = noticing_freeze(remote.ask(call)) => {
-                Some(answer?).filter(|it| !has_frozen || id.is_none() || it.deliveries.is_empty())
+            () = self.cluster.tasks().stop().draining() => None,
+            answer = remote.ask(call) => {
+                Some(answer?).filter(|it| it.deliveries.is_empty() || !self.must_ask_again(began))
             }
         };
         let answer = if let Some(answer) = answer {
@@ -251,19 +260,6 @@ impl<F: FnMut(u64) -> u64 + Send> AtLeader for Receiving<'_, F> {
             messages: answer.deliveries.into_iter().map(wire::delivered).collect(),
             ready: answer.ready,
         })
-    }
-}
-
-/// Returns the output, and whether this process has stood still for [`FREEZE_MIN`] meanwhile.
-async fn noticing_freeze<T>(future: impl Future<Output = T>) -> (T, bool) {
-    let (mut future, mut has_frozen) = (pin!(future), false);
-    loop {
-        let began = Instant::now();
-        let output = timeout(FREEZE_MIN / 2, &mut future).await;
-        has_frozen |= began.elapsed() > FREEZE_MIN;
-        if let Ok(output) = output {
-            return (output, has_frozen);
-        }
     }
 }
 

@@ -131,7 +131,7 @@ impl RemoteSession {
         }
     }
 
-    fn close_with(&mut self, refusal: Refusal) {
+    pub(super) fn close_with(&mut self, refusal: Refusal) {
         self.next.push_back(ConsumerEvent::Closed(refusal));
         self.is_over = true;
     }
