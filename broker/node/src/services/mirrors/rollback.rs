@@ -126,9 +126,7 @@ impl RemoteSource {
                         lower.push((pair, own, offset.plus(1)));
                         continue;
                     }
-                    // A partition's copy may have compacted or trimmed a record before its source.
-                    let is_other = copy.message.is_some_and(|it| it.0 == offset);
-                    own.is_queue || is_other || at > copy.copied_until
+                    own.is_queue || !may_have_had(copy, (offset, at))
                 }
                 _ => false,
             };
@@ -153,8 +151,8 @@ impl RemoteSource {
         Ok(there.unwrap_or_default())
     }
 
-    /// The offset after the last record that both sides hold with the same stored time, found by
-    /// bisection. Below it, they have the same history.
+    /// The offset after the source's last record that the copy has had too, found by bisection.
+    /// Below it, they have the same history.
     pub(super) async fn last_shared(
         &self,
         pair: &LogPair,
@@ -169,10 +167,10 @@ impl RemoteSource {
                 .message
                 .filter(|it| (open.start..below).contains(&it.0))
             {
-                Some((offset, _)) => {
+                Some((offset, at)) => {
                     let probe = [(pair, own, offset.plus(1))];
                     let here = self.mirrors.own_newest(&probe).await?;
-                    match here.values().any(|it| it.message == there.message) {
+                    match here.values().any(|it| may_have_had(it, (offset, at))) {
                         true => (shared, open.start) = (offset.plus(1), below),
                         false => open.end = offset,
                     }
@@ -289,6 +287,13 @@ impl Mirrors {
         all.retain(|_| !bodies.is_replaced());
         Ok(all)
     }
+}
+
+/// Takes the newest record of a copy up to that of its source. The copy may have compacted or
+/// trimmed the latter, but then it is not newer than all that was copied.
+fn may_have_had(copy: &NewestMessage, (offset, at): (Offset, Wall)) -> bool {
+    let same_offset = copy.message.filter(|it| it.0 == offset);
+    same_offset.map_or(at <= copy.copied_until, |it| it.1 == at)
 }
 
 /// What is known without the disk, and from where to where the newest message is looked for.

@@ -291,8 +291,7 @@ impl StatePass<'_> {
         result.map(|()| keys)
     }
 
-    /// False for an exchange that is not copied, and while the source is known to be an older copy
-    /// of itself. Fails while it is unknown whether the exchange has diverged.
+    /// False for an exchange that is not copied. Fails while it is unknown whether it has diverged.
     pub(super) fn follows_exchange(&self, exchange: &Address) -> Result<bool, Refusal> {
         let (view, book) = (self.driver.mirrors.view(), self.driver.book.borrow());
         if let Some(why) = &book.cautions.unchecked_keys {
@@ -302,11 +301,20 @@ impl StatePass<'_> {
             return Ok(false);
         };
         let mut faults = objects.values().flatten().filter_map(|it| it.fault);
-        let is_restored =
-            book.logs.is_empty() && faults.any(|it| it == MirrorFault::SourceReplaced);
+        // With a link from before level 6, a restore of the source stops no exchange.
+        let is_restored = book.logs.is_empty()
+            && topology
+                .link_options(&self.driver.source.link.name)
+                .is_none()
+            && faults.any(|it| it == MirrorFault::SourceReplaced);
         let is_builtin = topology.lookup(exchange).is_none();
         let is_copied = objects.get(exchange).map_or(is_builtin, Option::is_none);
-        Ok(is_copied && !is_restored && topology.exchange(exchange).is_some())
+        match is_copied && topology.exchange(exchange).is_some() {
+            true if is_restored => Err(not_yet(format!(
+                "{exchange} is not copied until an object whose source was replaced is discarded"
+            ))),
+            follows => Ok(follows),
+        }
     }
 
     /// Ids come only with messages, so a log is asked when its mirror has grown.

@@ -218,7 +218,7 @@ fn last_values_are_kept_until_they_are_saved() {
 }
 
 /// The standby has a queue outside the link, and sees the source before it is restored.
-async fn discards_beside_own_queue(east: Site, west: Site, early: &[&str]) {
+async fn discards_beside_own_queue(east: Site, west: Site, early: &[&str], trims: bool) {
     west.follows_only("shop/*").await;
     west.0.declare(vec![bound(BOUND, TOPIC, "#")]).await;
     east.publish(TOPIC, "3").await.unwrap();
@@ -226,8 +226,16 @@ async fn discards_beside_own_queue(east: Site, west: Site, early: &[&str]) {
     for _ in 0..3 {
         east.publish(TOPIC, "lost").await.unwrap();
     }
+    if trims {
+        west.synced().await;
+        let (topic, before) = (address(TOPIC), Some(Offset::new(4)));
+        east.broker().trim(&topic, 0, before).await.unwrap();
+        west.pass_seconds(5).await;
+    }
     east.returns_to(disks, &west).await;
     let mut expected = west.take(BOUND).await;
+    let first = west.records().await[0].0;
+    assert_eq!(first, if trims { 4 } else { 0 });
     east.set(Fault::None);
     west.shows(|it| shown(it, TOPIC).state() == State::SourceReplaced)
         .await;
@@ -247,12 +255,38 @@ async fn discards_beside_own_queue(east: Site, west: Site, early: &[&str]) {
 
 #[test]
 fn a_queue_outside_the_link_repeats_nothing_after_the_restore() {
-    sites(101, |east, west| discards_beside_own_queue(east, west, &[]));
+    sites(101, |east, west| {
+        discards_beside_own_queue(east, west, &[], false)
+    });
 }
 
 #[test]
 fn a_queue_outside_the_link_gets_what_was_published_before_the_restore() {
     sites(102, |east, west| {
-        discards_beside_own_queue(east, west, &["4", "5", "6", "7"])
+        discards_beside_own_queue(east, west, &["4", "5", "6", "7"], false)
+    });
+}
+
+#[test]
+fn a_queue_outside_the_link_repeats_nothing_that_was_trimmed_after_the_snapshot() {
+    sites(103, |east, west| {
+        discards_beside_own_queue(east, west, &["4"], true)
+    });
+}
+
+#[test]
+fn last_values_are_copied_while_all_logs_are_stopped() {
+    sites(104, |east, west| async move {
+        east.0.has_exchanges().await;
+        east.0.declare(vec![plant()]).await;
+        west.follows_all_topics().await;
+        east.renumbers().await;
+        west.shows_replaced().await;
+
+        east.0.keep(0, ["kept=new"]).await;
+        west.pass_seconds(10).await;
+        west.promote(Mode::Forced).await.unwrap();
+
+        assert_eq!(west.0.values(0, "#").await, ["kept=new"]);
     });
 }
