@@ -25,6 +25,10 @@ pub(crate) struct Clock {
     started: Instant,
     wall_at_start: Wall,
     elapsed_at_start: Elapsed,
+    /// Time since the start that does not count as shard time.
+    left_out: Duration,
+    /// Shard time of the latest stamp.
+    stamped: Elapsed,
 }
 
 impl Clock {
@@ -36,6 +40,8 @@ impl Clock {
             started,
             wall_at_start: wall,
             elapsed_at_start: elapsed,
+            left_out: Duration::ZERO,
+            stamped: elapsed,
         }
     }
 
@@ -47,10 +53,16 @@ impl Clock {
             wall = time.wall;
             (self.wall, self.wall_at) = (wall, now);
         }
-        Stamp {
-            wall,
-            elapsed: self.elapsed(now),
-        }
+        let elapsed = self.elapsed(now);
+        self.stamped = self.stamped.max(elapsed);
+        Stamp { wall, elapsed }
+    }
+
+    /// Takes a freeze that has just ended out of shard time, like a time without a leader.
+    /// Otherwise a lease could end before the answer that grants it has left.
+    pub(crate) fn leave_out(&mut self, freeze: Duration, now: Instant) {
+        let unstamped = self.elapsed(now).millis_since(self.stamped);
+        self.left_out += freeze.min(Duration::from_millis(unstamped));
     }
 
     /// Milliseconds that the shard's wall time is ahead of the time of day.
@@ -79,15 +91,15 @@ impl Clock {
 
     /// Shard time at `now`.
     pub(crate) fn elapsed(&self, now: Instant) -> Elapsed {
-        self.elapsed_at_start
-            .plus_millis(millis(now.saturating_duration_since(self.started)))
+        let counted = now.saturating_duration_since(self.started + self.left_out);
+        self.elapsed_at_start.plus_millis(millis(counted))
     }
 
     /// The moment at which shard time has passed `elapsed`. One millisecond is added, because a
     /// thread that is woken a little early would find nothing to do and wake again.
     pub(crate) fn instant(&self, elapsed: Elapsed) -> Instant {
         let ahead = elapsed.millis_since(self.elapsed_at_start);
-        self.started + Duration::from_millis(ahead.saturating_add(1).min(FAR_MS))
+        self.started + self.left_out + Duration::from_millis(ahead.saturating_add(1).min(FAR_MS))
     }
 }
 
@@ -141,6 +153,22 @@ mod tests {
         assert_eq!((walls[3_999], walls[7_999]), (7_000, 9_000));
         assert_eq!(walls[9_999], 11_000);
         assert_eq!(wall(9_999), 11_000);
+    }
+
+    #[test]
+    fn a_freeze_is_left_out_of_shard_time_but_never_what_was_stamped() {
+        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        let mut clock = Clock::new(Wall::default(), Elapsed::default(), start);
+        clock.leave_out(4 * second, start + 5 * second);
+        assert_eq!(
+            clock.elapsed(start + 5 * second),
+            Elapsed::from_millis(1_000)
+        );
+        assert!(clock.instant(Elapsed::from_millis(2_000)) > start + 6 * second);
+
+        let stamp = clock.stamp(start + 9 * second, day(0));
+        clock.leave_out(4 * second, start + 10 * second);
+        assert_eq!(clock.elapsed(start + 10 * second), stamp.elapsed);
     }
 
     #[test]

@@ -49,6 +49,8 @@ use shards::Shards;
 const HOUSEKEEPING_EVERY: Duration = Duration::from_secs(1);
 /// Length of a Raft tick, in which elections and heartbeats are counted.
 const TICK_EVERY: Duration = Duration::from_millis(100);
+/// What the time between two turns has beyond this counts as a freeze.
+const TURN_WITHIN: Duration = Duration::from_millis(500);
 /// If the journal's files exceed the checkpoint threshold by this factor, the shards that keep the
 /// oldest files make a checkpoint, even if they have few new entries.
 const PINNED_FACTOR: u64 = 4;
@@ -68,6 +70,8 @@ pub(crate) struct Worker {
     housekeeping_at: Option<Instant>,
     /// When the next Raft tick is due; `None` if no shard has other members.
     tick_at: Option<Instant>,
+    /// When the last turn began.
+    looked_at: Instant,
     /// Number of ticks so far.
     ticks: u64,
     /// When the other nodes are next told that this node's disk is short of room.
@@ -120,6 +124,7 @@ impl Worker {
             awaits_room: false,
             housekeeping_at: None,
             tick_at: None,
+            looked_at: core.host.now(),
             ticks: 0,
             short_at: None,
             resume_at: None,
@@ -236,6 +241,7 @@ impl Worker {
 
     /// Handles inputs. Those that may add records to the journal are only queued in `waiting`.
     fn look(&mut self, mut inputs: VecDeque<Input>, now: Instant) -> Flow {
+        self.leave_out_freeze(now);
         while let Some(input) = inputs.pop_front() {
             match input {
                 Input::Stop => return Flow::Stop,
@@ -274,6 +280,15 @@ impl Worker {
         }
         self.inbox.give_back(inputs);
         Flow::On
+    }
+
+    /// Without ticks, the time between turns says nothing, and no answer is held back either.
+    fn leave_out_freeze(&mut self, now: Instant) {
+        let freeze = now.saturating_duration_since(self.looked_at + TURN_WITHIN);
+        self.looked_at = now;
+        if self.tick_at.is_some() && !freeze.is_zero() {
+            (self.shards.all_data_mut()).for_each(|it| it.clock.leave_out(freeze, now));
+        }
     }
 
     /// Makes all shards compare their members with the catalogue.

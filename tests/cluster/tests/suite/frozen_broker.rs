@@ -1,5 +1,6 @@
 //! Tests a broker that freezes while leased messages are on their way to a client.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -8,7 +9,7 @@ use millrace_client::{Client, Settle, Settlement};
 use millrace_proto::v1::consume_frame::Frame;
 use millrace_proto::v1::consume_reply::Reply;
 use millrace_proto::v1::consumer_client::ConsumerClient;
-use millrace_proto::v1::{ConsumeCredit, ConsumeFrame, ConsumeOpen, ReceiveRequest};
+use millrace_proto::v1::{ConsumeCredit, ConsumeFrame, ConsumeOpen, FailurePolicy, ReceiveRequest};
 use millrace_test_kit::nodes::Nodes;
 use millrace_test_kit::wait::until;
 use tokio::time::timeout;
@@ -134,5 +135,31 @@ async fn a_thawed_broker_streams_no_message_that_another_worker_has_accepted() -
             bail!("the broker has handed out {stale:?}");
         }
     }
+    nodes.stop_all().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_that_is_leased_as_all_brokers_freeze_has_not_failed() -> Result<()> {
+    let mut nodes = cluster().await?;
+    given::publish(&nodes.client(1)?, QUEUE, "once").await?;
+    let (at_leader, mut request) = (only_at(&nodes, 1)?, request(SOON)?);
+    request.set_failure_policy(FailurePolicy::Count);
+    let receive = async || {
+        let answer = at_leader.clone().receive(request.clone()).await;
+        Ok(answer.ok().and_then(|it| it.into_inner().deliveries.pop()))
+    };
+    // The lease is proposed before the freeze, and committed after it.
+    nodes.pause(0)?;
+    nodes.pause(2)?;
+    let mut delivery = pin!(until("a delivery", SOON, &receive));
+    assert!(timeout(LEASE / 8, &mut delivery).await.is_err());
+
+    nodes.pause(1)?;
+    assert!(timeout(LEASE, &mut delivery).await.is_err());
+    for node in [1, 0, 2] {
+        nodes.resume(node)?;
+    }
+
+    assert_eq!(delivery.await?.attempts, 0);
     nodes.stop_all().await
 }
