@@ -59,7 +59,7 @@ impl RemoteSource {
         }
         let view = self.mirrors.current_view().await?;
         let (topology, mut pairs, mut halts) = (view.topology()?, Vec::new(), ObjectHalts::new());
-        let mut beyond = Vec::new();
+        let (mut beyond, cluster) = (Vec::new(), self.mirrors.cluster_id());
         for offered in &offer.objects {
             let halt = unfit(offered).map(Halt::because);
             if halt.is_none() {
@@ -74,7 +74,6 @@ impl RemoteSource {
         // Read last, so that no sound source ends before its mirror.
         let keys = Box::pin(self.diverged_keys(offer));
         let (there, mut keys) = try_join(self.facts(&pairs[..shared]), keys).await?;
-        let cluster = self.mirrors.cluster_id();
         for pair in &pairs {
             let address = &*pair.address;
             let is_shown = there.contains_key(&pair.there.1) || pair.there == Default::default();
