@@ -18,6 +18,7 @@ use futures::task::AtomicWaker;
 use millrace_access::{Mode, Principal};
 use millrace_proto::v1;
 use millrace_types::{Address, NodeId};
+use tokio::time::Instant;
 
 use crate::auth::AuthLayer;
 use crate::base::caller::{Caller, ClientOrigin};
@@ -102,6 +103,8 @@ struct ConnectionRow {
     is_closed_by_front: AtomicBool,
     /// See [`OpenConnection::stay_after_handover`].
     stays_after_handover: AtomicBool,
+    /// When it was first refused for a handover without being closed.
+    staying_since: OnceLock<Instant>,
     front: AtomicWaker,
     /// Wakes the reader and the writer of the connection when it is closed, and the reader at the
     /// login, after which its memory counts differently.
@@ -137,6 +140,7 @@ impl AuthLayer {
             close_reason: OnceLock::new(),
             is_closed_by_front: AtomicBool::new(false),
             stays_after_handover: AtomicBool::new(false),
+            staying_since: OnceLock::new(),
             front: AtomicWaker::new(),
             wakers: Default::default(),
         });
@@ -237,7 +241,7 @@ impl OpenConnection {
         reason.map_or(Poll::Pending, Poll::Ready)
     }
 
-    /// While this is set, a request for an object that was handed over is only refused.
+    /// While this is set, requests for objects that were handed over are at first only refused.
     pub fn stay_after_handover(&self, stays: bool) {
         (self.row.stays_after_handover).store(stays, Ordering::Relaxed);
     }

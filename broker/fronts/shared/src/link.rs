@@ -366,7 +366,7 @@ impl Link {
         matches!(request, Some(CloseRequest::HandedOver(_)))
     }
 
-    /// While this is set, a request for an object that was handed over is only refused.
+    /// While this is set, requests for objects that were handed over are at first only refused.
     pub fn stay_after_handover(&self, stays: bool) {
         if let Some(account) = self.account() {
             account.row.stay_after_handover(stays);

@@ -12,7 +12,7 @@ use millrace_access::{Protected, Resource, Verb};
 use millrace_engine::catalogue::{Handover, HandoverStage, LinkStage, Topology};
 use millrace_node::CatalogueView;
 use millrace_types::{Address, ErrorCode, Refusal};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{CloseRequest, ConnectionRow, WhenCutOff};
 use crate::auth::AuthLayer;
@@ -22,6 +22,9 @@ use crate::base::tasks::Kind;
 
 /// How long a new connection waits for a promotion. Celery gives a handshake 4 s.
 const PROMOTION_WAIT: Duration = Duration::from_secs(3);
+/// How long a refused connection may stay. Clients such as franz-go ask for Metadata on another
+/// connection, and look up a broker's name again only when this one is closed.
+const STAY_MAX: Duration = Duration::from_secs(5);
 
 /// The handovers in force, and the patterns of the links that copy.
 type KnownLinks = (Vec<Handover>, Vec<String>);
@@ -189,7 +192,9 @@ impl AuthLayer {
                 WhenCutOff::Refuse | WhenCutOff::Close
             )
         {
-            if !row.stays_after_handover.load(Ordering::Relaxed) {
+            let stays = row.stays_after_handover.load(Ordering::Relaxed)
+                && row.staying_since.get_or_init(Instant::now).elapsed() < STAY_MAX;
+            if !stays {
                 row.close(CloseRequest::HandedOver(refusal.message.clone()));
             }
             refusal.code = ErrorCode::Draining;

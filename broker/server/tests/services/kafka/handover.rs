@@ -1,17 +1,22 @@
 //! What a client of Kafka is told when another cluster has taken over its topic.
 
+use std::time::Duration;
+
 use kafka_protocol::ResponseError;
 
 use super::link::{link, promote, reaches};
 use super::metadata::about;
 use super::wire::{batch, produce};
 use super::{connect, node};
-use crate::support::{eventually, topic};
+use crate::support::{Node, eventually, topic, within};
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_producer_that_sends_before_it_asks_is_sent_to_its_bootstrap_address() {
+async fn send(wire: &mut super::Wire) -> i16 {
+    wire.produce("events", 0, batch(&["a"])).await.0
+}
+
+/// The old and the new side after a planned promotion of `events`.
+pub(super) async fn taken_over() -> (Node, Node) {
     let (old, new) = tokio::join!(node(vec![topic("events", 1)]), node(Vec::new()));
-    let send = async |wire: &mut super::Wire| wire.produce("events", 0, batch(&["a"])).await.0;
     assert_eq!(send(&mut connect(&old).await).await, 0);
     let source = format!("http://{}", old.running().addresses().clients);
     link(&new, source).await.unwrap();
@@ -23,7 +28,13 @@ async fn a_producer_that_sends_before_it_asks_is_sent_to_its_bootstrap_address()
         wire.call(13, &about(&["events"])).await.error_code == moved
     })
     .await;
+    (old, new)
+}
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_producer_that_sends_before_it_asks_is_sent_to_its_bootstrap_address() {
+    let (old, _new) = taken_over().await;
+    let moved = ResponseError::RebootstrapRequired.code();
     let mut wire = connect(&old).await;
     for _ in 0..2 {
         assert_eq!(
@@ -39,4 +50,18 @@ async fn a_producer_that_sends_before_it_asks_is_sent_to_its_bootstrap_address()
     let unanswered = produce("events", 0, batch(&["a"])).with_acks(0);
     wire.send(9, &unanswered).await;
     assert_eq!(wire.frame().await, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_that_only_produces_is_closed_in_the_end() {
+    let (old, _new) = taken_over().await;
+    let (mut wire, request) = (connect(&old).await, produce("events", 0, batch(&["a"])));
+    within(async {
+        wire.send(12, &request).await;
+        while wire.frame().await.is_some() {
+            tokio::time::sleep(Duration::from_millis(100)).await; // polls
+            wire.send(12, &request).await;
+        }
+    })
+    .await;
 }
