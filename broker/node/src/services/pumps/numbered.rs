@@ -27,7 +27,7 @@ pub(super) struct MessageFacts {
 
 /// Sends records with ascending numbers, in batches of consecutive numbers that fit into the room
 /// of the target. Without room a single one is tried, because the target may have it already.
-/// `ages_ms` has one number for each message, or none.
+/// `ages_ms` has the present age of each message, or is empty.
 pub(super) async fn send(
     pumps: &Pumps,
     target: LaneTarget,
@@ -38,6 +38,7 @@ pub(super) async fn send(
 ) -> Result<(), PumpHalt> {
     // A message that is a duplicate has to begin a batch.
     let mut duplicate = None;
+    let began = pumps.host.now();
     while let Some(&(first, _)) = messages.first() {
         let room = room(pumps, target, source).await;
         let (messages_max, bytes_max) = room.map_err(|it| (first, PumpEnd::refused(&it)))?;
@@ -59,7 +60,11 @@ pub(super) async fn send(
         let records = records.into_boxed_slice().into();
         let mut batch = header(target.kind, first, count, facts);
         let ages_ms = ages_ms.iter().rev().take(messages.len()).rev();
-        batch.ages_ms = ages_ms.take(count as usize).copied().collect();
+        // The wait for disk space has no limit, and the messages grow older during it.
+        let waited = pumps.host.now().saturating_duration_since(began);
+        let waited_ms = u32::try_from(waited.as_millis()).unwrap_or(u32::MAX);
+        let ages_ms = ages_ms.map(|it| it.saturating_add(waited_ms));
+        batch.ages_ms = ages_ms.take(count as usize).collect();
         let outcome = propose(pumps, place, source, (first, batch, records)).await;
         let next = match outcome.map_err(|why| (first, why))? {
             Outcome::Cursor(number) => {

@@ -130,6 +130,51 @@ fn a_queue_stores_two_publishes_with_qos_2_and_one_dedup_id_once() {
 }
 
 #[test]
+fn a_wait_for_disk_space_does_not_move_the_dedup_window_of_a_copy() {
+    const JOBS: &str = "queue/test/jobs";
+    let reserve = |options: &mut NodeOptions| options.disk_reserve_bytes = 64 << 10;
+    with_changed_fleet(431, reserve, |fleet| async move {
+        let jobs = queue_with(JOBS, |it| {
+            (it.limits.messages_max, it.dedup_ms) = (Some(1), 60_000);
+            it.bindings.push(binding("topic/test/amq.topic", "a.x"));
+        });
+        fleet.declare(vec![jobs]).await;
+        fleet.host.sleep(SOON).await;
+        let [home, one, other] = fleet.around("c").await;
+        let leader = fleet.leader(fleet.shard(JOBS), &fleet.alive()).await;
+        let full = if one == leader { other } else { one };
+        let mut session = fleet.connect(home, lasting("c")).await;
+        let broker = fleet.broker(leader);
+        let live = |id: &str| {
+            let mut job = message(id, "a.x");
+            job.dedup_id = id.into();
+            let sender = Some("c".to_owned());
+            LiveMessage::new(&job, Qos::ExactlyOnce, false, sender, broker.live_time())
+        };
+        let work = || async {
+            let taken = broker.receive(receive(JOBS, 1, SOON)).await.unwrap();
+            let accept = |it| settle_tag(it, Settle::Accept);
+            let tags = taken.iter().map(accept).collect();
+            assert!(broker.settle(None, tags).await.iter().all(Result::is_ok));
+            texts(&taken)
+        };
+        assert_eq!(session.publish_once(1, live("x")).await.await, Ok(true));
+        assert_eq!(session.publish_once(2, live("a")).await.await, Ok(true));
+        // The queue counts ages only after it has refused a copy that is no longer recent.
+        fleet.host.sleep(Duration::from_secs(15)).await;
+
+        fleet.disk(full).set_capacity(Some(0));
+        fleet.host.sleep(Duration::from_secs(200)).await;
+        assert_eq!(work().await, ["x"]);
+        fleet.disk(full).set_capacity(None);
+        assert_eq!(work().await, ["a"]);
+
+        assert_eq!(session.publish_once(3, live("a")).await.await, Ok(true));
+        assert_eq!(work().await, ["a"]);
+    });
+}
+
+#[test]
 fn clients_that_do_not_read_stay_within_a_budget_and_hold_up_nobody() {
     const MEMORY: u64 = 64 << 20;
     let change = |options: &mut NodeOptions| options.memory_bytes_max = MEMORY;
