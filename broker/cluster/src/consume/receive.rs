@@ -123,6 +123,9 @@ impl ConsumeLayer {
             // A repetition finds the leases that a lost leader has granted.
             let policy = caller.retry_policy().unwrap_or(RetryPolicy::ELECTION);
             caller = caller.awaiting_leader(policy.at_least_once());
+        } else {
+            // Leaders ignore the id, so another try would not find the messages of the first.
+            receive.id = None;
         }
         let call = Receiving {
             receive,

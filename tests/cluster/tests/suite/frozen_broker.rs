@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use futures::{StreamExt as _, stream};
 use millrace_client::{Client, Settle, Settlement};
+use millrace_cluster_tests::versions::hold_level;
 use millrace_proto::v1::consume_frame::Frame;
 use millrace_proto::v1::consume_reply::Reply;
 use millrace_proto::v1::consumer_client::ConsumerClient;
@@ -22,7 +23,10 @@ const LEASE: Duration = Duration::from_secs(2);
 
 /// Three brokers, of which broker 1 leads the queue.
 async fn cluster() -> Result<Nodes> {
-    let mut nodes = Nodes::new(3, given::TOPOLOGY, &[]).await?;
+    started(Nodes::new(3, given::TOPOLOGY, &[]).await?).await
+}
+
+async fn started(mut nodes: Nodes) -> Result<Nodes> {
     nodes.start_all().await?;
     for node in 0..nodes.len() {
         nodes.knows(node, QUEUE).await?;
@@ -47,6 +51,16 @@ fn request(wait: Duration) -> Result<ReceiveRequest> {
     })
 }
 
+async fn polled(client: &Client) -> Result<()> {
+    until("the poll to reach the leader", SOON, async || {
+        let summary = client.admin().describe(QUEUE).await?.summary;
+        let activity = summary.and_then(|it| it.activity);
+        Ok(activity.filter(|it| !it.consumers.is_empty()))
+    })
+    .await?;
+    Ok(())
+}
+
 async fn take_and_accept(client: &Client) -> Result<()> {
     let received = given::take(client, QUEUE).await?;
     Ok(given::settle(client, QUEUE, &received, Settle::Accept).await??)
@@ -58,12 +72,7 @@ async fn a_thawed_broker_hands_out_no_message_that_another_worker_has_accepted()
     let client = nodes.client(1)?;
     let (mut at_follower, request) = (only_at(&nodes, 0)?, request(SOON)?);
     let poll = tokio::spawn(async move { at_follower.receive(request).await });
-    until("the poll to reach the leader", SOON, async || {
-        let summary = client.admin().describe(QUEUE).await?.summary;
-        let activity = summary.and_then(|it| it.activity);
-        Ok(activity.filter(|it| !it.consumers.is_empty()))
-    })
-    .await?;
+    polled(&client).await?;
 
     nodes.pause(0)?;
     given::publish(&client, QUEUE, "once").await?;
@@ -161,5 +170,27 @@ async fn a_message_that_is_leased_as_all_brokers_freeze_has_not_failed() -> Resu
     }
 
     assert_eq!(delivery.await?.attempts, 0);
+    nodes.stop_all().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_thawed_broker_hides_no_message_from_a_poll_at_feature_level_five() -> Result<()> {
+    let mut nodes = Nodes::new(3, given::TOPOLOGY, &[]).await?;
+    for node in 0..nodes.len() {
+        hold_level(nodes.disk(node), 5)?;
+    }
+    let mut nodes = started(nodes).await?;
+    let client = nodes.client(1)?;
+    let (mut at_follower, mut request) = (only_at(&nodes, 0)?, request(SOON)?);
+    request.receive_id = 7;
+    let mut poll = tokio::spawn(async move { at_follower.receive(request).await });
+    polled(&client).await?;
+
+    nodes.pause(0)?;
+    assert!(timeout(LEASE * 3 / 4, &mut poll).await.is_err());
+    nodes.resume(0)?;
+    given::publish(&client, QUEUE, "once").await?;
+
+    assert_eq!(poll.await??.into_inner().deliveries.len(), 1);
     nodes.stop_all().await
 }
