@@ -38,6 +38,8 @@ impl DataShard {
         self.work.led_since = self.work.noted;
         self.work.backlogs = self.backlogs_at_election();
         self.work.unheard.clear();
+        // Shard time resumes at the last entry, which can be long before this bound.
+        self.work.unheard_upto = None;
         self.work.waking = Waking::default();
         self.work.ahead = Ahead::default();
         self.hooks.lead(self.id);

@@ -240,3 +240,31 @@ fn a_message_that_a_lost_node_may_have_been_passing_on_has_not_failed() {
     };
     live(97, |_| {}, story);
 }
+
+#[test]
+fn a_node_that_was_lost_before_a_change_of_leader_spares_no_later_receive() {
+    let story = |cluster: Cluster| async move {
+        let orders = queue_with(QUEUE, |it| it.lease_ms = 4_000);
+        cluster.declare(vec![orders]).await;
+        // No entry records this time, so the next leader begins before it.
+        cluster.host.sleep(6 * SOON).await;
+        let shard = cluster.shard(QUEUE);
+        let leader = cluster.leader(shard, &[0, 1, 2]).await;
+        let (broker, other) = (cluster.broker(leader), (leader + 1) % 3);
+        let heir = cluster.id(other);
+        broker.disconnected(heir);
+
+        broker.core.hand_over_here(shard, heir).await.unwrap();
+        cluster.leader(shard, &[other]).await;
+        // The leadership returns to the preferred node by itself.
+        cluster.host.sleep(SOON).await;
+        cluster.publish(leader, QUEUE, "job").await.unwrap();
+
+        for attempts in [0, 1] {
+            let mut call = receive(QUEUE, 1, SOON);
+            call.policy = crate::FailurePolicy::Count;
+            assert_eq!(broker.receive(call).await.unwrap()[0].attempts, attempts);
+        }
+    };
+    live(97, |_| {}, story);
+}
