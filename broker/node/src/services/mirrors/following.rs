@@ -15,6 +15,7 @@ use super::book::{Cautions, Halt, LogPair, ObjectHalts};
 use super::delays::is_delayed;
 use super::driver::LinkDriver;
 use super::remote::{RemoteSource, sliced};
+use super::rollback::check_history;
 use super::status::members;
 use super::uncopied;
 use super::wire::{NAMES_MAX, ObjectPage, OfferedObject, SourceCall};
@@ -73,7 +74,7 @@ impl RemoteSource {
         let here = self.mirrors.own_facts(&pairs).await;
         // Read last, so that no sound source ends before its mirror.
         let keys = Box::pin(self.diverged_keys(offer));
-        let (there, mut keys) = try_join(self.facts(&pairs[..shared]), keys).await?;
+        let (there, mut keys) = try_join(self.checked_facts(&pairs[..shared], &here), keys).await?;
         for pair in &pairs {
             let address = &*pair.address;
             let is_shown = there.contains_key(&pair.there.1) || pair.there == Default::default();
@@ -88,7 +89,7 @@ impl RemoteSource {
                 (Some(known), _) if known.cluster != offer.cluster => {
                     Err(MirrorFault::SourceReplaced)
                 }
-                (_, Some(source)) => match own.check_source(&source.mark, &cluster) {
+                (_, Some(source)) => match check_history(own, &source.mark, &cluster) {
                     Ok(()) if own.followed.is_some() && source.end < own.end => {
                         self.skip_ahead(pair, own, &source.mark, source.end).await?;
                         let halt = halts.entry(address.clone()).or_default();

@@ -8,7 +8,7 @@ use millrace_types::{Offset, Refusal};
 
 use super::book::LogPair;
 use super::remote::RemoteSource;
-use super::rollback::OUT_OF_REACH;
+use super::rollback::{OUT_OF_REACH, check_history, was_rolled_back};
 use super::state_calls::{LastRestore, StateCall};
 use crate::base::refusals::not_yet;
 
@@ -47,7 +47,7 @@ impl RemoteSource {
             return Ok(vec![Offset::default(); pairs.len()]);
         }
         let here = self.mirrors.own_facts(&pairs).await;
-        let there = self.facts(&pairs).await?;
+        let there = self.checked_facts(&pairs, &here).await?;
         let lineage = Lineage {
             own_cluster: self.mirrors.cluster_id(),
             source_cluster: self.link.source_cluster.clone(),
@@ -60,10 +60,13 @@ impl RemoteSource {
             logs.push(both.ok_or_else(silent)?);
         }
         let mut searches = Vec::new();
-        for ((pair, (own, _)), end) in pairs.iter().zip(&logs).zip(lineage.shared_ends(&logs)) {
+        for ((pair, (own, source)), end) in pairs.iter().zip(&logs).zip(lineage.shared_ends(&logs))
+        {
             let copied = own.role.mirror().and_then(|it| it.logs.first());
+            let is_related = copied == Some(&pair.there.1)
+                || was_rolled_back(own, &source.mark, &lineage.own_cluster);
             // Where the lineage proves nothing, the records themselves may.
-            let is_open = end == Offset::default() && copied == Some(&pair.there.1);
+            let is_open = end == Offset::default() && is_related;
             searches.push(async move {
                 match is_open {
                     true => self.last_shared(pair, own).await,
@@ -109,7 +112,7 @@ impl Lineage {
             (own.role.mirror()).is_none_or(|it| it.cluster == self.source_cluster);
         let has_same_life =
             (source.mark.former.as_ref()).is_some_and(|it| it.life == own.mark.life);
-        match own.check_source(&source.mark, &self.own_cluster) {
+        match check_history(own, &source.mark, &self.own_cluster) {
             _ if own.is_unused => Some(Offset::default()),
             _ if self.is_restored_original(own, source) => Some(own.end),
             _ if !has_same_source => None,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use millrace_engine::mirror::{
     COPIES_LEVEL, DelayFacts, DelayKey, MirrorAppend, MirrorChange, MirrorFacts, MirrorFault,
-    SourceMark,
+    Promotion, SourceMark,
 };
 use millrace_engine::{BrowseCursor, PageSize, ReadOrder, Shard};
 use millrace_storage::Limits;
@@ -126,7 +126,13 @@ impl RemoteSource {
                         lower.push((pair, own, offset.plus(1)));
                         continue;
                     }
-                    own.is_queue || !may_have_had(copy, (offset, at))
+                    // On the way back, the source has its older records from the copy, which may
+                    // have removed them since.
+                    let is_removed = copy.message.is_none_or(|it| it.0 != offset);
+                    let is_returned = is_removed
+                        && (source.mark.former.as_ref())
+                            .is_some_and(|it| it.log == pair.here.1 && offset < it.end);
+                    own.is_queue || !(is_returned || may_have_had(copy, (offset, at)))
                 }
                 _ => false,
             };
@@ -149,6 +155,53 @@ impl RemoteSource {
         }
         let there = self.call_if_known(SourceCall::Newest(asked)).await?;
         Ok(there.unwrap_or_default())
+    }
+
+    /// The facts of the source's logs. On the way back, a partition there may have been promoted
+    /// before it could notice a rollback of the one here. It is shown as if it had skipped ahead.
+    pub(super) async fn checked_facts(
+        &self,
+        pairs: &[LogPair],
+        here: &FactsByLog,
+    ) -> Result<FactsByLog, Refusal> {
+        let mut there = self.facts(pairs).await?;
+        if !self.mirrors.has_level(COPIES_LEVEL) {
+            return Ok(there);
+        }
+        for (shard, pairs) in sliced(pairs, |it| it.there.0) {
+            let probes = Vec::from_iter(pairs.iter().filter_map(|pair| {
+                let own = here.get(&pair.here.1)?;
+                let copy = there.get(&pair.there.1)?.mark.former.as_ref()?;
+                let is_open = own.followed.is_none()
+                    && !own.is_queue
+                    && (copy.log, copy.promotion) == (pair.here.1, Promotion::Forced);
+                is_open.then_some((pair, own, copy.end))
+            }));
+            for some in probes.chunks(LOGS_MAX) {
+                for log in Box::pin(self.with_other_records(shard, some)).await? {
+                    if let Some(copy) = there.get_mut(&log).and_then(|it| it.mark.former.as_mut()) {
+                        copy.end = copy.end.plus(2 * OUT_OF_REACH);
+                    }
+                }
+            }
+        }
+        Ok(there)
+    }
+
+    /// The source's logs whose newest record has an offset at which this cluster has another one.
+    async fn with_other_records(
+        &self,
+        shard: ShardId,
+        probes: &[Probe<'_>],
+    ) -> Result<Vec<LogId>, Refusal> {
+        let here = self.mirrors.own_newest(probes).await?;
+        let there = self.newest(shard, probes).await?;
+        Ok(Vec::from_iter(probes.iter().filter_map(|(pair, ..)| {
+            let own = here.get(&pair.here.1)?.message?;
+            let source = there.iter().find(|it| it.mark.log == pair.there.1)?;
+            let (offset, at) = source.message?;
+            (offset == own.0 && at != own.1).then_some(pair.there.1)
+        })))
     }
 
     /// The offset after the source's last record that the copy has had too, found by bisection.
@@ -238,6 +291,32 @@ impl RemoteSource {
     }
 }
 
+/// As `MirrorFacts::check_source`. A log that was rolled back before its copy was promoted has
+/// given offsets twice, so its own history may begin anywhere.
+pub(super) fn check_history(
+    own: &MirrorFacts,
+    source: &SourceMark,
+    own_cluster: &str,
+) -> Result<(), MirrorFault> {
+    match own.check_source(source, own_cluster) {
+        Err(MirrorFault::Diverged(_)) if was_rolled_back(own, source, own_cluster) => {
+            Err(MirrorFault::Diverged(Offset::default()))
+        }
+        checked => checked,
+    }
+}
+
+/// True if the source is a promoted copy of this log, which has gone back since it was copied.
+pub(super) fn was_rolled_back(own: &MirrorFacts, source: &SourceMark, own_cluster: &str) -> bool {
+    source.former.as_ref().is_some_and(|copy| {
+        // A later restore takes the log past the offsets that its copy has skipped.
+        let has_skipped = Offset::new(copy.life).until(copy.end) >= OUT_OF_REACH;
+        copy.cluster == own_cluster
+            && copy.log == own.mark.log
+            && (copy.end > own.end || (has_skipped && copy.life != own.mark.life))
+    })
+}
+
 impl Mirrors {
     async fn own_newest(
         &self,
@@ -310,11 +389,16 @@ fn tail(shard: &Shard, of: &LogPosition, now: Wall) -> Option<(NewestMessage, Of
         }
         None => (shard.partition(of.log)?.last_page(offsets, TAIL), below),
     };
+    let last = Offset::new(of.from.get().saturating_sub(1))..of.from;
+    let copied_until = match shard.partition(of.log) {
+        Some(partition) if !partition.skips_within(last).is_empty() => Wall::default(),
+        _ => shard.stored_time(of.log, Wall::default()),
+    };
     let newest = NewestMessage {
         mark: facts.mark,
         end: facts.end,
         message: None,
-        copied_until: shard.stored_time(of.log, Wall::default()),
+        copied_until,
     };
     Some((newest, from, end))
 }

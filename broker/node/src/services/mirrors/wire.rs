@@ -228,7 +228,8 @@ pub(super) struct NewestMessage {
     pub(super) end: Offset,
     /// Its offset and stored time.
     pub(super) message: Option<(Offset, Wall)>,
-    /// The latest stored time that a partition has copied.
+    /// The latest stored time that a partition has copied. Zero if it has skipped the last offset
+    /// that was asked for, since it never had a record there.
     pub(super) copied_until: Wall,
 }
 

@@ -43,6 +43,36 @@ fn the_old_side_of_a_planned_promotion_keeps_its_records_for_the_way_back() {
 }
 
 #[test]
+fn the_way_back_goes_on_if_only_the_old_side_has_trimmed_its_last_record() {
+    sites(108, |east, west| async move {
+        west.follows_only("shop/*").await;
+        let full = queue_with(BOUND, |queue| {
+            queue.limits.messages_max = Some(1);
+            queue.bindings.push(binding(TOPIC, "#"));
+        });
+        west.0.declare(vec![full]).await;
+        west.pass_seconds(5).await;
+        east.publish(TOPIC, "3").await.unwrap();
+        west.synced().await;
+        west.pass_seconds(5).await;
+        let (topic, before) = (address(TOPIC), Some(Offset::new(3)));
+        east.broker().trim(&topic, 0, before).await.unwrap();
+        west.takes_over().await;
+        east.follows_only("shop/*").await;
+        assert!(east.records().await.is_empty());
+        assert!(!west.records().await.is_empty());
+
+        west.set(Fault::Cut);
+        east.pass_seconds(3).await;
+        west.set(Fault::None);
+        east.pass_seconds(15).await;
+
+        let status = east.synced().await;
+        assert_eq!(shown(&status, TOPIC).state(), State::Copying);
+    });
+}
+
+#[test]
 fn the_old_side_of_a_forced_promotion_needs_a_new_copy_if_it_lacks_old_records() {
     sites(72, |east, west| async move {
         east.retains(10).await;

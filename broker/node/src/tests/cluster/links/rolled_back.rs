@@ -14,6 +14,10 @@ impl Site {
     async fn returns_to(&self, disks: [MemoryDisk; 3], other: &Self) {
         other.synced().await;
         self.set(Fault::Cut);
+        self.restarts_on(disks, other).await;
+    }
+
+    async fn restarts_on(&self, disks: [MemoryDisk; 3], other: &Self) {
         other.pass_seconds(3).await;
         (0..3).for_each(|node| self.0.kill(node));
         for (node, disk) in disks.into_iter().enumerate() {
@@ -158,6 +162,61 @@ fn acks_trims_and_missing_groups_of_a_shorter_source_take_nothing_from_the_copie
     });
 }
 
+/// The source has taken the records 3 and 4 at the offsets 2 and 3, which the standby never got.
+async fn fails_back_after_a_forced_promotion(east: Site, west: Site, is_restored: bool) {
+    west.follows().await;
+    let disks = east.disks();
+    east.publish_each(&["lost"]).await;
+    east.returns_to(disks, &west).await;
+    east.publish_each(&["3", "4"]).await;
+    east.pass_seconds(5).await;
+    east.set(Fault::None);
+    west.shows_replaced().await;
+    if is_restored {
+        east.renumbers().await;
+    }
+    west.promote(Mode::Forced).await.unwrap();
+
+    east.follows().await;
+
+    let status = east.synced().await;
+    let topic = shown(&status, TOPIC);
+    let is_named = (topic.only_here.iter()).any(|it| it.start <= 2 && it.end >= 4);
+    assert_eq!(topic.state(), State::Diverged);
+    assert!(is_named, "{topic:?}");
+}
+
+#[test]
+fn the_way_back_names_what_the_source_has_taken_since_it_went_back() {
+    sites(105, |east, west| {
+        fails_back_after_a_forced_promotion(east, west, false)
+    });
+}
+
+#[test]
+fn the_way_back_names_what_the_source_has_taken_before_a_late_restore() {
+    sites(106, |east, west| {
+        fails_back_after_a_forced_promotion(east, west, true)
+    });
+}
+
+#[test]
+fn a_queue_outside_the_link_repeats_nothing_on_the_way_back_to_old_disks() {
+    sites(109, |east, west| async move {
+        west.follows_only("shop/*").await;
+        let disks = east.disks();
+        east.publish(TOPIC, "3").await.unwrap();
+        east.returns_to(disks, &west).await;
+        west.promote(Mode::Forced).await.unwrap();
+        east.follows_only("shop/*").await;
+
+        east.discards(&[TOPIC]).await;
+
+        east.pass_seconds(60).await;
+        assert_eq!(east.take(BOUND).await, ["1", "2", "3"]);
+    });
+}
+
 #[test]
 fn acks_at_offsets_that_were_given_before_wait_for_the_comparison() {
     for seed in 96..100 {
@@ -271,6 +330,69 @@ fn a_queue_outside_the_link_gets_what_was_published_before_the_restore() {
 fn a_queue_outside_the_link_repeats_nothing_that_was_trimmed_after_the_snapshot() {
     sites(103, |east, west| {
         discards_beside_own_queue(east, west, &["4"], true)
+    });
+}
+
+#[test]
+fn a_queue_outside_the_link_gets_what_a_second_restore_brings_back() {
+    sites(107, |east, west| async move {
+        west.follows_only("shop/*").await;
+        west.0.declare(vec![bound(BOUND, TOPIC, "#")]).await;
+        let older = east.disks();
+        east.set(Fault::Cut);
+        east.publish(TOPIC, "3").await.unwrap();
+        east.pass_seconds(1).await;
+        let newer = east.disks();
+
+        for (disks, text) in [(older, "4"), (newer, "5")] {
+            east.set(Fault::Cut);
+            east.restarts_on(disks, &west).await;
+            east.renumbers().await;
+            east.publish(TOPIC, text).await.unwrap();
+            east.set(Fault::None);
+            west.shows(|it| shown(it, TOPIC).state() == State::SourceReplaced)
+                .await;
+            west.discards(&[TOPIC]).await;
+            west.pass_seconds(60).await;
+        }
+
+        assert_eq!(west.take(BOUND).await, ["1", "2", "4", "3", "5"]);
+    });
+}
+
+async fn fails_back_before_the_rollback_is_noticed(east: Site, west: Site, taken: &[&str]) {
+    west.follows_only("shop/*").await;
+    let disks = east.disks();
+    east.publish(TOPIC, "lost").await.unwrap();
+    east.returns_to(disks, &west).await;
+    for text in taken {
+        east.publish(TOPIC, text).await.unwrap();
+    }
+    west.promote(Mode::Forced).await.unwrap();
+
+    east.follows_only("shop/*").await;
+
+    let status = east.synced().await;
+    let topic = shown(&status, TOPIC);
+    assert_eq!(topic.state(), State::Diverged);
+    assert!(topic.only_here.iter().any(|it| it.start <= 2), "{topic:?}");
+    east.discards(&[TOPIC]).await;
+    east.pass_seconds(60).await;
+    let all = [&["1", "2"][..], taken, &["lost"]].concat();
+    assert_eq!(east.take(BOUND).await, all);
+}
+
+#[test]
+fn the_way_back_finds_an_unnoticed_rollback_at_the_same_end() {
+    sites(110, |east, west| {
+        fails_back_before_the_rollback_is_noticed(east, west, &["3"])
+    });
+}
+
+#[test]
+fn the_way_back_finds_an_unnoticed_rollback_of_a_longer_log() {
+    sites(111, |east, west| {
+        fails_back_before_the_rollback_is_noticed(east, west, &["3", "4"])
     });
 }
 
