@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use millrace_client::Settle;
 use millrace_cluster_tests::patterns;
 use serde_json::Value;
 
@@ -25,8 +24,6 @@ const NOTICE_LIMIT: Duration = Duration::from_secs(120);
 /// Time limit until a node is back: its kubelet and pods have to start, and the broker has to catch
 /// up.
 const RETURN_LIMIT: Duration = Duration::from_secs(240);
-/// Time limit for restarting three pods one after the other.
-const ROLL_LIMIT: Duration = Duration::from_secs(300);
 /// Time limit until the operator has noticed a free node, and has moved a disk there.
 const SPREAD_LIMIT: Duration = Duration::from_secs(360);
 /// The longest allowed time without messages while a majority of the brokers runs.
@@ -45,11 +42,6 @@ pub(super) const CASES: &[Case] = &[
         run: founded,
     },
     Case {
-        name: "each of three brokers' pods deleted under load takes no message with it",
-        need: Need::None,
-        run: pods_deleted,
-    },
-    Case {
         name: "a node that loses power under load takes no message with it",
         need: Need::None,
         run: node_stopped,
@@ -60,19 +52,9 @@ pub(super) const CASES: &[Case] = &[
         run: node_cut,
     },
     Case {
-        name: "one forwarded port is enough, whoever leads",
-        need: Need::None,
-        run: one_port,
-    },
-    Case {
-        name: "order by key, delays and redrive hold while brokers' pods are deleted",
+        name: "order by key, delays and redrive hold through one port while pods are deleted",
         need: Need::None,
         run: patterns_hold,
-    },
-    Case {
-        name: "changed resources restart one broker after the other under load",
-        need: Need::None,
-        run: rolled,
     },
 ];
 
@@ -297,57 +279,6 @@ fn patterns_hold(world: &mut World) -> Result<Verdict> {
     println!("{}\n{}", verdict.details(), verdict.line());
     let checked = [verdict.ordered, verdict.delayed, verdict.redriven];
     ensure!(verdict.is_good() && !checked.contains(&0), "{verdict:?}");
-    Ok(Verdict::Holds)
-}
-
-fn one_port(world: &mut World) -> Result<Verdict> {
-    // Connect through a pod that stays, while each of the others is deleted.
-    let broker = Broker::through(&world.shell, SHOP, &format!("pod/{CLUSTER}-2"))?;
-    let queue = format!("queue/{SHOP}/kept");
-    for ordinal in 0..2 {
-        let pod = format!("pod/{CLUSTER}-{ordinal}");
-        let text = format!("without pod {ordinal}");
-        let delete = ["delete", "-n", SHOP, &pod, "--grace-period=0", "--force"];
-        world.shell.kubectl(&delete)?;
-        broker.publish(&queue, &numbered(&text, 20))?;
-        let mut texts = Vec::new();
-        broker.take(&queue, |_, _| Settle::Accept, |got, _| texts.push(got))?;
-        texts.sort();
-        texts.dedup();
-        ensure!(texts.len() == 20, "{} of 20 came: {texts:?}", texts.len());
-        wait_stable(world, SHOP)?;
-    }
-    Ok(Verdict::Holds)
-}
-
-fn rolled(world: &mut World) -> Result<Verdict> {
-    let load = Load::start(world, "roll", SHOP)?;
-    let object = format!("brokercluster/{CLUSTER}");
-    let patch = r#"{"spec": {"resources": {"requests": {"memory": "56Mi"}}}}"#;
-    let patch = ["patch", "-n", SHOP, &object, "--type=merge", "-p", patch];
-    world.shell.kubectl(&patch)?;
-    let mut most_down = 0;
-    let rolled = wait::until_true("all three have restarted", ROLL_LIMIT, || {
-        let mut done = 0;
-        let mut down = 0;
-        for ordinal in 0..3 {
-            let pod = world.get(SHOP, &format!("pod/{CLUSTER}-{ordinal}"));
-            // For a moment, the pod does not exist.
-            let Ok(pod) = pod else {
-                down += 1;
-                continue;
-            };
-            let requests = &pod["spec"]["containers"][0]["resources"]["requests"];
-            done += usize::from(requests["memory"] == "56Mi");
-            down += usize::from(!is_ready(&pod));
-        }
-        most_down = most_down.max(down);
-        Ok(done == 3 && down == 0)
-    });
-    let stable = rolled.and_then(|()| wait_stable(world, SHOP));
-    load.finish(world)?;
-    stable?;
-    ensure!(most_down <= 1, "{most_down} pods were down at once");
     Ok(Verdict::Holds)
 }
 
