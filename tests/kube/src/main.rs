@@ -46,6 +46,7 @@ fn run(options: Options) -> anyhow::Result<ExitCode> {
         Suite::Main => story::MAIN,
         Suite::Replicas => story::REPLICAS,
         Suite::Lifecycle => story::LIFECYCLE,
+        Suite::Losses => story::LOSSES,
         Suite::Storage => story::STORAGE,
         Suite::Restore => story::RESTORE,
         Suite::Backup => story::BACKUP,

@@ -12,7 +12,7 @@ pub(crate) struct Options {
     /// tests disks; `restore` restores claims from copies; `helm` tests releases with Helm 3 and 4;
     /// `backup` restores a deleted namespace from a bucket; `keda` scales workers, and looks at
     /// verdicts and the page; `measure` measures waiting times. `deletion`, `crash` and `scale`
-    /// need no nodes; `link` fails over to a second cluster
+    /// need no nodes; `link` fails over to a second cluster; `losses` loses nodes and volumes
     #[arg(long, default_value = "short")]
     pub(crate) suite: Suite,
     /// Kind of the cluster, which determines how images are loaded and nodes are stopped
@@ -95,8 +95,10 @@ pub(crate) enum Suite {
     Main,
     /// Disturb one of three brokers under load. They run on three nodes if there are enough.
     Replicas,
-    /// Changes, drains, scaling, lost nodes and a stopped API server, all under load.
+    /// Changes, drains, scaling and a stopped API server, all under load.
     Lifecycle,
+    /// Disks that move to another StorageClass, and nodes and volumes that are lost for good.
+    Losses,
     /// Volumes with a real size, which fill up and grow.
     Storage,
     /// Claims that are restored from copies: one, two and all of three.
@@ -132,7 +134,7 @@ impl Suite {
         match self {
             // Enough to move a pod to another node, and few enough for two processors.
             Self::Main | Self::Storage | Self::Restore => 2,
-            Self::Short | Self::Replicas | Self::Lifecycle | Self::Measure => 3,
+            Self::Short | Self::Replicas | Self::Lifecycle | Self::Losses | Self::Measure => 3,
             Self::Backup | Self::Link | Self::Helm | Self::Keda => 1,
             Self::Deletion | Self::Crash | Self::Scale => 0,
         }

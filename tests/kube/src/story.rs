@@ -78,8 +78,11 @@ pub(crate) const MAIN: &[&[Case]] = &[
     crash::SAMPLE,
 ];
 
-/// Changes and failures of three brokers in use.
-pub(crate) const LIFECYCLE: &[&[Case]] = &[lifecycle::CASES, wrong_class::CASES];
+/// Changes of three brokers in use.
+pub(crate) const LIFECYCLE: &[&[Case]] = &[lifecycle::SETUP, lifecycle::CHANGES];
+
+/// Disks that move, and nodes and volumes that are lost for good.
+pub(crate) const LOSSES: &[&[Case]] = &[lifecycle::SETUP, lifecycle::LOSSES, wrong_class::CASES];
 
 /// Releases in use, with Helm 3 and Helm 4.
 pub(crate) const HELM: &[&[Case]] = &[released::CASES, helm::CASES];

@@ -39,8 +39,8 @@ const UPGRADING: [&str; 2] = ["main", "lifecycle"];
 /// Options of `cargo xtask kube`.
 #[derive(Default, clap::Args)]
 pub(crate) struct Options {
-    /// Suite to run: short, main, replicas, lifecycle, storage, restore, backup, helm, keda,
-    /// link, measure, deletion, crash or scale
+    /// Suite to run: short, main, replicas, lifecycle, losses, storage, restore, backup, helm,
+    /// keda, link, measure, deletion, crash or scale
     #[arg(long, default_value = "short")]
     suite: String,
     /// Version of Kubernetes in the project's own test cluster
@@ -217,11 +217,9 @@ fn suite_command(house: &House, options: &Options) -> Result<Command> {
     if let Some(kubeconfig) = &options.kubeconfig {
         suite.arg("--kubeconfig").arg(kubeconfig);
     }
-    // Only one case runs this test program, and it takes long to build.
+    // Only one case of `main` runs this test program, and it takes long to build.
     let only = options.only.as_deref();
-    let may_run_it =
-        has_nodes && !["short", "keda", "backup", "link"].contains(&options.suite.as_str());
-    if may_run_it && only.is_none_or(|only| only.contains("verdict")) {
+    if options.suite == "main" && only.is_none_or(|only| only.contains("verdict")) {
         suite.arg("--verdict").arg(test_program(house, "verdict")?);
     }
     match &options.image {

@@ -30,6 +30,8 @@ pub(crate) enum Area {
     KubeMain,
     /// Kubernetes: pods and machines that fail, upgrades, drains and scaling, under load
     KubeFaults,
+    /// Kubernetes: disks that move, and machines and volumes that are lost for good
+    KubeLosses,
     /// Kubernetes: deletions while the operator is away, and 200 clusters
     KubeOperator,
     /// Kubernetes: an operator that crashes, is refused or gets no answer at each of its writes
@@ -167,6 +169,7 @@ impl Area {
         match self {
             Self::KubeMain => kube_suites(house, report, &["main"]),
             Self::KubeFaults => kube_suites(house, report, &["replicas", "lifecycle"]),
+            Self::KubeLosses => kube_suites(house, report, &["losses"]),
             Self::KubeOperator => kube_suites(house, report, &["deletion", "scale"]),
             Self::KubeCrash => kube_suites(house, report, &["crash"]),
             Self::KubeStorage => kube_suites(house, report, &["storage", "restore"]),

@@ -23,8 +23,8 @@ use crate::world::{CLUSTER, SHOP, World};
 /// Time limit for restarting three pods one after the other.
 const ROLL_LIMIT: Duration = Duration::from_secs(300);
 
-/// Begins with the Helm installation.
-pub(super) const CASES: &[Case] = &[
+/// Installs the operator and three brokers, which all other cases need.
+pub(super) const SETUP: &[Case] = &[
     Case {
         name: "helm installs the operator on the node that nothing is done to",
         need: Need::All,
@@ -35,6 +35,10 @@ pub(super) const CASES: &[Case] = &[
         need: Need::All,
         run: replicas::founded,
     },
+];
+
+/// Planned changes, and the absence of the operator and of the API server.
+pub(super) const CHANGES: &[Case] = &[
     Case {
         name: "a new image is told of by a dry run, and then rolls under load",
         need: Need::None,
@@ -90,6 +94,11 @@ pub(super) const CASES: &[Case] = &[
         need: Need::None,
         run: disks::hibernated,
     },
+];
+
+/// Disks that are replaced or lost. The first case leaves a queue with one copy, which the
+/// replacements have to spare. The last case leaves a cluster that does not serve.
+pub(super) const LOSSES: &[Case] = &[
     Case {
         name: "the disks move to another StorageClass under load, after a wrong one",
         need: Need::None,

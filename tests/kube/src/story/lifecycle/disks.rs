@@ -57,11 +57,6 @@ pub(super) fn moved(world: &mut World) -> Result<Verdict> {
     under_load(world, "move", |world, _| {
         let storage =
             json!({ "storageClassName": "wrong", "retention": { "whenScaled": "Delete" } });
-        // An earlier case may have retained this claim.
-        let extra = format!("pvc/data-{CLUSTER}-3");
-        world
-            .shell
-            .kubectl(&["delete", "-n", SHOP, &extra, "--ignore-not-found"])?;
         patch(world, &json!({ "storage": storage }))?;
         wait_held(world, "MovingVolumes")?;
         wait::until_true("a fourth claim", STABLE_LIMIT, || {
