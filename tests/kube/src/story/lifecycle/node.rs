@@ -9,7 +9,7 @@ use super::zonal::Zonal;
 use super::{node_of, patch, pods, under_load, wait_held};
 use crate::case::Verdict;
 use crate::driver::Act;
-use crate::story::replicas::{GOES_ON_LIMIT, is_ready, status, wait_stable};
+use crate::story::replicas::{GOES_ON_LIMIT, is_ready, status, wait_spread, wait_stable};
 use crate::wait;
 use crate::world::{CLUSTER, SHOP, World};
 
@@ -83,7 +83,7 @@ pub(super) fn replaced(world: &mut World) -> Result<Verdict> {
     world.driver.act(Act::StartNode, &node)?;
     done?;
     patch(world, &json!({ "replaceNodes": null }))?;
-    wait_returned(world, &node)
+    wait_returned(world, "after-replace", &node)
 }
 
 /// Nobody types anything after the Node is deleted.
@@ -117,7 +117,7 @@ pub(super) fn healed(world: &mut World) -> Result<Verdict> {
     zonal.remove(world)?;
     kept?;
     patch(world, &json!({ "replaceLostAfter": null }))?;
-    wait_returned(world, &node)
+    wait_returned(world, "after-heal", &node)
 }
 
 /// A broker that is not on the node of clients and operator, with its node. It has the fewest
@@ -131,11 +131,15 @@ fn victim(world: &World) -> Result<Option<(usize, String)>> {
 }
 
 /// The replacement had to share a node. Waits until it has moved to the one that is back.
-fn wait_returned(world: &mut World, node: &str) -> Result<Verdict> {
-    under_load(world, "spread", |world, _| {
+///
+/// Each load needs a name of its own: the ledger would miss a lost line that another load has sent.
+fn wait_returned(world: &mut World, load_name: &'static str, node: &str) -> Result<Verdict> {
+    under_load(world, load_name, |world, _| {
         wait::until_true("the node is back", GONE_LIMIT, || {
             Ok(world.get(SHOP, &format!("node/{node}"))?["spec"]["taints"].is_null())
-        })
+        })?;
+        // The move may have begun, and it has a longer time limit than the wait for stability.
+        wait_spread(world, SHOP)
     })?;
     Ok(Verdict::Holds)
 }
