@@ -166,15 +166,13 @@ impl ForwardLayer {
         call: OperationCall,
     ) -> Result<Bytes, Refusal> {
         let view = self.broker().catalogue().borrow().clone();
-        let Some(known) = view.roster().node(node) else {
+        if view.roster().node(node).is_none() {
             let text = format!("the cluster has no node {node}");
             return Err(Refusal::new(ErrorCode::NoSuchNode, text).with("node", node.to_string()));
-        };
+        }
         // Operations never use the client port.
         let client = Default::default();
-        let line = self
-            .pool()
-            .line(&Peer { node, client }, Some(&known.facts))?;
+        let line = self.pool().line(&Peer { node, client }, view.roster())?;
         let silent = |why: &str| {
             let text = format!("node {node} does not answer: {why}");
             Refusal::new(ErrorCode::ShardUnavailable, text)

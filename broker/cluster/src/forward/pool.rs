@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use millrace_engine::catalogue::Roster;
 use millrace_node::{NodeFacts, Peer};
 use millrace_peers::{Connector, Credential, NodeTls};
 use millrace_types::{ErrorCode, NodeId, PEER_CALLS_LEVEL, Refusal};
@@ -111,14 +112,13 @@ impl Pool {
         }
     }
 
-    /// Returns a connection to a node. `facts` is the node's entry in the catalogue. Does not wait
-    /// for the connection to be established.
+    /// Returns a connection to a node. Does not wait for the connection to be established.
     ///
     /// # Errors
     /// `OVERLOADED` if too many calls to the node are running; `NOT_LEADER` if its address is
     /// unknown.
-    pub(crate) fn line(&self, peer: &Peer, facts: Option<&NodeFacts>) -> Result<Line, Refusal> {
-        let (mut line, calls) = self.choose(peer, facts)?;
+    pub(crate) fn line(&self, peer: &Peer, roster: &Roster) -> Result<Line, Refusal> {
+        let (mut line, calls) = self.choose(peer, |it| Some(&roster.node(it)?.facts))?;
         let permit = calls.try_acquire_owned().map_err(|_| overloaded(peer))?;
         line.permit = Mutex::new(Some(permit));
         Ok(line)
@@ -128,10 +128,10 @@ impl Pool {
     pub(crate) async fn line_within(
         &self,
         peer: &Peer,
-        facts: Option<&NodeFacts>,
+        roster: &Roster,
         patience: Duration,
     ) -> Result<Line, Refusal> {
-        let (mut line, calls) = self.choose(peer, facts)?;
+        let (mut line, calls) = self.choose(peer, |it| Some(&roster.node(it)?.facts))?;
         let permit = timeout(patience, calls.acquire_owned()).await;
         let permit = permit.ok().and_then(Result::ok);
         line.permit = Mutex::new(Some(permit.ok_or_else(|| overloaded(peer))?));
@@ -139,11 +139,12 @@ impl Pool {
     }
 
     /// Returns a connection without a permit, and the semaphore that has these.
-    fn choose(
+    fn choose<'a>(
         &self,
         peer: &Peer,
-        facts: Option<&NodeFacts>,
+        facts_of: impl Fn(NodeId) -> Option<&'a NodeFacts>,
     ) -> Result<(Line, Arc<Semaphore>), Refusal> {
+        let facts = facts_of(peer.node);
         let (address, door) = match facts.filter(|facts| takes_peer_calls(facts)) {
             Some(facts) => (&*facts.peer_address, Door::Peers(self.token())),
             None => (&*peer.client, Door::Clients),
@@ -159,6 +160,9 @@ impl Pool {
             };
             let connector = || tls.connector(Some(peer.node));
             let connections = NodeConnections::new(recipient, address, connector)?;
+            // Each connection has a task, also when its node has left. A catalogue that lacks this
+            // node is too old to say which have.
+            entries.retain(|node, _| facts.is_none() || facts_of(*node).is_some());
             entries.insert(peer.node, connections);
         }
         let Some(entry) = entries.get(&peer.node) else {
@@ -293,7 +297,7 @@ mod tests {
             ..NodeFacts::default()
         };
         let address = |facts: Option<&NodeFacts>| {
-            let door = pool.line(&peer, facts).unwrap().door;
+            let door = pool.choose(&peer, |_| facts).unwrap().0.door;
             let entries = pool.entries.lock();
             (entries[&peer.node].address.clone(), door)
         };
@@ -308,5 +312,20 @@ mod tests {
             panic!("{door:?}");
         };
         assert_eq!(token, "Bearer secret");
+    }
+
+    #[tokio::test]
+    async fn the_connections_to_a_replaced_node_are_dropped() {
+        let pool = Pool::new(Arc::new(Secret), "ours".into());
+        let facts = NodeFacts::default();
+        let kept_after = |called: u64, members: &[u64]| {
+            let (node, client) = (NodeId::new(called), "127.0.0.1:1".into());
+            let facts_of = |it: NodeId| members.contains(&it.get()).then_some(&facts);
+            pool.choose(&Peer { node, client }, facts_of).unwrap();
+            Vec::from_iter(pool.entries.lock().keys().map(|it| it.get()))
+        };
+        assert_eq!(kept_after(1, &[]), [1]);
+        assert_eq!(kept_after(2, &[]), [1, 2]);
+        assert_eq!(kept_after(3, &[1, 3]), [1, 3]);
     }
 }

@@ -47,8 +47,7 @@ impl ForwardLayer {
     pub(crate) fn remote(&self, peer: Peer, shard: ShardId) -> Result<Remote, Refusal> {
         let broker = self.broker().clone();
         let view = broker.catalogue().borrow().clone();
-        let facts = view.roster().node(peer.node).map(|known| &known.facts);
-        let line = self.pool().line(&peer, facts)?;
+        let line = self.pool().line(&peer, view.roster())?;
         Ok(Remote {
             broker,
             peer,
@@ -66,8 +65,8 @@ impl ForwardLayer {
     ) -> Result<Remote, Refusal> {
         let broker = self.broker().clone();
         let view = broker.catalogue().borrow().clone();
-        let facts = view.roster().node(peer.node).map(|known| &known.facts);
-        let line = self.pool().line_within(&peer, facts, patience).await?;
+        let roster = view.roster();
+        let line = self.pool().line_within(&peer, roster, patience).await?;
         Ok(Remote {
             broker,
             peer,

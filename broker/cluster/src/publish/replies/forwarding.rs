@@ -117,7 +117,7 @@ impl PublishLayer {
             node,
             client: known.facts.client_address.as_str().into(),
         };
-        self.pool().line(&peer, Some(&known.facts)).map(Some)
+        self.pool().line(&peer, view.roster()).map(Some)
     }
 }
 
