@@ -124,7 +124,7 @@ impl ConsumeLayer {
             let policy = caller.retry_policy().unwrap_or(RetryPolicy::ELECTION);
             caller = caller.awaiting_leader(policy.at_least_once());
         } else {
-            // Leaders ignore the id, so another try would not find the messages of the first.
+            // At this feature level leaders ignore ids, so a retry would miss the first messages.
             receive.id = None;
         }
         let call = Receiving {

@@ -160,8 +160,8 @@ impl Pool {
             };
             let connector = || tls.connector(Some(peer.node));
             let connections = NodeConnections::new(recipient, address, connector)?;
-            // Each connection has a task, also when its node has left. A catalogue that lacks this
-            // node is too old to say which have.
+            // Drops the connections to removed nodes, since each keeps a task. A catalogue that
+            // does not know the called node is too old to tell which were removed.
             entries.retain(|node, _| facts.is_none() || facts_of(*node).is_some());
             entries.insert(peer.node, connections);
         }

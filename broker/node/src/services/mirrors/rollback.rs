@@ -126,7 +126,7 @@ impl RemoteSource {
                         lower.push((pair, own, offset.plus(1)));
                         continue;
                     }
-                    // On the way back, the source has its older records from the copy, which may
+                    // In a failback, the source got its older records from the log here, which may
                     // have removed them since.
                     let is_removed = copy.message.is_none_or(|it| it.0 != offset);
                     let is_returned = is_removed
@@ -157,8 +157,9 @@ impl RemoteSource {
         Ok(there.unwrap_or_default())
     }
 
-    /// The facts of the source's logs. On the way back, a partition there may have been promoted
-    /// before it could notice a rollback of the one here. It is shown as if it had skipped ahead.
+    /// The facts of the source's logs. In a failback, a partition there may have been promoted
+    /// before it noticed a rollback of the one here. Then its former end is moved as `skip_ahead`
+    /// would have moved it, so that `was_rolled_back` is true.
     pub(super) async fn checked_facts(
         &self,
         pairs: &[LogPair],
