@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::admin::AdminLayer;
 use crate::admin::health::ActivityDetail;
 use crate::admin::overview::{Reporters, keep_inflows};
-use crate::auth::authorize::READING;
+use crate::auth::authorize::{READING, VERBS};
 use crate::base::caller::Caller;
 use crate::base::wire;
 use crate::forward::leader::AtLeader;
@@ -102,6 +102,20 @@ impl AdminLayer {
             return Ok(described);
         }
         self.describe_queue(caller, address).await
+    }
+
+    /// Describes a queue for a caller with any right to it, who may only be shown its counts.
+    ///
+    /// # Errors
+    /// As `describe`.
+    #[crate::boxed]
+    pub async fn describe_for_counts(
+        &self,
+        caller: &Caller,
+        queue: &Address,
+    ) -> Result<Description, Refusal> {
+        let caller = &self.admit_by(caller, &VERBS, queue).await?;
+        self.describe_queue(caller, queue).await
     }
 
     /// Describes a queue for a caller that was admitted.

@@ -166,10 +166,15 @@ pub fn edited_origin(origin: &v1::Origin, edit: MessageEdit<'_>) -> Option<Bytes
     serde_json::to_vec(&kept).ok().map(Bytes::from)
 }
 
+/// Whether a name stands for all attributes. Celery spells it in capitals.
+pub(crate) fn is_all(name: &str) -> bool {
+    matches!(name, "All" | "ALL")
+}
+
 /// Whether a pattern of `MessageAttributeNames` matches the name of an attribute.
 fn is_match(pattern: &str, name: &str) -> bool {
     match pattern.strip_suffix(".*") {
-        _ if matches!(pattern, "All" | "*") => true,
+        _ if is_all(pattern) || pattern == "*" => true,
         Some(prefix) => name.starts_with(prefix),
         None => pattern == name,
     }

@@ -138,8 +138,11 @@ async fn messages_go_between_sqs_and_other_clients_with_their_attributes() {
         }],
     )
     .await;
-    let found = receive(&node, ORDERS, json!({"MessageAttributeNames": ["All"]})).await;
+    // Celery's spelling.
+    let all = json!({"MessageAttributeNames": ["ALL"], "MessageSystemAttributeNames": ["ALL"]});
+    let found = receive(&node, ORDERS, all).await;
     assert_eq!(found[0]["Body"], "one");
+    assert_eq!(found[0]["Attributes"]["ApproximateReceiveCount"], "1");
     assert_eq!(found[0]["MessageAttributes"], attributes);
     assert_eq!(
         found[0]["MD5OfMessageAttributes"],

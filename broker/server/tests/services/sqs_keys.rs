@@ -130,6 +130,32 @@ async fn an_access_key_is_its_service_account_until_it_is_replaced_denied_or_wit
     it.assert_answer("new", "InvalidClientTokenId").await;
 }
 
+/// Celery asks for the count before it sends or receives.
+#[tokio::test(flavor = "multi_thread")]
+async fn any_right_to_a_queue_allows_a_client_to_count_its_messages() {
+    let it = Signing::start().await;
+    it.node
+        .publish("queue/test/orders", vec![message("a")])
+        .await;
+    it.set(vec![it.key(&["key"])]).await.unwrap();
+    let request = json!({
+        "QueueUrl": "http://queues.example:9/test/orders",
+        "AttributeNames": ["ApproximateNumberOfMessages"],
+    });
+    let counted = r#""ApproximateNumberOfMessages":"1""#;
+    for (verb, queue, expected) in [
+        ("publish", "orders", counted),
+        ("consume", "orders", counted),
+        ("browse", "other", "QueueDoesNotExist"),
+    ] {
+        let user = "system:serviceaccount:test:partner";
+        let right = format!("{{users: ['{user}'], verbs: [{verb}], queues: [test/{queue}]}}");
+        using(&it.node, &format!("sameNamespace: Deny\nrights: [{right}]"));
+        let answer = it.call("key", "GetQueueAttributes", request.clone()).await;
+        assert!(answer.contains(expected), "{verb}: {answer}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn to_start_or_cancel_a_move_of_messages_takes_the_right_to_manage() {
     let it = Signing::start().await;

@@ -179,7 +179,7 @@ pub(super) async fn attributes(call: &Call, request: GetAttributes) -> Result<Va
         let described = call
             .front
             .cluster
-            .describe(&call.caller, &queue.address)
+            .describe_for_counts(&call.caller, &queue.address)
             .await?;
         if let Some(SummaryKind::Queue(facts)) = &described.summary.kind {
             known.extend(properties::counted(facts, described.condition.blocked));

@@ -19,7 +19,7 @@ use super::{Answer, extras};
 use crate::call::Call;
 use crate::digest;
 use crate::fault::Fault;
-use crate::message::Letter;
+use crate::message::{Letter, is_all};
 use crate::names::is_fifo;
 use crate::number::{Number, within};
 
@@ -276,7 +276,7 @@ fn usual_wait(queue: &QueueDeclaration) -> Duration {
 }
 
 fn filtered(known: Vec<(&'static str, String)>, wanted: &[String]) -> Map<String, Value> {
-    let is_wanted = |name: &str| wanted.iter().any(|it| it == "All" || it == name);
+    let is_wanted = |name: &str| wanted.iter().any(|it| is_all(it) || it == name);
     let known = known.into_iter().filter(|(name, _)| is_wanted(name));
     known
         .map(|(name, text)| (name.to_owned(), text.into()))
