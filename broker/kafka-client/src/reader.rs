@@ -71,6 +71,11 @@ impl Reader {
         Self { encoding, ..self }
     }
 
+    /// True if a compact array with one element comes next.
+    pub fn is_at_one_element(&self) -> bool {
+        self.rest.first() == Some(&2)
+    }
+
     pub fn i8(&mut self) -> Result<i8, Malformed> {
         self.rest.try_get_i8().map_err(|_| CUT_OFF)
     }

@@ -208,6 +208,12 @@ impl Requests {
             self.link.name_client(request.client_id.as_bytes());
         }
         let (id, body) = (request.correlation_id, &mut request.body);
+        let is_of_consumer = match api.key {
+            ApiKey::JoinGroup | ApiKey::ConsumerGroupHeartbeat | ApiKey::OffsetCommit => true,
+            // A tool that asks about several groups needs the reply for those that have stayed.
+            ApiKey::OffsetFetch => version < 8 || body.is_at_one_element(),
+            _ => false,
+        };
         let (cluster, link) = (&self.services.cluster, &self.link);
         let response = match api.handler {
             Handler::ApiVersions => ready(apis::versions(cluster, api, id, version).await?),
@@ -236,8 +242,7 @@ impl Requests {
         };
         // After any reply, Java's consumer would ask this cluster for its coordinator again and
         // again. A broken connection makes it ask for metadata, and then its bootstrap addresses.
-        let joins = matches!(api.key, ApiKey::JoinGroup | ApiKey::ConsumerGroupHeartbeat);
-        if joins && self.link.is_handed_over() {
+        if is_of_consumer && self.link.is_handed_over() {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
         Ok((response, place))

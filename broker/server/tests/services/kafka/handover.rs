@@ -3,10 +3,14 @@
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::OffsetFetchRequest;
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 
+use super::cursors::commit;
+use super::groups::{coordinating, id};
 use super::link::{link, promote, reaches};
 use super::metadata::about;
-use super::wire::{batch, produce};
+use super::wire::{batch, name, produce};
 use super::{connect, node};
 use crate::support::{Node, eventually, topic, within};
 
@@ -64,4 +68,21 @@ async fn a_connection_that_only_produces_is_closed_in_the_end() {
         }
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_that_commits_or_asks_for_its_offsets_is_sent_away() {
+    let (old, _new) = taken_over().await;
+    let mut wire = coordinating(&old).await;
+    let request = commit("readers", "events", &[(0, 1)]);
+    wire.send(8, &request).await;
+    assert_eq!(wire.frame().await, None);
+
+    let topic = OffsetFetchRequestTopic::default().with_name(name("events"));
+    let request = OffsetFetchRequest::default()
+        .with_group_id(id("readers"))
+        .with_topics(Some(vec![topic.with_partition_indexes(vec![0])]));
+    let mut wire = connect(&old).await;
+    wire.send(7, &request).await;
+    assert_eq!(wire.frame().await, None);
 }
