@@ -157,8 +157,8 @@ impl RemoteSource {
         Ok(there.unwrap_or_default())
     }
 
-    /// The facts of the source's logs. In a failback, a partition there may have been promoted
-    /// before it noticed a rollback of the one here. Then its former end is moved as `skip_ahead`
+    /// The facts of the source's logs. In a failback, a log there may not have noticed a rollback
+    /// of the one here, before or after its promotion. Then its former end is moved as `skip_ahead`
     /// would have moved it, so that `was_rolled_back` is true.
     pub(super) async fn checked_facts(
         &self,
@@ -169,17 +169,26 @@ impl RemoteSource {
         if !self.mirrors.has_level(COPIES_LEVEL) {
             return Ok(there);
         }
+        let view = self.mirrors.view();
+        let topology = view.topology()?;
         for (shard, pairs) in sliced(pairs, |it| it.there.0) {
             let probes = Vec::from_iter(pairs.iter().filter_map(|pair| {
                 let own = here.get(&pair.here.1)?;
                 let copy = there.get(&pair.there.1)?.mark.former.as_ref()?;
-                let is_open = own.followed.is_none()
-                    && !own.is_queue
-                    && (copy.log, copy.promotion) == (pair.here.1, Promotion::Forced);
+                let may_differ = match copy.promotion {
+                    // A queue is diverged anyway.
+                    Promotion::Forced => !own.is_queue,
+                    // Old disks lack the handover. The role is no sign, since a discard sets it.
+                    Promotion::Planned => {
+                        own.role.mirror().is_none() && topology.handover(&pair.address).is_none()
+                    }
+                };
+                let is_open = may_differ && own.followed.is_none() && copy.log == pair.here.1;
                 is_open.then_some((pair, own, copy.end))
             }));
             for some in probes.chunks(LOGS_MAX) {
-                for log in Box::pin(self.with_other_records(shard, some)).await? {
+                let found = Box::pin(self.with_other_messages(shard, some, &there)).await?;
+                for log in found {
                     if let Some(copy) = there.get_mut(&log).and_then(|it| it.mark.former.as_mut()) {
                         copy.end = copy.end.plus(2 * OUT_OF_REACH);
                     }
@@ -189,20 +198,30 @@ impl RemoteSource {
         Ok(there)
     }
 
-    /// The source's logs whose newest record has an offset at which this cluster has another one.
-    async fn with_other_records(
+    /// The source's logs whose newest message shows that this cluster has another history.
+    async fn with_other_messages(
         &self,
         shard: ShardId,
         probes: &[Probe<'_>],
+        facts: &FactsByLog,
     ) -> Result<Vec<LogId>, Refusal> {
         let here = self.mirrors.own_newest(probes).await?;
         let there = self.newest(shard, probes).await?;
-        Ok(Vec::from_iter(probes.iter().filter_map(|(pair, ..)| {
-            let own = here.get(&pair.here.1)?.message?;
+        let found = probes.iter().filter_map(|&(pair, own, _)| {
+            let newest = here.get(&pair.here.1)?.message;
             let source = there.iter().find(|it| it.mark.log == pair.there.1)?;
-            let (offset, at) = source.message?;
-            (offset == own.0 && at != own.1).then_some(pair.there.1)
-        })))
+            let role = facts.get(&pair.there.1)?.role.source.as_ref()?;
+            let differs = match (newest, source.message) {
+                (Some(old), Some(new)) if old.0 == new.0 => old.1 != new.1,
+                // Both were equal at a planned promotion, and only the source has served since.
+                _ if role.promoted != Some(Promotion::Planned) => false,
+                (old, new) => {
+                    old.is_some_and(|it| it.1 > role.since) || (own.is_queue && old < new)
+                }
+            };
+            differs.then_some(pair.there.1)
+        });
+        Ok(found.collect())
     }
 
     /// The offset after the source's last record that the copy has had too, found by bisection.

@@ -396,6 +396,84 @@ fn the_way_back_finds_an_unnoticed_rollback_of_a_longer_log() {
     });
 }
 
+/// The old side returns to disks from before a planned promotion, and gives the offset 2 again.
+async fn forgets_a_planned_promotion(east: &Site, west: &Site, taken: &[&str]) {
+    west.follows().await;
+    let disks = east.disks();
+    east.publish_each(&["lost"]).await;
+    west.takes_over().await;
+    east.restarts_on(disks, west).await;
+    east.publish_each(taken).await;
+}
+
+async fn fails_back_with_new_copies(east: Site, west: Site, jobs: &[&str]) {
+    east.follows().await;
+
+    let status = east.synced().await;
+    for address in [TOPIC, JOBS, BOUND] {
+        assert_eq!(shown(&status, address).state(), State::Diverged);
+    }
+    let topic = shown(&status, TOPIC);
+    assert!(topic.only_here.iter().any(|it| it.start <= 2), "{topic:?}");
+    east.discards(&[TOPIC, JOBS, BOUND]).await;
+    east.shows(|it| it.trouble().is_none()).await;
+    east.takes_over().await;
+    assert_eq!(east.records().await, west.records().await);
+    assert_eq!(east.take(JOBS).await, jobs);
+}
+
+#[test]
+fn the_way_back_from_a_planned_promotion_finds_a_rollback_of_a_longer_log() {
+    sites(112, |east, west| async move {
+        forgets_a_planned_promotion(&east, &west, &["3", "4"]).await;
+        fails_back_with_new_copies(east, west, &["1", "2", "lost"]).await;
+    });
+}
+
+#[test]
+fn the_way_back_finds_a_rollback_at_the_same_end_if_the_new_side_has_emptied_a_queue() {
+    sites(113, |east, west| async move {
+        forgets_a_planned_promotion(&east, &west, &["3"]).await;
+        for _ in 0..3 {
+            west.accept_one(JOBS).await;
+        }
+        fails_back_with_new_copies(east, west, &[]).await;
+    });
+}
+
+#[test]
+fn the_way_back_finds_a_rollback_at_the_same_end_if_the_old_side_has_emptied_a_queue() {
+    sites(114, |east, west| async move {
+        forgets_a_planned_promotion(&east, &west, &["3"]).await;
+        for _ in 0..3 {
+            east.accept_one(JOBS).await;
+        }
+        fails_back_with_new_copies(east, west, &["1", "2", "lost"]).await;
+    });
+}
+
+#[test]
+fn the_way_back_from_a_reclaimed_promotion_is_no_rollback() {
+    sites(115, |east, west| async move {
+        west.follows().await;
+        west.takes_over().await;
+        west.pass_seconds(3).await;
+        let reclaimed = east.broker().reclaim_demoted(spec("", "shop/*")).await;
+        assert_eq!(reclaimed, Ok(3));
+        for _ in 0..2 {
+            west.accept_one(JOBS).await;
+        }
+        west.publish_each(&["3"]).await;
+        let (topic, before) = (address(TOPIC), Some(Offset::new(2)));
+        west.broker().trim(&topic, 0, before).await.unwrap();
+
+        east.follows().await;
+        east.takes_over().await;
+
+        assert_eq!(east.take(JOBS).await, ["3"]);
+    });
+}
+
 #[test]
 fn last_values_are_copied_while_all_logs_are_stopped() {
     sites(104, |east, west| async move {
