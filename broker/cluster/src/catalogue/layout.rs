@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::catalogue::NodeFacts;
+use millrace_engine::catalogue::{Ancestor, NodeFacts};
 use millrace_node::{Object, Route};
 use millrace_types::{Address, ErrorCode, LogId, Refusal, ShardId};
 
@@ -25,6 +26,8 @@ pub struct Layout {
     pub is_compacted: bool,
     /// The encoded `millrace.v1.TopologyObject`.
     pub declared: Bytes,
+    /// Set for a topic that comes from a link or a backup.
+    pub ancestor: Option<Arc<Ancestor>>,
 }
 
 /// The nodes as the clients of one listener see them, by their numbers.
@@ -51,6 +54,7 @@ impl Layout {
             message_bytes_max: object.message_bytes_max,
             is_compacted: object.is_compacted,
             declared: object.wire.clone(),
+            ancestor: object.ancestor.cloned(),
         }
     }
 }
@@ -143,8 +147,8 @@ impl CatalogueLayer {
         Ok(visible)
     }
 
-    /// The topics of any namespace whose partition 0 has one of these logs, and to which the caller
-    /// has any right. Orphans are left out.
+    /// The topics of any namespace whose partition 0, for a copy that of its ancestor, has one of
+    /// these logs, and to which the caller has any right. Orphans are left out.
     ///
     /// # Errors
     /// As `topic_layouts`, and `AUTHORIZATION_UNAVAILABLE`.
@@ -164,8 +168,9 @@ impl CatalogueLayer {
         let view = self.broker().catalogue().borrow().clone();
         let mut found = Vec::new();
         for (address, topic) in view.topology()?.iter_after(&before) {
-            let first = topic.partitions().first();
-            if !topic.orphaned && first.is_some_and(|(_, log)| logs.contains(log)) {
+            let own = topic.partitions().first().map(|it| it.1);
+            let first = topic.ancestor.map(|it| it.log).or(own);
+            if !topic.orphaned && first.is_some_and(|log| logs.contains(&log)) {
                 found.push(Layout::of(address, &topic));
             }
         }
@@ -178,6 +183,33 @@ impl CatalogueLayer {
             }
         }
         Ok(visible)
+    }
+
+    /// The ancestor of the topic whose partition 0 has the log `first`.
+    #[must_use]
+    pub fn ancestor(&self, topic: &Address, first: LogId) -> Option<Arc<Ancestor>> {
+        let view = self.broker().catalogue().borrow().clone();
+        let topic = view.lookup(topic)?;
+        let is_meant = topic.partitions().first()?.1 == first;
+        topic.ancestor.filter(|_| is_meant).cloned()
+    }
+
+    /// The ancestors that have one of these logs, each with the log of its copy's partition 0.
+    /// Looks at all topics.
+    #[must_use]
+    pub fn descendants(&self, logs: &BTreeSet<LogId>) -> Vec<(Arc<Ancestor>, LogId)> {
+        let view = self.broker().catalogue().borrow().clone();
+        let before = Address::Topic {
+            namespace: String::new(),
+            name: String::new(),
+        };
+        let topology = view.topology().ok().filter(|_| !logs.is_empty());
+        let topics = topology.into_iter().flat_map(|it| it.iter_after(&before));
+        let found = topics.filter_map(|(_, topic)| {
+            let ancestor = topic.ancestor.filter(|it| logs.contains(&it.log))?;
+            Some((Arc::clone(ancestor), topic.partitions().first()?.1))
+        });
+        found.collect()
     }
 
     /// The nodes with their addresses in a network, which is the name of a listener.

@@ -180,6 +180,7 @@ impl<'a> PendingChange<'a> {
                 .as_ref()
                 .map(|it| it.replaced.clone())
                 .unwrap_or_default(),
+            ancestor: old.as_ref().and_then(|it| it.ancestor.clone()),
             former_layouts: match &old {
                 Some(old) if level >= FORMER_LAYOUTS_LEVEL => {
                     former::layouts(old, &declared.spec, self.now)

@@ -33,7 +33,7 @@ pub(super) use copies::CopyTable;
 pub use copies::{CopiedPolicies, CopyCommand, CopyOptions};
 pub(super) use deletions::DeletionTable;
 pub use deletions::{Deletion, Renamed, SetAside};
-pub use following::SourceObject;
+pub use following::{Ancestor, SourceObject};
 pub(super) use handover::HandoverTable;
 pub use handover::{
     HANDOVER_LEVEL, Handover, HandoverCommand, HandoverStage, LinkNotes, ObjectTrouble,

@@ -258,6 +258,7 @@ mod tests {
             former_layouts: Default::default(),
             aside: None,
             replaced: Default::default(),
+            ancestor: None,
         })
     }
 

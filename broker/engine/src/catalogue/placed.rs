@@ -19,7 +19,7 @@ use super::clients::Origin;
 use super::declared::{BindingStart, DeclaredBinding, DeclaredSpec};
 use super::former::{FORMER_LAYOUTS_LEVEL, FormerLayout};
 use super::history::History;
-use super::links::SetAside;
+use super::links::{Ancestor, SetAside};
 use super::references::Reference;
 use super::starts::Starts;
 use super::subscriptions::Bars;
@@ -79,6 +79,8 @@ pub(super) struct Placed {
     /// As in `BoundTopic`.
     #[serde(skip)]
     pub(super) replaced: Box<[ReplacedLog]>,
+    #[serde(skip)]
+    pub(super) ancestor: Option<Arc<Ancestor>>,
 }
 
 numbered! { struct Placed {
@@ -93,6 +95,7 @@ numbered! { struct Placed {
     860: created_level since DELETED_OUTBOX_LEVEL,
     890: aside since COPIES_LEVEL,
     893: replaced since COPIES_LEVEL,
+    894: ancestor since COPIES_LEVEL,
     990: former_layouts since FORMER_LAYOUTS_LEVEL,
 } }
 
@@ -324,6 +327,7 @@ impl Placed {
             },
             former_layouts: &self.former_layouts,
             replaced: &self.replaced,
+            ancestor: self.ancestor.as_ref(),
             is_compacted: matches!(
                 &*self.spec,
                 DeclaredSpec::Topic(topic) if topic.partition.compaction.is_some()
@@ -389,6 +393,8 @@ pub struct Object<'a> {
     pub former_layouts: &'a [FormerLayout],
     /// By partition, the log that a link has last discarded for a new copy.
     pub replaced: &'a [ReplacedLog],
+    /// Set for a topic that comes from a link or a backup.
+    pub ancestor: Option<&'a Arc<Ancestor>>,
     /// True for a topic that keeps only the newest message of each key.
     pub is_compacted: bool,
     /// True for a topic with a bound of age or size.
@@ -449,6 +455,7 @@ impl<'a> Object<'a> {
             partitioner: Partitioner::default(),
             former_layouts: &[],
             replaced: &[],
+            ancestor: None,
             is_compacted: false,
             has_retention: false,
             uid: "",

@@ -12,9 +12,11 @@ use millrace_types::{Address, Wall};
 
 use super::Catalogue;
 use super::clients::Origin;
+use super::links::Ancestor;
 use super::placed::{Placed, PlacedState};
 use super::topology::Topology;
 use crate::command::Command;
+use crate::mirror::COPIES_LEVEL;
 use crate::restored::{HoldStage, Restored};
 
 /// A topic, and a waiting queue that is bound to it.
@@ -24,9 +26,17 @@ impl Catalogue {
     /// Prepares the state from a backup, before anything else is applied to it. Keeps the applied
     /// index and the roster.
     pub fn mark_restored(&mut self, restored: &Restored) {
+        let cluster = restored.backup.rsplit_once('/').map(|it| it.0);
+        let cluster = cluster.filter(|_| self.roster.feature_level() >= COPIES_LEVEL);
         let topology = &mut self.topology;
         topology.restored = Some(Arc::new(restored.clone()));
         topology.objects.for_each_mut(|placed| {
+            if placed.ancestor.is_none()
+                && let Some((cluster, &(_, log))) = cluster.zip(placed.partitions().first())
+            {
+                let cluster = cluster.into();
+                placed.ancestor = Some(Arc::new(Ancestor { cluster, log }));
+            }
             if placed.origin != Origin::Client && placed.state == PlacedState::Active {
                 placed.state = PlacedState::Waiting;
             }

@@ -209,3 +209,23 @@ fn a_restored_catalogue_stays_what_it_is() {
     golden("fields/restored", &frames);
     assert_eq!(desk.catalogue.topology().restored(), Some(&held()));
 }
+
+#[test]
+fn a_restored_topic_remembers_its_first_cluster_from_level_six() {
+    let again = Restored {
+        backup: "new/20260302T040002Z".into(),
+        ..backup()
+    };
+    for (level, expected) in [(5, None), (6, Some("old"))] {
+        let mut desk = Desk::new(1);
+        desk.reach_level(level);
+        desk.change(vec![topic(EVENTS, 1)], Vec::new()).unwrap();
+        desk.restore(&backup());
+        desk.change(vec![topic(EVENTS, 2)], Vec::new()).unwrap();
+        desk.restore(&again);
+
+        let topic = desk.placed(EVENTS);
+        let ancestor = topic.ancestor.map(|it| (it.cluster.as_str(), it.log));
+        assert_eq!(ancestor, expected.map(|it| (it, topic.partitions()[0].1)));
+    }
+}

@@ -270,8 +270,7 @@ fn unknown_id(call: &Call, id: Uuid) -> MetadataResponseTopic {
 }
 
 fn id_of(brokers: &Brokers, layout: &Layout) -> Uuid {
-    let first = layout.partitions.first();
-    first.map_or_else(Uuid::nil, |it| topic_id::of(brokers.cluster_id(), it.1))
+    topic_id::of(brokers.cluster_id(), layout)
 }
 
 fn controller(brokers: &Brokers) -> BrokerId {

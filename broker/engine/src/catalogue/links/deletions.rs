@@ -12,7 +12,7 @@ use millrace_types::{Address, ErrorCode, LogId, Refusal, Wall};
 use serde::{Deserialize, Serialize};
 
 use super::ClusterLink;
-use super::following::{declaration, is_exclusive};
+use super::following::{Ancestor, declaration, is_exclusive};
 use crate::catalogue::change::PendingChange;
 use crate::catalogue::placed::{Placed, PlacedState};
 use crate::catalogue::{Catalogue, DeclaredSpec, Origin, Topology};
@@ -248,6 +248,11 @@ impl Catalogue {
             barred: Default::default(),
             role: None,
             aside: None,
+            // The next copy of the source's topic must not have the same id.
+            ancestor: (old.ancestor.as_ref().and(first_log(old))).map(|log| {
+                let cluster = format!("{address}");
+                Arc::new(Ancestor { cluster, log })
+            }),
             ..old.clone()
         })
     }

@@ -22,14 +22,15 @@ use crate::catalogue::{
     Catalogue, Declared, DeclaredBinding, DeclaredSpec, Origin, Reference, Topology, check,
 };
 use crate::exchange::{DeclaredExchange, ExchangeBinding};
-use crate::mirror::{KAFKA_LOGS, LinkRole, MirrorFault, MirrorSource};
+use crate::mirror::{COPIES_LEVEL, KAFKA_LOGS, LinkRole, MirrorFault, MirrorSource};
 use crate::refusal;
 use crate::spec::ReplacedLog;
 
 /// A queue, topic or exchange as a source describes it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SourceObject {
-    /// Its declaration, without the UID and generation of a resource.
+    /// Its declaration, without the UID and generation of a resource. An `Ancestor` takes the UID's
+    /// place as `LOG/CLUSTER`, since frames cannot grow, and older receivers ignore that field.
     #[serde(with = "crate::codec::complete")]
     pub declared: Declared,
     /// As `Topology::logs`.
@@ -42,6 +43,15 @@ pub struct SourceObject {
     routes: Vec<Arc<ExchangeBinding>>,
     history: History,
     barred: Bars,
+}
+
+/// The topic from which a link's copy or a restored topic descends, and whose id it has for Kafka.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ancestor {
+    /// Id of its cluster. A copy that was set aside has its own address and log here.
+    pub cluster: String,
+    /// The log of its first partition.
+    pub log: LogId,
 }
 
 impl SourceObject {
@@ -80,6 +90,18 @@ impl SourceObject {
 
     fn is_of_kafka(&self) -> bool {
         (self.logs.first()).is_some_and(|it| it.1.get() & KAFKA_LOGS != 0)
+    }
+
+    /// The ancestor of its copy: its own ancestor, or else itself.
+    fn ancestor(&self, link: &ClusterLink) -> Option<Arc<Ancestor>> {
+        if self.declared.address.is_queue() || self.is_of_kafka() {
+            return None;
+        }
+        let named = self.declared.uid.split_once('/');
+        let named = named.and_then(|(log, cluster)| Some((cluster, LogId::new(log.parse().ok()?))));
+        let (cluster, log) = named.unwrap_or((&link.source_cluster, self.logs.first()?.1));
+        let cluster = cluster.into();
+        Some(Arc::new(Ancestor { cluster, log }))
     }
 
     /// Checks what `check::objects` does not see.
@@ -140,9 +162,10 @@ impl Topology {
         let is_offered = placed.state == PlacedState::Active
             && !is_exclusive(&placed.spec)
             && placed.aside.is_none();
+        let named = |it: &Ancestor| format!("{}/{}", it.log.get(), it.cluster);
         is_offered.then(|| SourceObject {
             declared: Declared {
-                uid: String::new(),
+                uid: placed.ancestor.as_deref().map(named).unwrap_or_default(),
                 generation: 0,
                 ..declaration(placed)
             },
@@ -198,12 +221,15 @@ impl Catalogue {
             demoted: None,
         }));
         let origin = old.as_ref().map_or(Origin::Client, |it| it.origin.clone());
+        let ancestor = object.ancestor(link);
+        let ancestor = ancestor.filter(|_| self.roster.feature_level() >= COPIES_LEVEL);
         let changed = self.change_for_client(now, |change| {
             if anew {
                 change.put(address, None);
             }
             let mut new = Placed {
                 role,
+                ancestor,
                 ..change.placed_from(&declared, origin)
             };
             if address.is_queue() {

@@ -71,6 +71,7 @@ impl From<FirstPlaced> for Placed {
             former_layouts: Default::default(),
             aside: None,
             replaced: Default::default(),
+            ancestor: None,
         }
     }
 }

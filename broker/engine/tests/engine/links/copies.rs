@@ -163,6 +163,38 @@ fn a_promoted_topic_of_kafka_is_not_copied_again_after_its_resource_is_removed()
 }
 
 #[test]
+fn a_copy_that_is_set_aside_leaves_its_ancestor_to_the_next_copy() {
+    let (east, mut west) = (Site::new("east", usual()), Site::new("west", Vec::new()));
+    west.reach_level_6();
+    west.link_to(&east);
+    let ancestor = |site: &Site, name| site.desk.placed(name).ancestor.cloned();
+    let first = ancestor(&west, EVENTS);
+    assert_eq!(first.as_ref().map(|it| it.cluster.as_str()), Some("east"));
+    let options = CopyOptions {
+        follows_deletions: true,
+        ..CopyOptions::default()
+    };
+    let retire = CopyCommand::Retire {
+        epoch: west.epoch(),
+        address: address(EVENTS),
+        log: Some(west.desk.placed(EVENTS).partitions()[0].1),
+        aside: Some(Renamed {
+            address: address("topic/test/aside"),
+            wire: west.desk.placed(EVENTS).wire.clone(),
+        }),
+    };
+    for command in [CopyCommand::Configure("dr".into(), options), retire] {
+        west.order(LinkCommand::Copies(command)).unwrap();
+    }
+
+    west.order(west.following(&east, EVENTS)).unwrap();
+
+    assert_eq!(ancestor(&west, EVENTS), first);
+    let aside = ancestor(&west, "topic/test/aside").unwrap();
+    assert_eq!(aside.cluster, "topic/test/aside");
+}
+
+#[test]
 fn the_format_of_replaced_logs_stays_what_it_is() {
     let (east, mut west) = pair(usual());
     west.reach_level_6();

@@ -153,8 +153,7 @@ impl Creation<'_> {
         call.cluster.declare(&call.caller, vec![object]).await?;
         // Another client may have deleted the topic already. It has no id then.
         let layout = call.cluster.layout(&call.caller, &address).await.ok();
-        let first = layout.and_then(|layout| layout.partitions.first().copied());
-        let id = first.map(|(_, log)| topic_id::of(&directory.cluster_id, log));
+        let id = layout.map(|it| topic_id::of(&directory.cluster_id, &it));
         Ok(result.with_topic_id(id.unwrap_or_default()))
     }
 }

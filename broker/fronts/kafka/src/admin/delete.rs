@@ -9,7 +9,7 @@ use kafka_protocol::messages::delete_records_response::{
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteRecordsResponse, DeleteTopicsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use millrace_cluster::Deletion;
+use millrace_cluster::{Deletion, Layout};
 use millrace_types::{Address, ErrorCode, Offset, Refusal};
 use uuid::Uuid;
 
@@ -62,11 +62,8 @@ pub(crate) async fn delete_topics(
 async fn topics_by_id(call: &Call) -> TopicsById {
     let cluster_id = call.directory().await?.cluster_id;
     let all = call.cluster.topic_layouts(&call.caller, call.namespace());
-    let pairs = all.await?.into_iter().filter_map(|layout| {
-        let (_, first) = *layout.partitions.first()?;
-        Some((topic_id::of(&cluster_id, first), layout.address))
-    });
-    Ok(pairs.collect())
+    let pair = |layout: Layout| (topic_id::of(&cluster_id, &layout), layout.address);
+    Ok(all.await?.into_iter().map(pair).collect())
 }
 
 impl Doomed {

@@ -53,7 +53,7 @@ pub(crate) async fn consumer_group_heartbeat(
             .with_member_id(Some(member))
             .with_member_epoch(epoch),
         Ok((cluster_id, reply)) => response
-            .with_assignment(Some(assignment(&cluster_id, &reply)))
+            .with_assignment(Some(assignment(call, &cluster_id, &reply)))
             .with_member_id(Some(reply.member.into()))
             .with_member_epoch(reply.epoch.cast_signed())
             .with_heartbeat_interval_ms(reply.interval_ms.cast_signed()),
@@ -104,15 +104,8 @@ fn read_beat(
     };
     let assignor = body.nullable_string()?;
     let topics = body.nullable_array(|body| {
-        let topic = body.uuid()?.as_u64_pair().1;
-        let partitions = body.array(|body| {
-            body.i32().map(|number| OwnedPartition {
-                topic,
-                number: number.cast_unsigned(),
-                epoch: 0,
-            })
-        })?;
-        body.tags().map(|()| partitions)
+        let topic = (body.uuid()?, body.array(Reader::i32)?);
+        body.tags().map(|()| topic)
     })?;
     let presence = match epoch {
         LEAVES => Presence::Leaves,
@@ -132,22 +125,40 @@ fn read_beat(
         names,
         pattern: pattern.map(owned),
         assignor: assignor.map(owned),
-        owned: topics.map(|topics| OwnedPartitions {
-            partitions: topics.concat(),
-        }),
+        owned: topics.map(|topics| owned_partitions(call, &topics)),
         presence: presence.into(),
         ..MemberBeat::default()
     })
 }
 
+fn owned_partitions(call: &Call, topics: &[(Uuid, Vec<i32>)]) -> OwnedPartitions {
+    let own_log = topic_id::own_logs(&call.cluster, topics.iter().map(|it| it.0));
+    let partitions = topics.iter().flat_map(|(id, numbers)| {
+        let topic = own_log(*id).get();
+        numbers.iter().map(move |number| OwnedPartition {
+            topic,
+            number: number.cast_unsigned(),
+            epoch: 0,
+        })
+    });
+    OwnedPartitions {
+        partitions: partitions.collect(),
+    }
+}
+
 /// Each response has the whole assignment, so a client that has missed one needs nothing else.
-fn assignment(cluster_id: &str, reply: &BeatReply) -> beaten::Assignment {
+fn assignment(call: &Call, cluster_id: &str, reply: &BeatReply) -> beaten::Assignment {
+    let id = |log: u64| {
+        let found = reply.topics.binary_search_by_key(&log, |it| it.log).ok();
+        let topic = found.and_then(|at| reply.topics[at].address.parse().ok());
+        topic_id::of_log(&call.cluster, cluster_id, topic.as_ref(), LogId::new(log))
+    };
     let topics = reply
         .assigned
         .chunk_by(|a, b| a.topic == b.topic)
         .map(|of| {
             beaten::TopicPartitions::default()
-                .with_topic_id(topic_id::of(cluster_id, LogId::new(of[0].topic)))
+                .with_topic_id(id(of[0].topic))
                 .with_partitions(of.iter().map(|it| it.number.cast_signed()).collect())
         });
     beaten::Assignment::default().with_topic_partitions(topics.collect())
@@ -177,8 +188,7 @@ async fn describe(call: &Call, id: &str) -> Result<described::DescribedGroup, Re
     for topic in topics.map(|it| &it.topic).collect::<BTreeSet<_>>() {
         let address = argument::address(topic)?;
         if let Ok(layout) = call.cluster.layout(&call.caller, &address).await {
-            let first = layout.partitions.first();
-            ids.extend(first.map(|it| (topic.clone(), topic_id::of(&cluster_id, it.1))));
+            ids.insert(topic.clone(), topic_id::of(&cluster_id, &layout));
         }
     }
     let members = found.members.into_iter().map(|it| member(call, it, &ids));

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use futures::future::{join_all, try_join};
 use millrace_engine::catalogue::{LinkCommand, Origin, SourceObject, Topology};
-use millrace_engine::mirror::{Demotion, MirrorFacts, MirrorFault, Promotion, SourceMark};
+use millrace_engine::mirror::{
+    COPIES_LEVEL, Demotion, MirrorFacts, MirrorFault, Promotion, SourceMark,
+};
 use millrace_types::{Address, CLUSTER_ID_BYTES_MAX, ErrorCode, Refusal, Wall};
 use tokio_util::sync::DropGuard;
 
@@ -38,6 +40,8 @@ type MadeMirror = (Option<SourceObject>, Vec<Address>);
 struct FollowedObjects {
     /// As the catalogue was last told, and the mirror that it made. Clients can rebind that.
     told: BTreeMap<Address, (SourceObject, MadeMirror)>,
+    /// Whether the catalogue was told at a feature level at which it stores ancestors.
+    has_ancestors: bool,
     pulls: BTreeMap<Vec<LogPair>, DropGuard>,
     /// This cluster's revision at the last comparison, and its time.
     compared: Option<(u64, Instant)>,
@@ -252,6 +256,10 @@ impl LinkDriver {
     }
 
     async fn follow_once(self: &Arc<Self>, followed: &mut FollowedObjects) -> Result<(), Refusal> {
+        if !followed.has_ancestors && self.mirrors.has_level(COPIES_LEVEL) {
+            (followed.has_ancestors, followed.compared) = (true, None);
+            followed.told.clear();
+        }
         if let Some((own, at)) = followed.compared.take()
             && own == self.mirrors.view().revision()
             && self.mirrors.host.now() < at + COMPARE_EVERY

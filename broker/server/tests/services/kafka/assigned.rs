@@ -1,16 +1,20 @@
 //! Groups of `group.protocol=consumer`, whose partitions the broker assigns.
 
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
-    DescribeGroupsRequest, ListGroupsRequest, TopicName,
+    DescribeGroupsRequest, ListGroupsRequest, MetadataRequest, TopicName,
 };
 
 use super::cursors::{commit, committed};
 use super::groups::{coordinating, enter, id, join};
-use super::node;
+use super::link::{link, promote};
+use super::metadata::about;
+use super::wire::batch;
+use super::{connect, node};
 use crate::group_stream::{self, Member};
-use crate::support::{topic, within};
+use crate::support::{Node, eventually, topic, within};
 
 const GROUP: &str = "readers";
 
@@ -86,6 +90,46 @@ async fn a_consumer_shares_a_group_with_a_native_reader() {
     let left = wire.call(1, &after(&released).with_member_epoch(-1)).await;
     assert_eq!((left.error_code, left.member_epoch), (0, -1));
     assert_eq!(native.assigned().await.partition, 0);
+}
+
+/// franz-go stops using a topic whose id has changed.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_keeps_its_id_in_a_promotion_and_a_failback() {
+    let source = |of: &Node| format!("http://{}", of.running().addresses().clients);
+    // The log id that `t` has in the east belongs to another topic in the west.
+    let (east, west) = tokio::join!(node(vec![topic("t", 2)]), node(vec![topic("own", 1)]));
+    let first = connect(&east).await.call(12, &about(&["t"])).await.topics[0].topic_id;
+    for (old, new) in [(&east, &west), (&west, &east)] {
+        link(new, source(old)).await.unwrap();
+        eventually("it can be promoted", || async {
+            promote(new, &[]).await.is_ok()
+        })
+        .await;
+        let mut wire = coordinating(new).await;
+        eventually("the topic is served", || async {
+            connect(new).await.produce("t", 1, batch(&["a"])).await.0 == 0
+        })
+        .await;
+        let topic = MetadataRequestTopic::default().with_name(None);
+        let by_id = MetadataRequest::default().with_topics(Some(vec![topic.with_topic_id(first)]));
+        let found = &wire.call(12, &by_id).await.topics[0];
+        assert_eq!((found.error_code, found.partitions.len()), (0, 2));
+
+        let joined = wire.call(1, &joining("a")).await;
+        let assigned = &joined.assignment.as_ref().unwrap().topic_partitions[0];
+        assert_eq!((assigned.topic_id, assigned.partitions.len()), (first, 2));
+        // The partition stays with its owner for as long as that reports it.
+        let second = wire.call(1, &joining("b")).await;
+        let revoked = wire.call(1, &after(&joined)).await;
+        assert_eq!(partitions(&revoked), [[0]]);
+        assert_eq!(partitions(&wire.call(1, &after(&joined)).await), [[0]]);
+        assert!(partitions(&wire.call(1, &after(&second)).await).is_empty());
+        wire.call(1, &after(&revoked)).await;
+        assert_eq!(partitions(&wire.call(1, &after(&second)).await), [[1]]);
+        for member in [joined, second] {
+            wire.call(1, &after(&member).with_member_epoch(-1)).await;
+        }
+    }
 }
 
 #[tokio::test]

@@ -206,6 +206,30 @@ fn a_cluster_below_the_level_of_attempts_is_promoted_and_hands_over() {
 }
 
 #[test]
+fn a_copy_gets_its_ancestor_when_the_feature_level_rises() {
+    let older: fn(&mut NodeOptions) = |it| it.feature_level_max = 5;
+    sites_with(37, [|_| {}, older], |east, mut west| async move {
+        let ancestor = |site: &Site| {
+            let view = site.broker().catalogue().borrow().clone();
+            Some(view.lookup(&address(TOPIC))?.ancestor?.cluster.clone())
+        };
+        west.follows().await;
+        west.0.change = |_| {};
+        for node in 0..3 {
+            west.0.kill(node);
+            west.0.leader(ShardId::METADATA, &west.0.alive()).await;
+            west.synced().await;
+            assert_eq!(ancestor(&west), None);
+            west.0.start(node);
+            west.0.broker(node).run_links(Arc::new(east.clone()));
+            west.0.host.sleep(SOON).await;
+        }
+
+        assert_eq!(ancestor(&west).as_deref(), Some("east"));
+    });
+}
+
+#[test]
 fn a_copy_that_the_patterns_leave_out_stays_read_only_after_a_planned_promotion() {
     sites(38, |east, west| async move {
         west.follows().await;
