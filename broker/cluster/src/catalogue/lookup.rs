@@ -82,11 +82,18 @@ impl CatalogueLayer {
         Ok(found)
     }
 
+    /// The declaration of a queue that is named by something that the caller may see, such as the
+    /// dead-letter queue of its own queue. No right is checked, so only the name may be shown.
+    #[must_use]
+    pub fn referenced(&self, address: &Address) -> Option<QueueDeclaration> {
+        let view = self.broker().catalogue().borrow().clone();
+        read(&view, address).ok()
+    }
+
     /// How long a `Receive` at this queue waits for messages that does not say so itself.
     #[must_use]
     pub fn receive_wait(&self, address: &Address) -> Duration {
-        let view = self.broker().catalogue().borrow().clone();
-        let declared = read(&view, address).ok();
+        let declared = self.referenced(address);
         let wait = declared.and_then(|queue| queue.spec.receive_wait);
         wait.and_then(|wait| wait.try_into().ok())
             .unwrap_or_default()

@@ -10,7 +10,7 @@ use hyper::http::request;
 use hyper::{Method, Request, Response};
 use millrace_cluster::{Caller, Peek, QueueDeclaration, RetryPolicy, draining};
 use millrace_front::{Link, Unread};
-use millrace_proto::v1::Message;
+use millrace_proto::v1::{Message, QueueSpec};
 use millrace_types::{Address, ErrorCode, Offset, Refusal};
 use prost::Message as _;
 
@@ -179,14 +179,15 @@ impl Call {
         Ok(found.await?)
     }
 
-    /// The declaration with an address; `None` if there is none any more.
-    pub(crate) async fn declared(&self, address: &Address) -> Option<QueueDeclaration> {
-        let addresses = std::slice::from_ref(address);
-        let found = self
-            .front
-            .cluster
-            .declaration(&self.caller, addresses, &|_| true);
-        found.await.ok()
+    /// ARN of a queue that is named by something that the client may see. As in Amazon SQS, the
+    /// queue need not exist, and the client needs no right to it.
+    pub(crate) fn arn_of(&self, address: &Address) -> String {
+        let known = self.front.cluster.referenced(address);
+        self.arn(&known.unwrap_or_else(|| QueueDeclaration {
+            address: address.clone(),
+            by_client: false,
+            spec: QueueSpec::default(),
+        }))
     }
 
     /// The message at an offset; `None` if it is settled.

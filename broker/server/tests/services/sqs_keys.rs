@@ -156,6 +156,41 @@ async fn any_right_to_a_queue_allows_a_client_to_count_its_messages() {
     }
 }
 
+/// Celery deletes a failed task if it sees no redrive policy.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_sees_the_other_end_of_a_redrive_policy_without_a_right_to_it() {
+    let it = Signing::start().await;
+    let jobs = queue_with("jobs", |spec| {
+        spec.delivery.as_mut().unwrap().max_deliveries = 1;
+        spec.dead_letter.get_or_insert_default().queue = "queue/test/orders".into();
+    });
+    it.node.declare(vec![queue("orders"), jobs]).await;
+    it.node.publish("queue/test/jobs", vec![message("a")]).await;
+    let of = |queue: &str| json!({"QueueUrl": format!("/test/{queue}"), "AttributeNames": ["All"]});
+    let (mut fail, mut receive) = (of("jobs"), of("orders"));
+    (fail["VisibilityTimeout"], receive["WaitTimeSeconds"]) = (0.into(), 20.into());
+    for _ in 0..2 {
+        done(&it.node, "ReceiveMessage", fail.clone()).await;
+    }
+    it.set(vec![it.key(&["key"])]).await.unwrap();
+
+    let policy =
+        json!({"deadLetterTargetArn": "arn:aws:sqs:any:test:orders", "maxReceiveCount": 1});
+    let same = json!({"QueueName": "jobs", "Attributes": {"RedrivePolicy": policy.to_string()}});
+    for (queue, action, request, expected) in [
+        ("jobs", "GetQueueAttributes", of("jobs"), ":test:orders"),
+        ("jobs", "GetQueueAttributes", of("orders"), "DoesNotExist"),
+        ("jobs", "CreateQueue", same, "/test/jobs"),
+        ("orders", "ReceiveMessage", receive, ":test:jobs"),
+    ] {
+        let user = "system:serviceaccount:test:partner";
+        let right = format!("{{users: ['{user}'], verbs: [consume], queues: [test/{queue}]}}");
+        using(&it.node, &format!("sameNamespace: Deny\nrights: [{right}]"));
+        let answer = it.call("key", action, request).await;
+        assert!(answer.contains(expected), "{action}: {answer}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn to_start_or_cancel_a_move_of_messages_takes_the_right_to_manage() {
     let it = Signing::start().await;

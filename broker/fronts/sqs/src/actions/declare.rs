@@ -63,8 +63,8 @@ pub(super) async fn create(
         .cluster
         .declare(&call.caller, vec![object])
         .await?;
-    let created = call.declared(&address).await;
-    created.ok_or_else(|| Fault::new(Shape::ServiceUnavailable, "The queue is not known yet."))
+    let created = call.find(&own_name).await;
+    created.map_err(|_| Fault::new(Shape::ServiceUnavailable, "The queue is not known yet."))
 }
 
 fn check_name(name: &str) -> Result<(), Fault> {
@@ -122,7 +122,7 @@ pub(super) async fn set(call: &Call, request: SetAttributes) -> Result<Value, Fa
         .attributes
         .ok_or_else(|| Fault::missing("Attributes"))?;
     if !queue.by_client {
-        return match properties::difference(call, &queue, &wanted).await? {
+        return match properties::difference(call, &queue, &wanted)? {
             None => Ok(Value::Null),
             Some(name @ allow_policy::NAME) => Err(Fault::unsupported(format!(
                 "{} is declared in YAML, where permissions take the place of a {name}",

@@ -46,7 +46,7 @@ pub(super) const OF_FIFO: [&str; 4] = [
 pub(super) type Properties = BTreeMap<&'static str, String>;
 
 /// The attributes that follow from the declaration.
-pub(super) async fn declared(call: &Call, queue: &QueueDeclaration) -> Properties {
+pub(super) fn declared(call: &Call, queue: &QueueDeclaration) -> Properties {
     let spec = &queue.spec;
     let (delivery, rules) = (
         spec.delivery.unwrap_or_default(),
@@ -89,9 +89,9 @@ pub(super) async fn declared(call: &Call, queue: &QueueDeclaration) -> Propertie
     // A client that created a queue without the attribute does not expect it.
     let has_limit = delivery.max_deliveries != millrace_proto::DELIVERIES_UNLIMITED;
     let has_policy = has_limit && (!queue.by_client || has_target(queue));
-    if let Some(target) = dead_letters(call, queue).await.filter(|_| has_policy) {
+    if let Some(target) = dead_letters(queue).filter(|_| has_policy) {
         let policy = json!({
-            "deadLetterTargetArn": call.arn(&target),
+            "deadLetterTargetArn": call.arn_of(&target),
             "maxReceiveCount": delivery.max_deliveries,
         });
         known.insert("RedrivePolicy", policy.to_string());
@@ -115,14 +115,11 @@ fn has_target(queue: &QueueDeclaration) -> bool {
 }
 
 /// The queue that gets the dead letters of a queue.
-pub(super) async fn dead_letters(
-    call: &Call,
-    queue: &QueueDeclaration,
-) -> Option<QueueDeclaration> {
+fn dead_letters(queue: &QueueDeclaration) -> Option<Address> {
     let own = queue.address.dead_letter()?;
     let declared = queue.spec.dead_letter.as_ref().map(|it| &it.queue);
     let declared = declared.and_then(|address| address.parse::<Address>().ok());
-    call.declared(&declared.unwrap_or(own)).await
+    Some(declared.unwrap_or(own))
 }
 
 /// The attributes that change with every message. `blocked` messages wait for an earlier one of
@@ -202,12 +199,12 @@ pub(super) fn field(name: &str) -> &'static str {
 ///
 /// # Errors
 /// If no queue can have one of them.
-pub(super) async fn difference<'a>(
+pub(super) fn difference<'a>(
     call: &Call,
     queue: &QueueDeclaration,
     wanted: &'a BTreeMap<String, String>,
 ) -> Result<Option<&'a str>, Fault> {
-    let known = declared(call, queue).await;
+    let known = declared(call, queue);
     for (name, value) in wanted {
         let is_same = match (name.as_str(), known.get(name.as_str())) {
             // A queue of other origin takes messages with and without a deduplication id.
@@ -222,7 +219,7 @@ pub(super) async fn difference<'a>(
             }
             ("KmsMasterKeyId", None) if value.is_empty() => true,
             ("RedrivePolicy", _) if value.is_empty() => !has_target(queue),
-            ("RedrivePolicy", _) => has_policy(call, queue, value).await?,
+            ("RedrivePolicy", _) => has_policy(call, queue, value)?,
             (_, Some(known)) => known == value,
             // Amazon SQS has given the queue this value if its creator named none.
             ("MessageRetentionPeriod", None) => queue.by_client && value == RETENTION_DEFAULT,
@@ -235,15 +232,13 @@ pub(super) async fn difference<'a>(
     Ok(None)
 }
 
-async fn has_policy(call: &Call, queue: &QueueDeclaration, text: &str) -> Result<bool, Fault> {
+fn has_policy(call: &Call, queue: &QueueDeclaration, text: &str) -> Result<bool, Fault> {
     let policy = RedrivePolicy::read(text)?;
-    let name = QueueName::of_arn("deadLetterTargetArn", &policy.target, &call.namespace)?;
+    let named = |arn: &str| QueueName::of_arn("deadLetterTargetArn", arn, &call.namespace);
+    let name = named(&policy.target)?;
     let delivery = queue.spec.delivery.unwrap_or_default();
-    let target = dead_letters(call, queue).await;
-    let is_same = target.is_some_and(|target| {
-        target.address.namespace() == name.namespace && crate::names::name_of(&target) == name.name
-    });
-    Ok(is_same && delivery.max_deliveries == policy.count)
+    let target = dead_letters(queue).and_then(|target| named(&call.arn_of(&target)).ok());
+    Ok(target == Some(name) && delivery.max_deliveries == policy.count)
 }
 
 /// The attribute `RedrivePolicy`.

@@ -171,7 +171,7 @@ pub(super) async fn attributes(call: &Call, request: GetAttributes) -> Result<Va
     let names = request.attribute_names.unwrap_or_default();
     properties::check_names(&queue, &names)?;
     let is_wanted = |name: &str| names.iter().any(|it| it == "All" || it == name);
-    let mut known = properties::declared(call, &queue).await;
+    let mut known = properties::declared(call, &queue);
     if names
         .iter()
         .any(|name| name == "All" || name.starts_with("Approximate"))
@@ -224,7 +224,7 @@ async fn existing(call: &Call, name: &str, request: &Create) -> Result<QueueDecl
     let Some(wanted) = &request.attributes else {
         return Ok(queue);
     };
-    match properties::difference(call, &queue, wanted).await? {
+    match properties::difference(call, &queue, wanted)? {
         None => Ok(queue),
         Some(name) => {
             let text = format!(

@@ -103,7 +103,7 @@ pub(super) async fn receive(call: &Call, request: Request) -> Result<Answer, Fau
         let own = dead_letter_dedup_id(&one, &message).or(letter.dedup_id.take());
         system.extend(own.map(|id| ("MessageDeduplicationId", id)));
         if let Some(death) = &message.death {
-            system.extend(source(call, &death.queue).await);
+            system.extend(source(call, &death.queue));
         }
         letter.retain(&names);
         messages.push(encode(&one, &message, letter, filtered(system, &wanted)));
@@ -260,9 +260,9 @@ fn system(
 }
 
 /// The queue in which a dead letter died, as a system attribute.
-async fn source(call: &Call, address: &str) -> Option<(&'static str, String)> {
-    let queue = call.declared(&address.parse().ok()?).await?;
-    Some(("DeadLetterQueueSourceArn", call.arn(&queue)))
+fn source(call: &Call, address: &str) -> Option<(&'static str, String)> {
+    let arn = call.arn_of(&address.parse().ok()?);
+    Some(("DeadLetterQueueSourceArn", arn))
 }
 
 /// How long a request waits that does not say so itself.

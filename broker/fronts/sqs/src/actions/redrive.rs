@@ -95,10 +95,7 @@ pub(super) async fn list(call: &Call, request: Tasks) -> Result<Value, Fault> {
     let mut results = Vec::new();
     for task in listed.redrives.into_iter().take(max as usize) {
         let to = task.request.as_ref().and_then(|it| it.to.parse().ok());
-        let destination = match &to {
-            None => None,
-            Some(address) => call.declared(address).await.map(|queue| call.arn(&queue)),
-        };
+        let destination = to.map(|address| call.arn_of(&address));
         results.push(described(&task, &call.arn(&source), destination));
     }
     Ok(json!({ "Results": results }))

@@ -129,7 +129,7 @@ pub(super) async fn attributes(call: &Call, request: NamedSubscription) -> Resul
     let (topic, queue) = TopicArn::of_subscription(call, &request.subscription_arn)?;
     let present = change(call, &topic, &queue, &Ok).await?;
     let subscription = present.ok_or_else(|| not_found("Subscription"))?;
-    let mut shown = entry(call, &topic, &queue, subscription.endpoint).await;
+    let mut shown = entry(call, &topic, &queue, subscription.endpoint);
     shown["PendingConfirmation"] = false.into();
     shown["ConfirmationWasAuthenticated"] = true.into();
     shown["RawMessageDelivery"] = subscription.is_raw.into();
@@ -169,23 +169,24 @@ async fn page(call: &Call, topics: Vec<TopicArn>, token: Option<String>) -> Resu
         let (cluster, left) = (&call.front.cluster, PAGE_ENTRIES + 1 - entries.len());
         let bound = cluster.bound_queues(&call.caller, &topic.address, after, left);
         for (queue, binding) in bound.await? {
-            entries.push(entry(call, &topic, &queue, Subscription::of(&binding).endpoint).await);
+            entries.push(entry(
+                call,
+                &topic,
+                &queue,
+                Subscription::of(&binding).endpoint,
+            ));
         }
     }
     Ok(topics::first_page("Subscription", entries))
 }
 
-async fn entry(call: &Call, topic: &TopicArn, queue: &Address, endpoint: Option<String>) -> Value {
-    let endpoint = match endpoint {
-        None => call.declared(queue).await.map(|it| call.arn(&it)),
-        known => known,
-    };
+fn entry(call: &Call, topic: &TopicArn, queue: &Address, endpoint: Option<String>) -> Value {
     json!({
         "SubscriptionArn": topic.subscription(queue),
         "TopicArn": topic.text,
         "Owner": topic.account(),
         "Protocol": "sqs",
-        "Endpoint": endpoint,
+        "Endpoint": endpoint.unwrap_or_else(|| call.arn_of(queue)),
     })
 }
 
