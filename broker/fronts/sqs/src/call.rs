@@ -20,7 +20,7 @@ use crate::client::Client;
 use crate::coder::Protocol;
 use crate::fault::{Fault, Shape};
 use crate::login;
-use crate::names::{QueueName, encode, name_of};
+use crate::names::{QueueName, encode, is_fifo, name_of};
 use crate::request::Body;
 use crate::server::{Front, Origin};
 use crate::signature::{Payload, Presigned, Signature};
@@ -33,6 +33,9 @@ use crate::signature::{Payload, Presigned, Signature};
 const LEADER_WAIT: RetryPolicy = RetryPolicy::up_to(Duration::from_secs(8)).at_least_once();
 /// Region of clients whose requests name none.
 const REGION: &str = "us-east-1";
+/// Marks of Spring Cloud AWS in `User-Agent`. A client that the application has built for it only
+/// says that it is asynchronous.
+const SPRING_AGENTS: [&str; 3] = ["spring-cloud-aws", "io#async", "io/async"];
 
 /// One request: its client, and the names that queues have for this client.
 #[derive(Debug)]
@@ -49,6 +52,8 @@ pub(crate) struct Call {
     pub(crate) region: String,
     /// True for Terraform's provider, which refuses a topic's ARN without an account id.
     pub(crate) wants_account_id: bool,
+    /// True if the client may be Spring Cloud AWS, which refuses message ids that are no UUIDs.
+    pub(crate) wants_uuids: bool,
     /// The header `X-Amzn-Trace-Id`, which tracing libraries set.
     pub(crate) trace: Option<String>,
     /// The header `amz-sdk-invocation-id`, which SDKs keep for all tries of a request.
@@ -142,6 +147,7 @@ impl Call {
         let header = |name: &str| head.headers.get(name)?.to_str().ok().map(str::to_owned);
         let host = header("x-forwarded-host").or_else(|| header(HOST.as_str()));
         let scheme = header("x-forwarded-proto").unwrap_or_else(|| origin.scheme().to_owned());
+        let agent = header(USER_AGENT.as_str()).unwrap_or_default();
         let unread = origin.0.unread().cloned();
         Ok(Self {
             unread: unread.expect("the listener is one for clients"),
@@ -149,8 +155,9 @@ impl Call {
             namespace: namespace.unwrap_or_else(|| front.settings.namespace.clone()),
             base: format!("{scheme}://{}", host.unwrap_or_else(|| "localhost".into())),
             region: signature.map_or(REGION, |it| it.region).to_owned(),
-            wants_account_id: header(USER_AGENT.as_str())
-                .is_some_and(|it| it.contains("terraform-provider-aws")),
+            wants_account_id: agent.contains("terraform-provider-aws"),
+            wants_uuids: agent.contains("aws-sdk-java")
+                && SPRING_AGENTS.iter().any(|it| agent.contains(it)),
             trace: header("x-amzn-trace-id"),
             invocation: header("amz-sdk-invocation-id"),
             front,
@@ -188,6 +195,12 @@ impl Call {
             by_client: false,
             spec: QueueSpec::default(),
         }))
+    }
+
+    /// Whether such a queue is a FIFO queue.
+    pub(crate) fn is_fifo(&self, address: &Address) -> bool {
+        let known = self.front.cluster.referenced(address);
+        known.as_ref().is_some_and(is_fifo)
     }
 
     /// The message at an offset; `None` if it is settled.

@@ -19,6 +19,8 @@ const PROTOCOL: &str = "sqs";
 /// Message attribute for SQS clients: the body is in Base64, because its bytes are no text.
 const ENCODING: &str = "MillraceEncoding";
 const BASE64: &str = "base64";
+/// Message attribute with the id of a message whose `MessageId` is another one.
+const ID: &str = "MillraceId";
 
 /// Properties of an SQS message that headers cannot express, stored in `Message.origin`.
 #[derive(Debug, Default, Deserialize, Serialize)]
@@ -115,11 +117,7 @@ impl Letter {
         let body = match text.filter(|text| is_allowed(text)) {
             Some(text) => text.to_owned(),
             None => {
-                let encoding = Attribute {
-                    data_type: "String".into(),
-                    content: Content::Text(BASE64.into()),
-                };
-                attributes.insert(ENCODING.into(), encoding);
+                attributes.insert(ENCODING.into(), string(BASE64));
                 STANDARD.encode(&message.payload)
             }
         };
@@ -131,12 +129,24 @@ impl Letter {
         }
     }
 
+    /// Adds the message's own id as an attribute.
+    pub(crate) fn add_id(&mut self, id: &str) {
+        self.attributes.insert(ID.into(), string(id));
+    }
+
     /// Removes the attributes that a client has not asked for. How the body is encoded is never
     /// left out.
     pub(crate) fn retain(&mut self, wanted: &[String]) {
         self.attributes.retain(|name, _| {
             name == ENCODING || wanted.iter().any(|pattern| is_match(pattern, name))
         });
+    }
+}
+
+fn string(text: &str) -> Attribute {
+    Attribute {
+        data_type: "String".into(),
+        content: Content::Text(text.into()),
     }
 }
 

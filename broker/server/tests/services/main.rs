@@ -63,6 +63,7 @@ mod search;
 mod shared_streams;
 mod shared_subscriptions;
 mod sqs;
+mod sqs_foreign;
 mod sqs_habits;
 mod sqs_keys;
 mod sqs_login;

@@ -22,14 +22,14 @@ pub(crate) fn listening(config: &mut millrace_server::Config) {
     config.listeners.push(listener);
 }
 
-async fn node(objects: Vec<v1::TopologyObject>) -> Node {
+pub(crate) async fn node(objects: Vec<v1::TopologyObject>) -> Node {
     let node = Node::with(listening).await;
     node.has_every_feature().await;
     node.declare(objects).await;
     node
 }
 
-fn fifo(name: &str) -> v1::TopologyObject {
+pub(crate) fn fifo(name: &str) -> v1::TopologyObject {
     queue_with(name, |spec| {
         spec.rules = Some(v1::QueueRules {
             ordering: Ordering::Key.into(),
@@ -45,7 +45,7 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap()
     }
 }

@@ -75,7 +75,8 @@ pub(super) fn declared(call: &Call, queue: &QueueDeclaration) -> Properties {
     if is_fifo(queue) {
         for (name, value) in [
             ("FifoQueue", "true"),
-            ("ContentBasedDeduplication", "true"),
+            // If it were true, Spring would send no ids, and equal bodies would be dropped.
+            (extras::BY_CONTENT, "false"),
             ("DeduplicationScope", "queue"),
             ("FifoThroughputLimit", "perQueue"),
         ] {

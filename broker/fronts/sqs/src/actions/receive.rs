@@ -32,7 +32,6 @@ const UNKNOWN_SENDER: &str = "unknown";
 /// Memory of an answer as a multiple of the size of its messages, because it also contains their
 /// encoded form.
 const GROWTH: u64 = 2;
-const UUID_CHARS: usize = 36;
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
@@ -93,20 +92,20 @@ pub(super) async fn receive(call: &Call, request: Request) -> Result<Answer, Fau
     let names = request.message_attribute_names.unwrap_or_default();
     let mut messages = Vec::with_capacity(delivered.len());
     for one in delivered {
-        let message = v1::Message::decode(one.message.clone()).map_err(|error| {
-            let text = format!("a stored message cannot be read: {error}");
-            Refusal::new(ErrorCode::Internal, text)
-        })?;
+        let message = decode(&one)?;
         let mut letter = Letter::of(&message);
-        let mut system = system(&one, &message, is_fifo);
+        let mut system = of_origin(call, &one, &message, is_fifo);
+        system.extend(self::system(&one, &message, is_fifo));
         system.extend(letter.trace.take().map(|trace| ("AWSTraceHeader", trace)));
         let own = dead_letter_dedup_id(&one, &message).or(letter.dedup_id.take());
         system.extend(own.map(|id| ("MessageDeduplicationId", id)));
-        if let Some(death) = &message.death {
-            system.extend(source(call, &death.queue));
+        let mut id = message_id(&one, &message);
+        if call.wants_uuids && !is_uuid(&id) {
+            letter.add_id(&id);
+            id = uuid_of(&id);
         }
         letter.retain(&names);
-        messages.push(encode(&one, &message, letter, filtered(system, &wanted)));
+        messages.push(encode(&one, &id, letter, filtered(system, &wanted)));
     }
     let content = match messages.is_empty() {
         true => json!({}),
@@ -130,6 +129,13 @@ fn empty_if_passing(refusal: Refusal, is_retried: bool) -> Result<Vec<Delivered>
     }
 }
 
+fn decode(delivered: &Delivered) -> Result<v1::Message, Refusal> {
+    v1::Message::decode(delivered.message.clone()).map_err(|error| {
+        let text = format!("a stored message cannot be read: {error}");
+        Refusal::new(ErrorCode::Internal, text)
+    })
+}
+
 fn receive_id(text: &str) -> Option<NonZeroU64> {
     NonZeroU64::new(u64::from_le_bytes(*Sha256::digest(text).first_chunk()?))
 }
@@ -150,14 +156,9 @@ async fn show_again(call: &Call, address: &Address, delivered: &[Delivered]) -> 
     Ok(())
 }
 
-fn encode(
-    delivered: &Delivered,
-    message: &v1::Message,
-    letter: Letter,
-    system: Map<String, Value>,
-) -> Value {
+fn encode(delivered: &Delivered, id: &str, letter: Letter, system: Map<String, Value>) -> Value {
     let mut content = json!({
-        "MessageId": message_id(delivered, message),
+        "MessageId": id,
         "ReceiptHandle": handle(&delivered.tag),
         "MD5OfBody": digest::of_body(&letter.body),
         "Body": letter.body,
@@ -184,8 +185,17 @@ fn message_id(delivered: &Delivered, message: &v1::Message) -> String {
 }
 
 fn id_from_offset(delivered: &Delivered) -> String {
-    let place = format!("{}@{}", delivered.offset, delivered.stored_at);
-    let hex = digest::hex(&Sha256::digest(place)[..16]);
+    uuid_of(&format!("{}@{}", delivered.offset, delivered.stored_at))
+}
+
+fn is_uuid(id: &str) -> bool {
+    let is_hex = id.bytes().all(|b| b.is_ascii_hexdigit() || b == b'-');
+    is_hex && id.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+}
+
+/// A hash in the form of a UUID.
+fn uuid_of(text: &str) -> String {
+    let hex = digest::hex(&Sha256::digest(text)[..16]);
     let parts = [
         &hex[..8],
         &hex[8..12],
@@ -204,8 +214,7 @@ fn dead_letter_dedup_id(delivered: &Delivered, message: &v1::Message) -> Option<
     }
     // Senders of other protocols choose the id. It may repeat, or be the deduplication id.
     let id = &message.id;
-    let is_uuid = id.len() == UUID_CHARS && id.bytes().all(|b| b.is_ascii_hexdigit() || b == b'-');
-    if is_uuid && *id != message.dedup_id {
+    if is_uuid(id) && *id != message.dedup_id {
         return Some(id.clone());
     }
     Some(id_from_offset(delivered))
@@ -259,10 +268,23 @@ fn system(
     known
 }
 
-/// The queue in which a dead letter died, as a system attribute.
-fn source(call: &Call, address: &str) -> Option<(&'static str, String)> {
-    let arn = call.arn_of(&address.parse().ok()?);
-    Some(("DeadLetterQueueSourceArn", arn))
+/// The queue in which a dead letter died, and stand-ins for the ids that a message of another
+/// protocol may lack in a FIFO queue. Spring stops polling at a message without a group, and one
+/// that is sent on without a deduplication id can count as a repeat.
+fn of_origin(
+    call: &Call,
+    delivered: &Delivered,
+    message: &v1::Message,
+    is_fifo: bool,
+) -> Vec<(&'static str, String)> {
+    let source: Option<Address> = message.death.as_ref().and_then(|it| it.queue.parse().ok());
+    let mut known = Vec::new();
+    if is_fifo || source.as_ref().is_some_and(|it| call.is_fifo(it)) {
+        let id = id_from_offset(delivered);
+        known.extend(["MessageGroupId", "MessageDeduplicationId"].map(|name| (name, id.clone())));
+    }
+    known.extend(source.map(|it| ("DeadLetterQueueSourceArn", call.arn_of(&it))));
+    known
 }
 
 /// How long a request waits that does not say so itself.
@@ -275,6 +297,7 @@ fn usual_wait(queue: &QueueDeclaration) -> Duration {
     wait.unwrap_or(Duration::ZERO).min(max)
 }
 
+/// The wanted attributes. Of two with one name, the later one counts.
 fn filtered(known: Vec<(&'static str, String)>, wanted: &[String]) -> Map<String, Value> {
     let is_wanted = |name: &str| wanted.iter().any(|it| is_all(it) || it == name);
     let known = known.into_iter().filter(|(name, _)| is_wanted(name));

@@ -1,0 +1,90 @@
+//! Messages of other protocols and queues from YAML, as Spring Cloud AWS needs them.
+
+use std::collections::BTreeSet;
+
+use millrace_proto::v1;
+use serde_json::{Value, json};
+
+use crate::sqs::{ask, done, fifo, json_head, node, receive};
+use crate::sqs_queues::attribute;
+use crate::support::*;
+
+const STEPS: &str = "http://any/test/steps.fifo";
+
+/// The different values of a system attribute.
+fn values<'a>(messages: &'a [Value], name: &str) -> BTreeSet<&'a str> {
+    let values = messages.iter().map(|it| it["Attributes"][name].as_str());
+    values.flatten().collect()
+}
+
+/// Spring sends no deduplication id if the queue says that it needs none.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fifo_queue_from_yaml_asks_for_deduplication_ids_and_takes_messages_without() {
+    let node = node(vec![fifo("steps")]).await;
+    let by_content = attribute(&node, &json!(STEPS), "ContentBasedDeduplication").await;
+    assert_eq!(by_content, "false");
+    let without = json!({"QueueUrl": STEPS, "MessageBody": "paid", "MessageGroupId": "a"});
+    done(&node, "SendMessage", without).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_message_of_a_fifo_queue_has_a_group_and_a_deduplication_id_also_as_a_dead_letter() {
+    let mut steps = fifo("steps");
+    if let Some(v1::topology_object::Spec::Queue(spec)) = &mut steps.spec {
+        spec.delivery.as_mut().unwrap().max_deliveries = 1;
+    }
+    let node = node(vec![steps, queue("plain")]).await;
+    for address in ["queue/test/steps", "queue/test/plain"] {
+        node.publish(address, vec![message("same"); 2]).await;
+    }
+    let failing = json!({"AttributeNames": ["All"], "VisibilityTimeout": 0});
+    for (name, count) in [("steps.fifo", 2), ("steps--dead", 2), ("plain", 0)] {
+        let url = format!("http://any/test/{name}");
+        eventually("both messages are there", || async {
+            attribute(&node, &json!(url), "ApproximateNumberOfMessages").await == "2"
+        })
+        .await;
+        let found = receive(&node, &url, failing.clone()).await;
+        for id in ["MessageGroupId", "MessageDeduplicationId"] {
+            assert_eq!(values(&found, id).len(), count, "{name}: {found:?}");
+        }
+        receive(&node, &url, json!({"WaitTimeSeconds": 0})).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn spring_gets_a_uuid_for_any_message_id_and_other_clients_the_id() {
+    let node = node(vec![queue("orders")]).await;
+    let uuid = "0b9f6c1e-7a52-4d0c-9f3e-5d1b2c3a4e5f";
+    let ids = ["order-1", "order-1", "order-2", uuid];
+    let messages = ids.map(|id| v1::Message {
+        id: id.into(),
+        ..message("a")
+    });
+    node.publish("queue/test/orders", messages.into()).await;
+    let request = json!({
+        "QueueUrl": "/test/orders",
+        "MaxNumberOfMessages": 10,
+        "VisibilityTimeout": 0,
+        "MessageAttributeNames": ["All"],
+    });
+    let read = async |agent: &str| {
+        let head = format!("{}\r\nuser-agent: {agent}", json_head("ReceiveMessage"));
+        ask(&node, &head, &request.to_string()).await.json()["Messages"].take()
+    };
+
+    let plain = read("aws-sdk-java/2.31.54 md/io#sync").await;
+    assert_eq!(plain[0]["MessageId"], "order-1");
+    for agent in [
+        "aws-sdk-java/2.31.54 md/io#async",
+        "aws-sdk-java/1.12.1 spring-cloud-aws/2.4.4",
+    ] {
+        let found = read(agent).await;
+        let id = |index: usize| found[index]["MessageId"].as_str().unwrap();
+        let lengths: Vec<_> = id(0).split('-').map(str::len).collect();
+        assert_eq!(lengths, [8, 4, 4, 4, 12], "{found}");
+        assert!(id(0) == id(1) && id(0) != id(2) && id(3) == uuid, "{found}");
+        let own = &found[0]["MessageAttributes"]["MillraceId"];
+        assert_eq!(own["StringValue"], "order-1");
+    }
+}
