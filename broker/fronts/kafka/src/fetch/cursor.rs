@@ -19,6 +19,8 @@ use crate::slices::Slices;
 
 /// Estimate of the bytes by which a record is larger than its stored message.
 const RECORD_OVERHEAD_BYTES: usize = 16;
+/// End of the client id with which Kafka Streams reads the changelogs of its state stores.
+const RESTORE_CONSUMER: &str = "-restore-consumer";
 
 /// The room for one read.
 #[derive(Clone, Copy, Debug)]
@@ -107,6 +109,11 @@ impl PartitionCursor {
 
     /// Reads on, and returns the number of bytes that this has added.
     pub(super) async fn read(&mut self, call: &Call, allowance: Allowance) -> usize {
+        if call.client_id.ends_with(RESTORE_CONSUMER)
+            && let Err(refusal) = self.check_state_store(call).await
+        {
+            self.fail(refusal);
+        }
         let before = self.batches.remaining();
         let has_more = self.read_packed(call, allowance).await;
         let added = self.batches.remaining() - before;
@@ -120,6 +127,20 @@ impl PartitionCursor {
             Err(refusal) => self.fail(refusal),
         }
         added
+    }
+
+    /// Refuses a state store with records that its changelog has lost. Kafka Streams then builds it
+    /// anew; otherwise it would apply their input a second time.
+    async fn check_state_store(&self, call: &Call) -> Result<(), Refusal> {
+        let (Ok((address, partition)), at) = (&self.source, self.next) else {
+            return Ok(());
+        };
+        let lost = (call.cluster).has_read_lost(&call.caller, address, *partition, at);
+        if lost.await? {
+            let text = format!("{address}, {partition} has lost the records before offset {at}");
+            return Err(Refusal::new(ErrorCode::OffsetOutOfRange, text));
+        }
+        Ok(())
     }
 
     /// As `read`, for messages in any form, which are converted.

@@ -178,6 +178,25 @@ async fn consumers_reach_the_end_after_a_restore_and_follow_its_jump() {
     }
 }
 
+/// With this error, Kafka Streams builds its state anew, without the records that are lost.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_state_store_that_is_ahead_of_a_restored_changelog_is_out_of_range() {
+    let node = node(vec![topic("events", 1)]).await;
+    let mut wire = connect(&node).await;
+    wire.client_id = "app-StreamThread-1-restore-consumer";
+    wire.produce("events", 0, batch(&["before"])).await;
+    let control = channel(node.running().addresses().control.to_string()).await;
+    let mut membership = MembershipClient::new(control);
+    membership.restore(RestoreRequest::default()).await.unwrap();
+
+    assert_eq!(wire.fetch("events", 0, 2).await.error_code, 1);
+    let (_, jumped) = wire.produce("events", 0, batch(&["after"])).await;
+    for (offset, code) in [(0, 0), (1, 0), (2, 1), (jumped, 0)] {
+        let data = wire.fetch("events", 0, offset).await;
+        assert_eq!(data.error_code, code, "{offset}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn records_are_metered_from_the_offset_that_is_fetched() {
     let node = node(vec![topic("events", 1)]).await;

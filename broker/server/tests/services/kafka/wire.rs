@@ -25,6 +25,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Socket for T {}
 pub(crate) struct Wire {
     socket: Box<dyn Socket>,
     last_id: i32,
+    pub(crate) client_id: &'static str,
 }
 
 impl Wire {
@@ -38,7 +39,11 @@ impl Wire {
         socket: impl AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static,
     ) -> Self {
         let socket = Box::new(socket);
-        Self { socket, last_id: 0 }
+        Self {
+            socket,
+            last_id: 0,
+            client_id: "test",
+        }
     }
 
     pub(crate) async fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
@@ -53,7 +58,7 @@ impl Wire {
             .with_request_api_key(R::KEY)
             .with_request_api_version(version)
             .with_correlation_id(self.last_id)
-            .with_client_id(Some("test".into()));
+            .with_client_id(Some(self.client_id.into()));
         let mut frame = Vec::new();
         let header_version = R::header_version(version);
         header.encode(&mut frame, header_version).unwrap();
