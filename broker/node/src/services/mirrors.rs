@@ -14,6 +14,7 @@ mod handover;
 mod held;
 mod kafka;
 mod keys;
+mod lacking;
 mod lanes;
 mod making_room;
 mod orders;

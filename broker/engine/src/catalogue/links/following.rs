@@ -1,7 +1,7 @@
 //! Describes an object at the source, and makes its mirror at the receiver. A standby gets the
 //! history of its source's bindings, so that both number their periods alike.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -25,6 +25,9 @@ use crate::exchange::{DeclaredExchange, ExchangeBinding};
 use crate::mirror::{COPIES_LEVEL, KAFKA_LOGS, LinkRole, MirrorFault, MirrorSource};
 use crate::refusal;
 use crate::spec::ReplacedLog;
+
+/// Far above the logs that a cluster gives, and far below those of Kafka.
+const ANCESTOR_LOGS_MAX: u64 = KAFKA_LOGS / 2;
 
 /// A queue, topic or exchange as a source describes it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -97,11 +100,16 @@ impl SourceObject {
         if self.declared.address.is_queue() || self.is_of_kafka() {
             return None;
         }
-        let named = self.declared.uid.split_once('/');
-        let named = named.and_then(|(log, cluster)| Some((cluster, LogId::new(log.parse().ok()?))));
+        let named = self.named_ancestor();
         let (cluster, log) = named.unwrap_or((&link.source_cluster, self.logs.first()?.1));
         let cluster = cluster.into();
         Some(Arc::new(Ancestor { cluster, log }))
+    }
+
+    fn named_ancestor(&self) -> Option<(&str, LogId)> {
+        let (log, cluster) = self.declared.uid.split_once('/')?;
+        let log = log.parse().ok().filter(|it| *it < ANCESTOR_LOGS_MAX)?;
+        Some((cluster, LogId::new(log)))
     }
 
     /// Checks what `check::objects` does not see.
@@ -147,6 +155,31 @@ impl SourceObject {
 }
 
 impl Topology {
+    /// Takes their ancestor from the objects that descend from this cluster, if it has given that
+    /// log to another topic after a rollback. Both would have one id for Kafka.
+    pub fn drop_taken_ancestors<'a>(
+        &self,
+        objects: impl Iterator<Item = &'a mut SourceObject>,
+        own_cluster: &str,
+    ) {
+        let mut descendants = BTreeMap::new();
+        for object in objects {
+            let own = object.named_ancestor().filter(|it| it.0 == own_cluster);
+            descendants.extend(own.map(|it| it.1).map(|log| (log, object)));
+        }
+        if descendants.is_empty() {
+            return;
+        }
+        for placed in self.objects.iter().filter(|it| it.ancestor.is_none()) {
+            let first = placed.partitions().first();
+            if let Some(object) = first.and_then(|it| descendants.get_mut(&it.1))
+                && object.declared.address != *placed.address
+            {
+                object.declared.uid.clear();
+            }
+        }
+    }
+
     /// True for a topic that keeps the newest message of each key.
     #[must_use]
     pub fn is_compacted(&self, address: &Address) -> bool {
@@ -221,8 +254,7 @@ impl Catalogue {
             demoted: None,
         }));
         let origin = old.as_ref().map_or(Origin::Client, |it| it.origin.clone());
-        let ancestor = object.ancestor(link);
-        let ancestor = ancestor.filter(|_| self.roster.feature_level() >= COPIES_LEVEL);
+        let ancestor = self.take_ancestor(link, object);
         let changed = self.change_for_client(now, |change| {
             if anew {
                 change.put(address, None);
@@ -249,6 +281,17 @@ impl Catalogue {
             }
         });
         Ok(changed)
+    }
+
+    /// The ancestor of an object's copy. It may be of this cluster, from before a rollback, so its
+    /// log is never given here again.
+    fn take_ancestor(&mut self, link: &ClusterLink, of: &SourceObject) -> Option<Arc<Ancestor>> {
+        let has_level = self.roster.feature_level() >= COPIES_LEVEL;
+        let ancestor = of.ancestor(link).filter(|_| has_level)?;
+        if let Some((_, log)) = of.named_ancestor() {
+            self.last_log = self.last_log.max(log);
+        }
+        Some(ancestor)
     }
 
     /// Gives a standby the bindings of its source. Others that it declares count from `since`.

@@ -7,9 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::{join_all, try_join};
 use millrace_engine::catalogue::{LinkCommand, Origin, SourceObject, Topology};
-use millrace_engine::mirror::{
-    COPIES_LEVEL, Demotion, MirrorFacts, MirrorFault, Promotion, SourceMark,
-};
+use millrace_engine::mirror::{COPIES_LEVEL, Demotion, MirrorFacts, MirrorFault, Promotion};
 use millrace_types::{Address, CLUSTER_ID_BYTES_MAX, ErrorCode, Refusal, Wall};
 use tokio_util::sync::DropGuard;
 
@@ -23,7 +21,7 @@ use super::uncopied;
 use super::wire::{NAMES_MAX, ObjectPage, OfferedObject, SourceCall};
 use crate::base::refusals::not_yet;
 
-const LACKS_OLDER: &str = "the source has older records, which were removed here";
+const LACKS_OLDER: &str = "the source has older messages, which were removed here";
 const HIDDEN_SUBJECTS: &str = "rules by subject hide its delayed messages; let the link's login \
                                subscribe to # in its spec.subjects";
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -79,6 +77,7 @@ impl RemoteSource {
         // Read last, so that no sound source ends before its mirror.
         let keys = Box::pin(self.diverged_keys(offer));
         let (there, mut keys) = try_join(self.checked_facts(&pairs[..shared], &here), keys).await?;
+        let lacking = Box::pin(self.lacking(topology, &pairs, (&here, &there))).await?;
         for pair in &pairs {
             let address = &*pair.address;
             let is_shown = there.contains_key(&pair.there.1) || pair.there == Default::default();
@@ -109,12 +108,9 @@ impl RemoteSource {
             if let Err(fault) = checked {
                 let halt = halts.entry(address.clone()).or_default();
                 add_fault(halt.get_or_insert_default(), pair, own, fault);
-            } else if (there.get(&pair.there.1)).is_some_and(|it| lacks_older(own, &it.mark)) {
+            } else if lacking.contains(&pair.here.1) {
                 let halt = halts.entry(address.clone()).or_default();
-                halt.get_or_insert_with(|| Halt {
-                    fault: Some(MirrorFault::Diverged(own.end)),
-                    ..Halt::because(format!("{address} is not copied: {LACKS_OLDER}"))
-                });
+                halt.get_or_insert_with(|| lacks_older(address, own));
             }
         }
         if halts.values().flatten().any(|it| it.is_rolled_back) {
@@ -416,11 +412,11 @@ fn unfit(offered: &OfferedObject) -> Option<String> {
     })
 }
 
-/// The old side of a forced promotion has gone on with its own retention, and a log only grows at
-/// its end.
-fn lacks_older(own: &MirrorFacts, source: &SourceMark) -> bool {
-    let is_forced = (source.former.as_ref()).is_some_and(|it| it.promotion == Promotion::Forced);
-    is_forced && own.role.mirror().is_none() && own.mark.first > source.first
+fn lacks_older(address: &Address, own: &MirrorFacts) -> Halt {
+    Halt {
+        fault: Some(MirrorFault::Diverged(own.end)),
+        ..Halt::because(format!("{address} is not copied: {LACKS_OLDER}"))
+    }
 }
 
 pub(super) fn add_fault(halt: &mut Halt, pair: &LogPair, own: &MirrorFacts, fault: MirrorFault) {

@@ -137,10 +137,13 @@ impl RemoteSource {
         });
         let has_id = (1..=CLUSTER_ID_BYTES_MAX).contains(&all.cluster.len())
             && !all.cluster.contains(char::is_control);
-        match are_sound && has_id && !all.has_more {
-            true => Ok(all),
-            false => Err(self.blame(&invalid("its declarations are malformed, or too many"))),
+        if !are_sound || !has_id || all.has_more {
+            return Err(self.blame(&invalid("its declarations are malformed, or too many")));
         }
+        let (view, own) = (self.mirrors.view(), self.mirrors.cluster_id());
+        let objects = all.objects.iter_mut().map(|it| &mut it.object);
+        view.topology()?.drop_taken_ancestors(objects, &own);
+        Ok(all)
     }
 
     /// The present state of the source's logs, by their ids there. Some may be deleted.

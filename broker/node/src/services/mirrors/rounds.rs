@@ -90,6 +90,41 @@ impl RemoteSource {
     pub(super) async fn check_groups(&self) -> Result<(), Refusal> {
         check_hidden(self.group_pages(&AtomicUsize::new(0)).await?.hidden)
     }
+
+    pub(super) async fn queue_pages(
+        &self,
+        NamedLogs { shard, mut logs }: NamedLogs,
+        bytes: &AtomicUsize,
+    ) -> Result<Vec<ProgressPage>, Refusal> {
+        let mut all = Vec::new();
+        while !logs.is_empty() {
+            let call = SourceCall::Progress(NamedLogs {
+                shard,
+                logs: logs.clone(),
+            });
+            let pages: Vec<QueuePage> = self.call(call).await?;
+            count(bytes, &pages)?;
+            if pages.is_empty() {
+                // The other queues are deleted.
+                all.retain(|page: &ProgressPage| logs.iter().all(|it| it.1.log != page.source.log));
+                break;
+            }
+            let mut next = BTreeMap::new();
+            for QueuePage { page, has_more } in pages {
+                page.check()?;
+                next.insert(page.source.log, has_more.then_some(page.offsets.end));
+                all.push(page);
+            }
+            logs.retain(|it| next.get(&it.1.log) != Some(&None));
+            for (_, position) in &mut logs {
+                position.from = next
+                    .remove(&position.log)
+                    .flatten()
+                    .unwrap_or(position.from);
+            }
+        }
+        Ok(all)
+    }
 }
 
 impl LinkDriver {
@@ -109,7 +144,7 @@ impl LinkDriver {
         queues.retain(|it| it.address.is_queue());
         let mut reads = Vec::new();
         for (shard, pairs) in sliced(&queues, |it| it.there.0) {
-            reads.push(self.queue_pages(named(shard, &pairs), &bytes));
+            reads.push(self.source.queue_pages(named(shard, &pairs), &bytes));
         }
         let (pages, groups) =
             try_join(try_join_all(reads), self.source.group_pages(&bytes)).await?;
@@ -167,41 +202,6 @@ impl LinkDriver {
     pub(super) async fn await_book(&self, holds: impl FnMut(&LinkBook) -> bool) {
         // The driver owns the sender.
         self.book.subscribe().wait_for(holds).await.ok();
-    }
-
-    async fn queue_pages(
-        &self,
-        NamedLogs { shard, mut logs }: NamedLogs,
-        bytes: &AtomicUsize,
-    ) -> Result<Vec<ProgressPage>, Refusal> {
-        let mut all = Vec::new();
-        while !logs.is_empty() {
-            let call = SourceCall::Progress(NamedLogs {
-                shard,
-                logs: logs.clone(),
-            });
-            let pages: Vec<QueuePage> = self.source.call(call).await?;
-            count(bytes, &pages)?;
-            if pages.is_empty() {
-                // The other queues are deleted.
-                all.retain(|page: &ProgressPage| logs.iter().all(|it| it.1.log != page.source.log));
-                break;
-            }
-            let mut next = BTreeMap::new();
-            for QueuePage { page, has_more } in pages {
-                page.check()?;
-                next.insert(page.source.log, has_more.then_some(page.offsets.end));
-                all.push(page);
-            }
-            logs.retain(|it| next.get(&it.1.log) != Some(&None));
-            for (_, position) in &mut logs {
-                position.from = next
-                    .remove(&position.log)
-                    .flatten()
-                    .unwrap_or(position.from);
-            }
-        }
-        Ok(all)
     }
 
     async fn passes(&self) -> Result<Passes, Refusal> {

@@ -84,7 +84,7 @@ fn the_old_side_of_a_forced_promotion_needs_a_new_copy_if_it_lacks_old_records()
         east.follows().await;
 
         let status = east.synced().await;
-        assert!(shown(&status, TOPIC).problem.contains("older records"));
+        assert!(shown(&status, TOPIC).problem.contains("older messages"));
         east.discards(&[TOPIC, JOBS, BOUND]).await;
         east.shows(|it| it.trouble().is_none()).await;
         east.synced().await;

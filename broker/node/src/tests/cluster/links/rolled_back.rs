@@ -474,6 +474,83 @@ fn the_way_back_from_a_reclaimed_promotion_is_no_rollback() {
     });
 }
 
+/// The old side removes a job and a record that the new side still has, and publishes nothing.
+async fn fails_back_with_what_the_old_side_has_removed(east: Site, west: Site) {
+    east.accept_one(JOBS).await;
+    let (topic, before) = (address(TOPIC), Some(Offset::new(1)));
+    east.broker().trim(&topic, 0, before).await.unwrap();
+
+    east.follows().await;
+
+    let status = east.synced().await;
+    let diverged = [TOPIC, JOBS, BOUND].map(|it| shown(&status, it).state() == State::Diverged);
+    assert_eq!(diverged, [true, true, false]);
+    east.discards(&[TOPIC, JOBS]).await;
+    east.shows(|it| it.trouble().is_none()).await;
+    east.takes_over().await;
+    assert_eq!(east.records().await, west.records().await);
+    assert_eq!(east.take(JOBS).await, ["1", "2"]);
+    assert_eq!(east.take(BOUND).await, ["1", "2"]);
+}
+
+#[test]
+fn the_way_back_finds_what_the_old_side_has_removed_after_a_rollback() {
+    sites(116, |east, west| async move {
+        west.follows().await;
+        let disks = east.disks();
+        west.takes_over().await;
+        east.restarts_on(disks, &west).await;
+        fails_back_with_what_the_old_side_has_removed(east, west).await;
+    });
+}
+
+#[test]
+fn the_way_back_finds_what_the_old_side_has_removed_after_a_reclaim() {
+    sites(117, |east, west| async move {
+        west.follows().await;
+        west.takes_over().await;
+        west.pass_seconds(3).await;
+        let reclaimed = east.broker().reclaim_demoted(spec("", "shop/*")).await;
+        assert_eq!(reclaimed, Ok(3));
+        fails_back_with_what_the_old_side_has_removed(east, west).await;
+    });
+}
+
+/// A new topic at the old side gets the next log, which a topic of the new side had there before.
+#[test]
+fn no_two_topics_have_one_kafka_id_after_the_way_back_from_a_rollback() {
+    const LOST: [&str; 2] = ["topic/shop/first", "topic/shop/second"];
+    const NEW: [&str; 3] = ["topic/own/a", "topic/own/b", "topic/own/c"];
+    sites(118, |east, west| async move {
+        west.follows_only("shop/*").await;
+        let disks = east.disks();
+        let others = vec![topic("topic/other/wide", 2)];
+        for objects in [vec![topic(LOST[0], 1)], others, vec![topic(LOST[1], 1)]] {
+            east.0.declare(objects).await;
+        }
+        west.shows(|it| it.objects.iter().any(|it| it.address == LOST[1]))
+            .await;
+        west.takes_over().await;
+        east.restarts_on(disks, &west).await;
+
+        east.0.declare(vec![topic(NEW[0], 1)]).await;
+        east.follows_only("shop/*").await;
+        east.takes_over().await;
+        east.0
+            .declare(vec![topic(NEW[1], 1), topic(NEW[2], 1)])
+            .await;
+
+        let view = east.broker().catalogue().borrow().clone();
+        let ids = LOST.iter().chain(&NEW).map(|name| {
+            let topic = view.lookup(&address(name)).unwrap();
+            let own = ("east".to_owned(), topic.partitions()[0].1);
+            (topic.ancestor).map_or(own, |it| (it.cluster.clone(), it.log))
+        });
+        let ids = std::collections::BTreeSet::from_iter(ids);
+        assert_eq!(ids.len(), 5, "{ids:?}");
+    });
+}
+
 #[test]
 fn last_values_are_copied_while_all_logs_are_stopped() {
     sites(104, |east, west| async move {
