@@ -34,16 +34,20 @@ struct Kept {
     /// group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     dedup_id: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    sns: bool,
 }
 
 /// Text and attributes of a message.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Letter {
     pub(crate) body: String,
     pub(crate) attributes: Attributes,
     pub(crate) trace: Option<String>,
     /// The deduplication id that the client has chosen; `None` if the message has the same one.
     pub(crate) dedup_id: Option<String>,
+    /// True if it was published with SNS, so that each of its copies needs an id of its own.
+    pub(crate) is_notification: bool,
 }
 
 impl Letter {
@@ -70,6 +74,7 @@ impl Letter {
         let mut kept = Kept {
             trace: self.trace,
             dedup_id: self.dedup_id,
+            sns: self.is_notification,
             ..Kept::default()
         };
         let mut headers = Vec::with_capacity(self.attributes.len());
@@ -82,7 +87,7 @@ impl Letter {
         }
         let is_plain =
             kept.attributes.is_empty() && kept.trace.is_none() && kept.dedup_id.is_none();
-        let origin = (!is_plain).then(|| v1::Origin {
+        let origin = (!is_plain || kept.sns).then(|| v1::Origin {
             protocol: PROTOCOL.into(),
             header: serde_json::to_vec(&kept).unwrap_or_default().into(),
         });
@@ -126,6 +131,7 @@ impl Letter {
             attributes,
             trace: kept.trace,
             dedup_id: kept.dedup_id,
+            is_notification: kept.sns,
         }
     }
 
@@ -227,6 +233,7 @@ mod tests {
             attributes: attributes.map(|(name, it)| (name.to_owned(), it)).into(),
             trace: Some("Root=1-2-3".into()),
             dedup_id: Some("7".into()),
+            is_notification: true,
         };
         let message = letter.clone().into_message().unwrap();
         assert_eq!(message.headers.len(), 6);
@@ -243,7 +250,7 @@ mod tests {
             ]
             .into(),
             trace: Some("Root=1-2-3".into()),
-            dedup_id: None,
+            ..Letter::default()
         };
         let before = letter("ue").into_message().unwrap();
         let edit = HeaderEdit {
@@ -260,8 +267,7 @@ mod tests {
         let letter = Letter {
             body: "a".into(),
             attributes: [("n".to_owned(), text("Number", "1.5"))].into(),
-            trace: None,
-            dedup_id: None,
+            ..Letter::default()
         };
         assert_eq!(letter.into_message().unwrap().origin, None);
     }
@@ -283,9 +289,7 @@ mod tests {
     fn characters_that_xml_cannot_have_are_refused() {
         let letter = Letter {
             body: "a\u{1}".into(),
-            attributes: Attributes::new(),
-            trace: None,
-            dedup_id: None,
+            ..Letter::default()
         };
         let fault = letter.into_message().unwrap_err();
         assert_eq!(fault.shape, Shape::InvalidMessageContents);
@@ -297,8 +301,7 @@ mod tests {
         let letter = Letter {
             body: String::new(),
             attributes: all.into(),
-            trace: None,
-            dedup_id: None,
+            ..Letter::default()
         };
         let table: [(&[&str], usize); 5] = [
             (&["All"], 4),

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use millrace_proto::v1;
 use serde_json::{Value, json};
 
-use crate::sqs::{ask, done, fifo, json_head, node, receive};
+use crate::exchanges::binding;
+use crate::sqs::{ORDERS, ask, call, done, fifo, json_head, node, receive};
 use crate::sqs_queues::attribute;
 use crate::support::*;
 
@@ -87,4 +88,43 @@ async fn spring_gets_a_uuid_for_any_message_id_and_other_clients_the_id() {
         let own = &found[0]["MessageAttributes"]["MillraceId"];
         assert_eq!(own["StringValue"], "order-1");
     }
+}
+
+/// Many clients take the message ids as the ids of a batch's entries.
+#[tokio::test(flavor = "multi_thread")]
+async fn message_ids_of_any_form_name_the_entries_of_a_batch_also_if_they_repeat() {
+    let node = node(vec![queue("orders")]).await;
+    let messages = ["ID:1:1-2", "same", "same"].map(|id| v1::Message {
+        id: id.into(),
+        ..message("a")
+    });
+    node.publish("queue/test/orders", messages.into()).await;
+    let found = receive(&node, ORDERS, json!({})).await;
+    let entry = |it: &Value| json!({"Id": it["MessageId"], "ReceiptHandle": it["ReceiptHandle"]});
+    let batch = |entries: Vec<Value>| json!({"QueueUrl": ORDERS, "Entries": entries});
+
+    let twice = call(
+        &node,
+        "DeleteMessageBatch",
+        batch(vec![entry(&found[0]); 2]),
+    )
+    .await;
+    let all = batch(found.iter().map(entry).collect());
+    let deleted = done(&node, "DeleteMessageBatch", all).await;
+
+    assert!(twice.body.contains("IdsNotDistinct"), "{}", twice.body);
+    assert_eq!(deleted["Successful"].as_array().map(Vec::len), Some(3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_without_ids_get_other_ones_in_each_queue() {
+    let all = binding("topic/test/amq.fanout", "#");
+    let bound = ["a", "b"].map(|name| queue_with(name, |it| it.bindings.push(all.clone())));
+    let node = node(bound.into()).await;
+    node.publish(&all.topic, vec![message("a")]).await;
+
+    let a = receive(&node, "/test/a", json!({})).await;
+    let b = receive(&node, "/test/b", json!({})).await;
+
+    assert_ne!(a[0]["MessageId"], b[0]["MessageId"]);
 }

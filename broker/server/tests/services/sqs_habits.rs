@@ -23,6 +23,13 @@ async fn send(node: &Node, url: &str, body: &str) {
     done(node, "SendMessage", request).await;
 }
 
+async fn sns(node: &Node, fields: &str) -> String {
+    let head = "POST / HTTP/1.1\r\ncontent-type: application/x-www-form-urlencoded";
+    let answer = ask(node, head, &format!("Version=2010-03-31&{fields}")).await;
+    assert!(answer.head.starts_with("http/1.1 200"), "{}", answer.body);
+    answer.body
+}
+
 /// The messages that are visible now, with all their attributes.
 async fn visible(node: &Node, url: &str) -> Vec<Value> {
     receive(
@@ -250,16 +257,10 @@ async fn the_delay_of_a_message_replaces_that_of_its_queue() {
 async fn an_entry_that_is_too_large_for_a_subscribed_queue_fails_alone() {
     let node = node().await;
     let url = create(&node, "small", json!({"MaximumMessageSize": "1024"})).await;
-    let sns = async |fields: &str| {
-        let head = "POST / HTTP/1.1\r\ncontent-type: application/x-www-form-urlencoded";
-        let answer = ask(&node, head, &format!("Version=2010-03-31&{fields}")).await;
-        assert!(answer.head.starts_with("http/1.1 200"), "{}", answer.body);
-        answer.body
-    };
     let topic = "TopicArn=arn:aws:sns:us-east-1:test:news";
     let queue = "Protocol=sqs&Endpoint=arn:aws:sqs:us-east-1:test:small";
-    sns("Action=CreateTopic&Name=news").await;
-    sns(&format!("Action=Subscribe&{topic}&{queue}")).await;
+    sns(&node, "Action=CreateTopic&Name=news").await;
+    sns(&node, &format!("Action=Subscribe&{topic}&{queue}")).await;
     let large = "x".repeat(100_000);
     let mut request = format!("Action=PublishBatch&{topic}");
     for (number, text) in (1..).zip([&large, "first", &large, "second"]) {
@@ -275,7 +276,7 @@ async fn an_entry_that_is_too_large_for_a_subscribed_queue_fails_alone() {
         .concat();
     }
 
-    let answer = sns(&request).await;
+    let answer = sns(&node, &request).await;
 
     let (_, failed) = answer.split_once("<Failed>").unwrap();
     let (failed, _) = failed.split_once("</Failed>").unwrap();
@@ -287,4 +288,29 @@ async fn an_entry_that_is_too_large_for_a_subscribed_queue_fails_alone() {
         let envelope: Value = serde_json::from_str(got[0]["Body"].as_str().unwrap()).unwrap();
         assert_eq!(envelope["Message"], text);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_copy_of_a_notification_has_its_own_id_and_keeps_it_as_a_dead_letter() {
+    let node = node().await;
+    let dead = create(&node, "dead", json!({})).await;
+    let policy = json!({"deadLetterTargetArn": arn("dead"), "maxReceiveCount": 1}).to_string();
+    let attributes = json!({"VisibilityTimeout": "0", "RedrivePolicy": policy});
+    let (topic, mut urls) = ("TopicArn=arn:aws:sns:us-east-1:test:news", Vec::new());
+    sns(&node, "Action=CreateTopic&Name=news").await;
+    for name in ["a", "b"] {
+        urls.push(create(&node, name, attributes.clone()).await);
+        let queue = format!("Protocol=sqs&Endpoint={}", arn(name));
+        sns(&node, &format!("Action=Subscribe&{topic}&{queue}")).await;
+    }
+    sns(&node, &format!("Action=Publish&{topic}&Message=hello")).await;
+
+    let mut ids = Vec::new();
+    for url in &urls {
+        let id = receive(&node, url, json!({})).await[0]["MessageId"].take();
+        assert!(visible(&node, url).await.is_empty());
+        assert_eq!(receive(&node, &dead, json!({})).await[0]["MessageId"], id);
+        ids.push(id);
+    }
+    assert_ne!(ids[0], ids[1]);
 }

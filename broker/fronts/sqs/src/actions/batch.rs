@@ -18,7 +18,44 @@ pub(crate) fn check<'a>(
     entry: &str,
     ids: impl ExactSizeIterator<Item = &'a str>,
 ) -> Result<(), Fault> {
-    let count = ids.len();
+    check_count(entry, ids.len())?;
+    let mut seen = BTreeSet::new();
+    for id in ids {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+        if !(1..=ID_CHARS_MAX).contains(&id.len()) || !id.chars().all(is_allowed) {
+            return Err(invalid_id());
+        }
+        if !seen.insert(id) {
+            return Err(repeated(id));
+        }
+    }
+    Ok(())
+}
+
+/// As `check`, for entries with an id and a receipt handle. Clients use message ids here, and those
+/// of other protocols have any form, and may repeat.
+pub(crate) fn check_handles(entry: &str, entries: &[(String, String)]) -> Result<(), Fault> {
+    check_count(entry, entries.len())?;
+    let mut seen = BTreeSet::new();
+    entries.iter().try_for_each(|it| match seen.insert(it) {
+        _ if it.0.is_empty() => Err(invalid_id()),
+        true => Ok(()),
+        false => Err(repeated(&it.0)),
+    })
+}
+
+fn invalid_id() -> Fault {
+    let text = "A batch entry id can only contain alphanumeric characters, hyphens and \
+                underscores. It can be at most 80 letters long.";
+    Fault::new(Shape::InvalidBatchEntryId, text)
+}
+
+fn repeated(id: &str) -> Fault {
+    let text = format!("Id {id} repeated.");
+    Fault::new(Shape::BatchEntryIdsNotDistinct, text)
+}
+
+fn check_count(entry: &str, count: usize) -> Result<(), Fault> {
     if count == 0 {
         let text = format!("There should be at least one {entry} in the request.");
         return Err(Fault::new(Shape::EmptyBatchRequest, text));
@@ -28,19 +65,6 @@ pub(crate) fn check<'a>(
             "Maximum number of entries per request are {ENTRIES_MAX}. You have sent {count}."
         );
         return Err(Fault::new(Shape::TooManyEntriesInBatchRequest, text));
-    }
-    let mut seen = BTreeSet::new();
-    for id in ids {
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-        if !(1..=ID_CHARS_MAX).contains(&id.len()) || !id.chars().all(is_allowed) {
-            let text = "A batch entry id can only contain alphanumeric characters, hyphens and \
-                        underscores. It can be at most 80 letters long.";
-            return Err(Fault::new(Shape::InvalidBatchEntryId, text));
-        }
-        if !seen.insert(id) {
-            let text = format!("Id {id} repeated.");
-            return Err(Fault::new(Shape::BatchEntryIdsNotDistinct, text));
-        }
     }
     Ok(())
 }

@@ -94,16 +94,14 @@ pub(super) async fn receive(call: &Call, request: Request) -> Result<Answer, Fau
     for one in delivered {
         let message = decode(&one)?;
         let mut letter = Letter::of(&message);
-        let mut system = of_origin(call, &one, &message, is_fifo);
+        let stand_in = id_from_place(&queue.address, &one);
+        let mut id = message_id(&queue, &message, &letter).unwrap_or_else(|| stand_in.clone());
+        let mut system = of_origin(call, &stand_in, &message, is_fifo);
         system.extend(self::system(&one, &message, is_fifo));
         system.extend(letter.trace.take().map(|trace| ("AWSTraceHeader", trace)));
-        let own = dead_letter_dedup_id(&one, &message).or(letter.dedup_id.take());
+        let own = dead_letter_dedup_id(&id, stand_in, &message).or(letter.dedup_id.take());
         system.extend(own.map(|id| ("MessageDeduplicationId", id)));
-        let mut id = message_id(&one, &message);
-        if call.wants_uuids && !is_uuid(&id) {
-            letter.add_id(&id);
-            id = uuid_of(&id);
-        }
+        use_uuid(call, &mut id, &mut letter);
         letter.retain(&names);
         messages.push(encode(&one, &id, letter, filtered(system, &wanted)));
     }
@@ -175,17 +173,28 @@ fn encode(delivered: &Delivered, id: &str, letter: Letter, system: Map<String, V
     content
 }
 
-/// The message's own id. A message without one gets an id from its offset, which is the same at
-/// each delivery.
-fn message_id(delivered: &Delivered, message: &v1::Message) -> String {
-    if !message.id.is_empty() {
-        return message.id.clone();
-    }
-    id_from_offset(delivered)
+/// The id of a message that has one. As in Amazon SQS, a notification has another one in each
+/// subscribed queue, and keeps that as a dead letter.
+fn message_id(queue: &QueueDeclaration, message: &v1::Message, letter: &Letter) -> Option<String> {
+    let id = Some(&message.id).filter(|it| !it.is_empty())?;
+    Some(match &message.death {
+        _ if !letter.is_notification => id.clone(),
+        Some(death) => uuid_of(&format!("{}@{id}", death.queue)),
+        None => uuid_of(&format!("{}@{id}", queue.address)),
+    })
 }
 
-fn id_from_offset(delivered: &Delivered) -> String {
-    uuid_of(&format!("{}@{}", delivered.offset, delivered.stored_at))
+/// An id that no other message has, and that is the same at each delivery.
+fn id_from_place(queue: &Address, it: &Delivered) -> String {
+    uuid_of(&format!("{queue}@{}@{}", it.offset, it.stored_at))
+}
+
+/// Replaces an id that the client would refuse.
+fn use_uuid(call: &Call, id: &mut String, letter: &mut Letter) {
+    if call.wants_uuids && !is_uuid(id) {
+        letter.add_id(id);
+        *id = uuid_of(id);
+    }
 }
 
 fn is_uuid(id: &str) -> bool {
@@ -208,16 +217,15 @@ fn uuid_of(text: &str) -> String {
 
 /// As in Amazon SQS, the message id replaces the deduplication id of a dead letter. If a client
 /// sent it back with the original one, its source queue would drop it as a duplicate.
-fn dead_letter_dedup_id(delivered: &Delivered, message: &v1::Message) -> Option<String> {
+fn dead_letter_dedup_id(id: &str, stand_in: String, message: &v1::Message) -> Option<String> {
     if message.death.is_none() || message.dedup_id.is_empty() {
         return None;
     }
     // Senders of other protocols choose the id. It may repeat, or be the deduplication id.
-    let id = &message.id;
-    if is_uuid(id) && *id != message.dedup_id {
-        return Some(id.clone());
+    if is_uuid(id) && id != message.dedup_id {
+        return Some(id.to_owned());
     }
-    Some(id_from_offset(delivered))
+    Some(stand_in)
 }
 
 /// The system attributes that are known of a message.
@@ -273,15 +281,16 @@ fn system(
 /// that is sent on without a deduplication id can count as a repeat.
 fn of_origin(
     call: &Call,
-    delivered: &Delivered,
+    stand_in: &str,
     message: &v1::Message,
     is_fifo: bool,
 ) -> Vec<(&'static str, String)> {
     let source: Option<Address> = message.death.as_ref().and_then(|it| it.queue.parse().ok());
     let mut known = Vec::new();
     if is_fifo || source.as_ref().is_some_and(|it| call.is_fifo(it)) {
-        let id = id_from_offset(delivered);
-        known.extend(["MessageGroupId", "MessageDeduplicationId"].map(|name| (name, id.clone())));
+        known.extend(
+            ["MessageGroupId", "MessageDeduplicationId"].map(|name| (name, stand_in.into())),
+        );
     }
     known.extend(source.map(|it| ("DeadLetterQueueSourceArn", call.arn_of(&it))));
     known

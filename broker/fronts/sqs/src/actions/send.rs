@@ -230,6 +230,7 @@ fn prepare(queue: &QueueDeclaration, entry: Entry, trace: Option<&str>) -> Resul
         attributes,
         trace: own_trace.or(trace.map(str::to_owned)),
         dedup_id: own_id,
+        is_notification: false,
     };
     let mut message = v1::Message {
         id: random_id()?,

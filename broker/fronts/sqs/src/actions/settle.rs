@@ -155,12 +155,12 @@ async fn several(
     entries: Vec<BatchEntry>,
 ) -> Result<Value, Fault> {
     let queue = call.queue(url).await?;
-    batch::check(kind, entries.iter().map(|entry| entry.id.as_str()))?;
     let (mut names, mut settlements) = (Vec::new(), Vec::new());
     for entry in entries {
         names.push((entry.id, entry.handle));
         settlements.push(entry.settlement);
     }
+    batch::check_handles(kind, &names)?;
     let settled = settle(call, &queue, settlements).await?;
     let results = names
         .into_iter()

@@ -145,10 +145,9 @@ fn prepare(
     let own_dedup_id = dedup_id(topic, settings, &entry)?;
     let (id, key) = (random_id()?, entry.message_group_id.unwrap_or_default());
     // Queues deduplicate, and must not take the id of one topic for that of another.
-    let scope = if settings.deduplicates_by_group() {
-        key.as_str()
-    } else {
-        ""
+    let scope = match settings.deduplicates_by_group() {
+        true => key.as_str(),
+        false => "",
     };
     let scoped = own_dedup_id
         .as_ref()
@@ -160,6 +159,7 @@ fn prepare(
             attributes,
             trace: trace.map(str::to_owned),
             dedup_id: own_dedup_id.clone(),
+            is_notification: true,
         };
         letter.into_message().map(|message| v1::Message {
             id: id.clone(),
