@@ -256,6 +256,8 @@ impl ClientTable {
                 if abandoned.contains(&mark.epoch) {
                     session.cancel_will(&mut work);
                     (mark.epoch, mark.version) = (DELETED_EPOCH, session.local_version());
+                } else {
+                    session.presence = Presence::Awaited(now);
                 }
                 session.restart_times(now);
                 session.inbox.resume_sweeps(now);

@@ -56,7 +56,7 @@ pub(super) enum Presence {
     /// The session's expiry and the will's delay count from this time. After a drain it lies in the
     /// future.
     Absent(Elapsed),
-    /// As `Absent`, after `Farewell::Restart`.
+    /// As `Absent`, after `Farewell::Restart` or a promotion.
     Awaited(Elapsed),
 }
 

@@ -1,6 +1,6 @@
 //! Sessions that a link has copied from another cluster.
 
-use millrace_engine::client_sessions::{CopiedSessions, PacketIds};
+use millrace_engine::client_sessions::{AWAITED_MS, CopiedSessions, PacketIds};
 use millrace_engine::group::{GroupCursor, GroupName};
 use millrace_engine::mirror::{CopyChange, CopyStep, GroupProgress, LinkFence, MirrorChange};
 
@@ -25,8 +25,13 @@ fn copying(step: CopyStep) -> Command {
 
 /// A standby with the copy of a connected client, whose will has 10 bytes, and that command.
 fn standby() -> (Fleet, Command) {
-    let (mut east, mut west, shard) = (Fleet::new(), Fleet::with_balance(), ShardId::new(1));
+    let mut east = Fleet::new();
     east.connect(with_will(lasting("a"), 10, 0));
+    copy_of(&east)
+}
+
+fn copy_of(east: &Fleet) -> (Fleet, Command) {
+    let (mut west, shard) = (Fleet::with_balance(), ShardId::new(1));
     let clients = east.shard.clients();
     let session = clients.export((shard, &exchange()), "a", PacketIds::LeftOut);
     let command = copying(CopyStep::Sessions(CopiedSessions {
@@ -57,6 +62,22 @@ fn a_copy_sends_its_will_after_a_promotion_but_not_after_its_link_is_deleted() {
         assert!(!west.session("a").unwrap().is_copy());
         west.pass(HOUR_MS);
         assert_eq!(west.outgoing(), wills);
+        west.check();
+    }
+}
+
+#[test]
+fn an_inbox_has_the_room_of_a_connected_client_for_a_while_after_a_promotion() {
+    for (away_ms, dropped) in [(AWAITED_MS - 1, 0), (AWAITED_MS, 500)] {
+        let mut east = Fleet::new();
+        east.subscriber("a", vec![subscription("a", Qos::ExactlyOnce)]);
+        let (mut west, _) = copy_of(&east);
+        west.apply(fence(2, &[]));
+
+        west.pass(away_ms);
+        west.deliver_sizes([1; 1_500]);
+
+        assert_eq!(west.session("a").unwrap().dropped(), dropped);
         west.check();
     }
 }
