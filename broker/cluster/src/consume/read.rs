@@ -206,23 +206,6 @@ impl ConsumeLayer {
         Ok(self.broker().held_isolated(address, partition, isolation))
     }
 
-    /// True if a reader at this offset has read messages that a restore or a forced promotion has
-    /// lost. False if this node has no replica.
-    ///
-    /// # Errors
-    /// If the caller may not read the topic, or the replica does not answer.
-    #[crate::boxed]
-    pub async fn has_read_lost(
-        &self,
-        caller: &Caller,
-        address: &Address,
-        partition: u32,
-        at: Offset,
-    ) -> Result<bool, Refusal> {
-        self.admit_by(caller, &READING, address).await?;
-        self.broker().has_read_lost(address, partition, at).await
-    }
-
     /// The offsets from the first open transaction to the written end, as this node's replica has
     /// them; `None` if there are none. For a partition that the caller has just read.
     #[must_use]

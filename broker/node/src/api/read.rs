@@ -118,26 +118,6 @@ impl Broker {
         self.core.hosts(shard).then(|| extent.range())
     }
 
-    /// True if a reader at this offset has read messages that a restore or a forced promotion has
-    /// lost. False if this node has no replica.
-    ///
-    /// # Errors
-    /// If the partition is unknown, or its replica does not answer.
-    pub async fn has_read_lost(
-        &self,
-        address: &Address,
-        partition: u32,
-        at: Offset,
-    ) -> Result<bool, Refusal> {
-        let (shard, log) = self.partition(address, partition)?;
-        let around = Offset::new(at.get().saturating_sub(1))..at.plus(1);
-        let find = move |it: &Shard| {
-            let skips = it.partition(log).map(|it| it.skips_within(around));
-            (skips.iter().flatten()).any(|it| it.start < at && at < it.end)
-        };
-        Ok(self.core.hosts(shard) && self.core.ask(shard, find).await?)
-    }
-
     /// A reader asks for the end to learn whether its own offset was trimmed. Offsets that a
     /// restore has skipped were not.
     async fn untrimmed(

@@ -132,11 +132,21 @@ impl PartitionCursor {
     /// Refuses a state store with records that its changelog has lost. Kafka Streams then builds it
     /// anew; otherwise it would apply their input a second time.
     async fn check_state_store(&self, call: &Call) -> Result<(), Refusal> {
-        let (Ok((address, partition)), at) = (&self.source, self.next) else {
+        let (at, all) = (self.next, Isolation::Uncommitted);
+        let (Ok((address, partition)), Some(last)) = (&self.source, at.get().checked_sub(1)) else {
             return Ok(());
         };
-        let lost = (call.cluster).has_read_lost(&call.caller, address, *partition, at);
-        if lost.await? {
+        let read = Read {
+            address: address.clone(),
+            partition: *partition,
+            from: Position::Offset(Offset::new(last)),
+            messages_max: 1,
+            bytes_max: 1,
+        };
+        // For a read that passes lost offsets, the partition begins behind them.
+        let found = call.cluster.read_on_isolated(&call.caller, read, all);
+        let held = found.await?.available;
+        if !(held.start..=held.end).contains(&at) {
             let text = format!("{address}, {partition} has lost the records before offset {at}");
             return Err(Refusal::new(ErrorCode::OffsetOutOfRange, text));
         }

@@ -2,6 +2,9 @@
 
 use kafka_protocol::messages::metadata_response::MetadataResponseBroker;
 use millrace_front::ListenerKind;
+use millrace_proto::membership::v1::RestoreRequest;
+use millrace_proto::membership::v1::membership_client::MembershipClient;
+use millrace_proto::v1::topology_object::Spec;
 use millrace_server::config::{ClientQuotas, ListenerConfig};
 
 use super::admin::{create, new_topic};
@@ -9,7 +12,7 @@ use super::metadata::{about, listed};
 use super::wire::{Wire, batch, fetch, produce, values};
 use super::{address, connect, listening};
 use crate::elsewhere::{declared, founders};
-use crate::support::{Node, eventually};
+use crate::support::{Node, channel, eventually, topic};
 
 pub(super) async fn three() -> Vec<Node> {
     let nodes = founders(|config| {
@@ -159,6 +162,36 @@ async fn an_accepted_replication_factor_reads_back_at_every_listener() {
             let replicas = &response.topics[0].partitions[0].replica_nodes;
             assert_eq!(replicas.len(), usize::from(factor), "{listener}");
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_a_replica_also_refuses_a_state_store_that_is_ahead() {
+    let nodes = three_open().await;
+    let mut log = topic("log", 1);
+    if let Some(Spec::Topic(spec)) = &mut log.spec {
+        spec.replication = Some(1);
+    }
+    nodes[0].declare(vec![log]).await;
+    let single = |node: &Node| node.running().addresses().listeners["kafkasingle"];
+    let stores_from = async |offset: i64| {
+        let mut wire = Wire::connect(single(&nodes[0])).await;
+        wire.produce("log", 0, batch(&["a"])).await.1 >= offset
+    };
+    eventually("the partition has a record", || stores_from(0)).await;
+    let control = channel(nodes[0].running().addresses().control.to_string()).await;
+    let mut membership = MembershipClient::new(control);
+    membership.restore(RestoreRequest::default()).await.unwrap();
+    eventually("its offsets have jumped", || stores_from(1 << 40)).await;
+
+    for address in nodes.iter().map(single) {
+        eventually("only the store that is ahead is refused", || async {
+            let mut wire = Wire::connect(address).await;
+            wire.client_id = "app-StreamThread-1-restore-consumer";
+            wire.fetch("log", 0, 0).await.error_code == 0
+                && wire.fetch("log", 0, 1 << 20).await.error_code == 1
+        })
+        .await;
     }
 }
 
