@@ -113,7 +113,7 @@ impl ClientTable {
             };
             let limits = self.limits_of(best.session);
             self.edit(best.session, |session| {
-                let mut capacity = session.capacity(limits, work.stamp.elapsed);
+                let mut capacity = session.capacity(limits, work);
                 if is_crowded {
                     capacity.messages = capacity.messages.min(REFERENCES_ASSURED);
                 }

@@ -40,13 +40,13 @@ impl ClientTable {
     /// After a restore from a backup, all connections are gone as after a drain, and nodes and
     /// clients have gone on with numbers that the shard does not know. Examines every session,
     /// which is acceptable because restores are rare.
-    pub(crate) fn begin_anew(&mut self, at: Wall, work: Work<'_>) {
+    pub(crate) fn begin_anew(&mut self, at: Wall, farewell: Farewell, work: Work<'_>) {
         if self.stored == StoredClients::default() {
             return;
         }
         let hosts: Vec<ClientHost> = self.stored.hosts.keys().copied().collect();
         for host in hosts {
-            self.doom(host, Farewell::Drain);
+            self.doom(host, farewell);
         }
         self.stored.hosts.values_mut().for_each(|it| it.last = None);
         self.skip_epochs(at);

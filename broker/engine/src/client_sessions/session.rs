@@ -238,10 +238,11 @@ impl StoredSession {
         all.into_iter().flatten().min()
     }
 
-    pub(super) fn capacity(&self, limits: SessionLimits, now: Elapsed) -> InboxCapacity {
+    pub(super) fn capacity(&self, limits: SessionLimits, work: &Work<'_>) -> InboxCapacity {
+        let is_over = |at: Elapsed| !work.is_on_hold && work.stamp.elapsed >= at;
         let limits = match self.presence {
             Presence::Absent(_) => limits,
-            Presence::Awaited(from) if now >= from.plus_millis(AWAITED_MS) => limits,
+            Presence::Awaited(from) if is_over(from.plus_millis(AWAITED_MS)) => limits,
             Presence::Connected(_) | Presence::Awaited(_) => while_connected(limits),
         };
         InboxCapacity {

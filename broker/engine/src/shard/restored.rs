@@ -3,9 +3,10 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use millrace_types::{Offset, Wall};
+use millrace_types::{BALANCE_LEVEL, Offset, Wall};
 
 use super::{Changes, Shard};
+use crate::client_sessions::{AWAITED_LEVEL, Farewell};
 use crate::outcome::{BodyChange, Outcome};
 use crate::partition::Partition;
 use crate::producers::OrderedProducers;
@@ -99,7 +100,13 @@ impl Shard {
         self.groups.begin_anew(self.stamp.elapsed);
         self.transactions.begin_anew(at, changes);
         self.outbox.begin_anew(at);
-        self.on_clients(changes, |clients, work| clients.begin_anew(at, work));
+        // Only its balance tells a shard that the cluster has reached `AWAITED_LEVEL`.
+        const { assert!(BALANCE_LEVEL >= AWAITED_LEVEL) };
+        let farewell = match self.balances.is_open() {
+            true => Farewell::Restart,
+            false => Farewell::Drain,
+        };
+        self.on_clients(changes, |it, work| it.begin_anew(at, farewell, work));
         self.on_all_partitions(|partition| partition.begin_anew(offset_at(at)));
     }
 

@@ -1,11 +1,13 @@
 //! The sessions of a restored shard that is on hold.
 
-use millrace_engine::client_sessions::{ClientConnect, DRAIN_GRACE_MS, Farewell, Offer};
+use millrace_engine::client_sessions::{
+    AWAITED_MS, ClientConnect, DRAIN_GRACE_MS, Farewell, Offer,
+};
 use millrace_engine::command::Command;
 use millrace_engine::{HoldStage, Restored};
 use millrace_types::Qos;
 
-use super::{Fleet, HOUR_MS, lasting, message, with_will};
+use super::{Fleet, HOUR_MS, lasting, message, subscription, with_will};
 
 impl Fleet {
     fn restore(&mut self) {
@@ -84,4 +86,27 @@ fn clients_without_a_lasting_session_leave_nothing_behind_and_send_no_old_will()
 
     assert!(fleet.shard.clients().is_empty());
     assert_eq!(fleet.outgoing(), []);
+}
+
+#[test]
+fn an_inbox_has_the_room_of_a_connected_client_during_the_hold_and_for_a_while_after_it() {
+    // A shard without a balance may be at a feature level that cannot store this.
+    for (mut fleet, away_ms, dropped) in [
+        (Fleet::with_balance(), AWAITED_MS - 1, 0),
+        (Fleet::with_balance(), AWAITED_MS, 500),
+        (Fleet::new(), 0, 1_000),
+    ] {
+        fleet.subscriber("a", vec![subscription("a", Qos::ExactlyOnce)]);
+        fleet.restore();
+        fleet.pass(0);
+        fleet.pass(HOUR_MS);
+        fleet.deliver_sizes([1; 1_500]);
+
+        fleet.resume();
+        fleet.pass(away_ms);
+        fleet.deliver_sizes([1; 500]);
+
+        assert_eq!(fleet.session("a").unwrap().dropped(), dropped);
+        fleet.check();
+    }
 }
