@@ -94,6 +94,15 @@ impl Topology {
         from.take_while(|it| it.destination == *destination)
     }
 
+    /// The subscriptions of SNS after one of them, in order.
+    pub fn lasting_routes(
+        &self,
+        after: Option<&ExchangeBinding>,
+    ) -> impl Iterator<Item = &Arc<ExchangeBinding>> {
+        let from = self.client_routes.seek(move |it| Some(&**it) <= after);
+        from.filter(|it| it.outlives_queue())
+    }
+
     /// Computes the index from the stored state.
     pub(super) fn index_exchanges(&mut self) {
         let declared = self.objects.iter().flat_map(|it| self.routes_of(it));
@@ -167,16 +176,27 @@ impl Topology {
         let gone = present
             .iter()
             .filter(|it| !wanted.contains(it) && is_ours(it));
-        let gone = Vec::from_iter(gone.cloned());
-        let new = Vec::from_iter(wanted.iter().filter(|it| !self.routes.contains(it)));
-        for binding in &gone {
+        let new = wanted.iter().filter(|it| !self.routes.contains(it));
+        self.change_routes(Vec::from_iter(new.copied()), gone)
+    }
+
+    /// Makes and removes bindings of clients. Returns false if it is given none.
+    fn change_routes<'a>(
+        &mut self,
+        new: impl IntoIterator<Item = &'a Arc<ExchangeBinding>>,
+        gone: impl IntoIterator<Item = &'a Arc<ExchangeBinding>>,
+    ) -> bool {
+        let mut has_any = false;
+        for binding in gone {
             self.remove_route(binding);
+            has_any = true;
         }
-        for binding in &new {
+        for binding in new {
             self.client_routes.insert(Arc::clone(binding));
             self.routes.insert(Arc::clone(binding));
+            has_any = true;
         }
-        !(gone.is_empty() && new.is_empty())
+        has_any
     }
 
     fn remove_route(&mut self, binding: &Arc<ExchangeBinding>) {

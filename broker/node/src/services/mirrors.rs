@@ -35,6 +35,7 @@ mod state_calls;
 mod state_serving;
 mod status;
 mod stuck;
+mod subscriptions;
 mod trims;
 mod troubles;
 mod uncopied;

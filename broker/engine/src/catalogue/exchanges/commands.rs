@@ -14,7 +14,7 @@ use super::super::clients::{DeletionStep, of_resource, within_call};
 use super::super::declared::{Declared, DeclaredSpec, DeletionPolicy};
 use super::super::placed::PlacedState;
 use super::super::room::within;
-use super::super::{Catalogue, DELTA_OBJECTS_MAX};
+use super::super::{Catalogue, ClusterLink, DELTA_OBJECTS_MAX};
 use super::ListenerChange;
 use crate::codec::fields::Needs;
 use crate::exchange::{DeclaredExchange, ExchangeBinding, ExchangeType, WEIGHT_MAX};
@@ -131,18 +131,32 @@ impl Catalogue {
             new.extend(Some(binding).filter(|binding| !routes.contains(binding)));
         }
         self.check_route_room(&new)?;
-        if gone.is_empty() && new.is_empty() {
-            return Ok(false);
-        }
-        for binding in &gone {
-            self.topology.remove_route(binding);
-        }
-        for binding in new {
-            self.topology.client_routes.insert(Arc::clone(binding));
-            self.topology.routes.insert(Arc::clone(binding));
-        }
-        let unbound = gone.into_iter().map(|binding| binding.source.clone());
-        Ok(self.change_for_client(now, |change| change.rebound(unbound)))
+        let unbound = gone.iter().map(|binding| binding.source.clone());
+        Ok(self.topology.change_routes(new, gone.iter().copied())
+            && self.change_for_client(now, |change| change.rebound(unbound)))
+    }
+
+    /// Applies `CopyCommand::Subscriptions`.
+    pub(in super::super) fn follow_subscriptions(
+        &mut self,
+        link: &ClusterLink,
+        made: &[Arc<ExchangeBinding>],
+        removed: &[Arc<ExchangeBinding>],
+        now: Wall,
+    ) -> Result<bool, Refusal> {
+        within_call("bindings", made.len() + removed.len(), DELTA_OBJECTS_MAX)?;
+        made.iter().try_for_each(|binding| binding.check())?;
+        let topology = &self.topology;
+        let is_linked =
+            |it: &&Arc<ExchangeBinding>| it.outlives_queue() && link.matches(&it.destination);
+        let new = made.iter().filter(is_linked);
+        let new = new.filter(|it| topology.exchange(&it.source).is_some());
+        let new = BTreeSet::from_iter(new.filter(|it| !topology.routes.contains(it)));
+        let gone = removed.iter().filter(is_linked);
+        let gone = Vec::from_iter(gone.filter(|it| topology.client_routes.contains(it)));
+        self.check_route_room(&new)?;
+        Ok(self.topology.change_routes(new, gone)
+            && self.change_for_client(now, |change| change.rebound(core::iter::empty())))
     }
 
     /// The bindings of a link's source whose exchanges this cluster has.

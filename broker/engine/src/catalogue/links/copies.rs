@@ -22,6 +22,7 @@ use crate::catalogue::clients::within_call;
 use crate::catalogue::{
     Catalogue, DELTA_BYTES_MAX, NamespacePolicies, PolicyChange, PolicyOwner, Topology,
 };
+use crate::exchange::ExchangeBinding;
 use crate::mirror::{LinkRole, MirrorSource, Promotion};
 
 /// Upper bound of the copied policies in a cluster.
@@ -77,6 +78,15 @@ pub enum CopyCommand {
         object: Box<SourceObject>,
         /// By partition number, as in `ReplacedLog`.
         shared_ends: Vec<Offset>,
+    },
+    /// Makes and removes SNS subscriptions whose queues the source lacks.
+    Subscriptions {
+        /// The link's epoch.
+        epoch: u64,
+        /// A subscription whose exchange is missing here is ignored.
+        made: Vec<Arc<ExchangeBinding>>,
+        /// A subscription that no client has made here is ignored.
+        removed: Vec<Arc<ExchangeBinding>>,
     },
 }
 
@@ -276,6 +286,11 @@ impl Catalogue {
                 Some(shared_ends.as_slice()),
                 now,
             ),
+            CopyCommand::Subscriptions {
+                epoch,
+                made,
+                removed,
+            } => self.follow_subscriptions(&self.copying(*epoch)?, made, removed, now),
             CopyCommand::BringBack(address, to) => self.bring_back(address, to, now),
             CopyCommand::Policies {
                 epoch,

@@ -291,12 +291,13 @@ impl LinkDriver {
             followed.told.clear();
             self.declare(&offer, &mut halts, followed).await?;
         }
-        let policies = match is_older {
-            true => None,
-            false => self.source.follow_policies().await?,
-        };
+        let mut missed = Vec::new();
+        if !is_older {
+            missed.extend(self.source.follow_policies().await?);
+            missed.extend(Box::pin(self.source.follow_subscriptions(&offer)).await?);
+        }
         let mut cautions = self.source.cautions(&offer).await?;
-        cautions.uncopied.extend(policies);
+        cautions.uncopied.extend(missed);
         cautions.unchecked_keys = unchecked_keys;
         self.pull_told(&offer, (halts, cautions), followed).await?;
         followed.compared = Some((own, self.mirrors.host.now()));

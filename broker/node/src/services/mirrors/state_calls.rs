@@ -2,10 +2,12 @@
 //! both sides. Variants keep their positions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_engine::catalogue::link_matches;
 use millrace_engine::client_sessions::{CopiedSessions, PacketIds};
+use millrace_engine::exchange::ExchangeBinding;
 use millrace_engine::group::GroupName;
 use millrace_engine::mirror::{DelayKey, DelaySource, IdCursor, LaneKey, version_of};
 use millrace_engine::outbox::LaneTarget;
@@ -52,6 +54,9 @@ pub(super) enum StateCall {
     Kept(NamedLogs),
     /// Reply: `Option<LastRestore>`.
     LastRestore,
+    /// The next SNS subscriptions of linked queues. Reply: `Vec<Arc<ExchangeBinding>>`, empty at
+    /// the end.
+    Subscriptions(Option<Arc<ExchangeBinding>>),
 }
 
 /// The latest restore of a source, from a backup or from old volumes.

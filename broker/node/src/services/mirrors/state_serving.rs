@@ -49,6 +49,9 @@ impl Mirrors {
             StateCall::Inventory => encode(&self.offer_inventory(patterns, rights).await?),
             StateCall::Deleted(addresses) => self.offer_deleted(addresses, rights).await?,
             StateCall::Policies => encode(&self.offer_policies(patterns, rights).await?),
+            StateCall::Subscriptions(after) => {
+                encode(&(self.offer_subscriptions(patterns, after.as_deref(), rights)).await?)
+            }
             StateCall::Ids(named, mut cursors) => {
                 let mut logs = Vec::new();
                 for position in self.permitted(&named, rights).await? {

@@ -1,7 +1,10 @@
 //! Queues, topics and policies that are deleted or declared during a link, or before the way back.
 
-use millrace_engine::catalogue::{PolicyChange, PolicyOwner};
+use millrace_engine::catalogue::{ExchangeCommand, PolicyChange, PolicyOwner};
+use millrace_engine::exchange::{Condition, ExchangeBinding, Expected, Matching, Selector};
+use millrace_types::sns;
 
+use super::exchanges::DELAYED;
 use super::*;
 
 const BRIEF: &str = "queue/shop/brief";
@@ -21,6 +24,28 @@ impl Site {
     fn has(&self, name: &str) -> bool {
         let view = self.broker().catalogue().borrow().clone();
         view.lookup(&address(name)).is_some()
+    }
+
+    /// Makes or removes a subscription of SNS.
+    async fn set_subscribed(&self, queue: &str, is_subscribed: bool) {
+        let endpoint = Condition {
+            name: sns::ENDPOINT.into(),
+            expected: Expected::Present,
+        };
+        let mut made = vec![Arc::new(ExchangeBinding {
+            source: address(DELAYED),
+            destination: address(queue),
+            selector: Selector::new(sns::RAW_KEY.into(), vec![endpoint], Matching::NotCompared),
+        })];
+        let removed = made.split_off(is_subscribed.into());
+        let command = ExchangeCommand::Bind { made, removed };
+        self.broker().change_exchanges(command).await.unwrap();
+    }
+
+    fn subscribed(&self) -> Vec<String> {
+        let view = self.broker().catalogue().borrow().clone();
+        let all = view.topology().unwrap().lasting_routes(None);
+        all.map(|it| it.destination.to_string()).collect()
     }
 
     async fn set_policy(&self, name: &str, wire: Option<&'static str>) {
@@ -312,5 +337,50 @@ fn such_a_policy_still_governs_objects_outside_the_link_and_can_be_set_again() {
         assert_eq!(east.policies_of(OUTSIDE), ["gone", "kept"]);
         east.set_policy("gone", Some("policy")).await;
         assert_eq!(east.policies_of(JOBS), ["gone", "kept"]);
+    });
+}
+
+/// Leaves a subscription of SNS without its queue.
+async fn subscribe_and_delete(site: &Site) {
+    site.declare_delayed().await;
+    site.declare_brief().await;
+    site.set_subscribed(BRIEF, true).await;
+    site.delete_brief().await;
+}
+
+#[test]
+fn an_sns_subscription_is_copied_while_its_queue_is_deleted() {
+    sites(60, |east, west| async move {
+        subscribe_and_delete(&east).await;
+        west.follows().await;
+
+        west.takes_over().await;
+
+        west.declare_brief().await;
+        west.delay(&[1_000]).await.unwrap();
+        west.pass_seconds(2).await;
+        assert_eq!(west.take(BRIEF).await, ["1000"]);
+    });
+}
+
+#[test]
+fn an_sns_subscription_without_a_queue_goes_with_its_original_and_the_standbys_own_stays() {
+    const OWN: &str = "queue/shop/own";
+    sites(61, |east, west| async move {
+        west.declare_delayed().await;
+        west.0.declare(vec![queue(OWN)]).await;
+        west.set_subscribed(OWN, true).await;
+        subscribe_and_delete(&east).await;
+        west.follows().await;
+        west.synced().await;
+        east.set(Fault::NoBrowseOf(BRIEF));
+        west.pass_seconds(20).await;
+        assert_eq!(west.subscribed(), [BRIEF, OWN], "hidden is not removed");
+
+        east.set(Fault::None);
+        east.set_subscribed(BRIEF, false).await;
+        west.synced().await;
+
+        assert_eq!(west.subscribed(), [OWN]);
     });
 }
