@@ -145,8 +145,9 @@ impl Mirrors {
                 .filter_map(|(name, group)| {
                     let ids = group.generation().members.keys();
                     let ids = ids.chain(group.assignment().members.keys());
-                    let read = ids.flat_map(|id| read_by(name, group, id));
-                    let topics = BTreeSet::from_iter(read.filter(|it| link_matches(&patterns, it)));
+                    let read = ids.map(|id| read_by(name, group, id));
+                    let read = read.filter(|all| all.iter().any(|it| link_matches(&patterns, it)));
+                    let topics = BTreeSet::from_iter(read.flatten());
                     (!topics.is_empty()).then(|| (name.clone(), topics))
                 });
             (

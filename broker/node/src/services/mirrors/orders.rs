@@ -154,7 +154,7 @@ impl Mirrors {
         asked: &v1::PromoteLinkRequest,
     ) -> Result<v1::LinkStatus, Refusal> {
         let name = &asked.name;
-        let (stage, before) = (source.link.stage, self.one_link_status(name).await?);
+        let (stage, mut before) = (source.link.stage, self.one_link_status(name).await?);
         // The operator repeats a forced promotion for as long as its resource asks for one.
         if asked.dry_run || asked.mode() == Mode::Planned {
             check_still_served(self.view().topology()?, &source.link)?;
@@ -177,7 +177,7 @@ impl Mirrors {
                 if source.is_kafka() {
                     source.check_shown(&source.describe().await?, &source.link.patterns)?;
                 } else {
-                    source.check_promotion().await?;
+                    before.uncopied.extend(source.check_promotion().await?);
                     source.check_policies().await?;
                 }
                 LinkStage::Promoting

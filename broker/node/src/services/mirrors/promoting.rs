@@ -13,15 +13,16 @@ use millrace_engine::catalogue::{
 };
 use millrace_engine::group::GroupName;
 use millrace_engine::mirror::{Demotion, MirrorFacts, Promotion};
+use millrace_proto::v1::UncopiedState;
 use millrace_types::{Address, ErrorCode, Offset, Refusal};
 
 use super::driver::{LinkDriver, PAUSE};
 use super::flushing::waiting_text;
-use super::invalid;
 use super::remote::RemoteSource;
 use super::rounds::AppliedProgress;
 use super::status::{left_behind, members};
 use super::wire::{FlushFor, FlushOrder, NAMES_MAX, SourceCall, SourceSurvey};
+use super::{invalid, uncopied};
 use crate::base::refusals::not_yet;
 
 /// How long workers may take for the messages that they hold, and then groups for their commits.
@@ -44,17 +45,13 @@ type AttemptNumber = Option<u64>;
 impl RemoteSource {
     /// Refuses if the source would refuse a step, or could not finish its work. The permissions of
     /// objects that it does not show count too: only with them is it certain that these are
-    /// deleted.
-    pub(super) async fn check_promotion(&self) -> Result<(), Refusal> {
+    /// deleted. Returns the consumers that neither cluster could serve afterwards.
+    pub(super) async fn check_promotion(&self) -> Result<Option<UncopiedState>, Refusal> {
         let mut all = members(self.mirrors.view().topology()?, &self.link);
         all.retain(|it| self.link.matches(it));
-        try_join3(
-            self.demote(&all, None),
-            self.check_work(),
-            self.check_groups(),
-        )
-        .await
-        .map(drop)
+        let (demoted, groups) = (self.demote(&all, None), self.check_groups());
+        let ((), survey, ()) = try_join3(demoted, self.check_work(), groups).await?;
+        Ok(uncopied::split_consumers(&self.link, &survey))
     }
 
     pub(super) async fn begin_promotion(&self) -> Result<(), Refusal> {
@@ -179,15 +176,17 @@ impl RemoteSource {
     }
 
     /// Refuses while the source has work that does not end by itself.
-    async fn check_work(&self) -> Result<(), Refusal> {
+    async fn check_work(&self) -> Result<SourceSurvey, Refusal> {
         let (flushed, survey) = join(self.flush(), self.survey()).await;
         flushed?;
-        survey?.unfinished.first().map_or(Ok(()), |queue| {
-            Err(invalid(format!(
+        let survey = survey?;
+        match survey.unfinished.first() {
+            Some(queue) => Err(invalid(format!(
                 "{queue} has work at the source that does not end: dead letters whose target is \
                  missing or full, a purge, or a removed binding that still copies"
-            )))
-        })
+            ))),
+            None => Ok(survey),
+        }
     }
 
     async fn survey(&self) -> Result<SourceSurvey, Refusal> {

@@ -10,7 +10,7 @@ use millrace_types::Address;
 
 use super::book::{Cautions, LinkBook};
 use super::state_calls::{Inventory, KeyKind};
-use super::wire::ObjectPage;
+use super::wire::{ObjectPage, SourceSurvey};
 
 const EXAMPLES_MAX: usize = 5;
 const SET_ASIDE_SHOWN_MAX: usize = 1_000;
@@ -82,6 +82,19 @@ pub(super) fn of_state(link: &ClusterLink, inventory: Option<&Inventory>) -> Vec
         ),
     ];
     kinds.into_iter().flatten().collect()
+}
+
+/// The source sends these consumers away, and this cluster lacks some of their topics.
+pub(super) fn split_consumers(link: &ClusterLink, survey: &SourceSurvey) -> Option<UncopiedState> {
+    let split = survey.running.iter().filter_map(|(group, topics)| {
+        let outside = topics.iter().find(|it| !link.matches(it))?;
+        Some(format!("{group} reads {outside}"))
+    });
+    counted(
+        "groups whose consumers would stop, since they also read topics outside the link",
+        split,
+        "add these topics to the link, or give them consumers of their own",
+    )
 }
 
 pub(super) fn sessions_in_use(clients: Vec<String>) -> Option<UncopiedState> {

@@ -133,7 +133,7 @@ pub(super) type WaitingCounts = BTreeMap<Address, u64>;
 pub(super) struct SourceSurvey {
     /// The queues that have been `Queue::is_finishing` for some seconds.
     pub(super) unfinished: BTreeSet<Address>,
-    /// The groups whose members read linked topics, with these topics.
+    /// The groups whose members read linked topics, with all topics of these members.
     pub(super) running: BTreeMap<GroupName, BTreeSet<Address>>,
 }
 

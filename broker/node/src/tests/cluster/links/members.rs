@@ -11,16 +11,20 @@ fn readers() -> GroupName {
     GroupName::new("shop", "readers").unwrap()
 }
 
-/// The first call of a Kafka consumer that subscribes to one topic.
-fn joining(topic: &str) -> MemberCall {
-    let head = [0, 0, 0, 0, 0, 1, 0, u8::try_from(topic.len()).unwrap()];
+/// The first call of a Kafka consumer that subscribes to some topics.
+fn joining(topics: &[&str]) -> MemberCall {
+    let mut bytes = vec![0, 0, 0, 0, 0, u8::try_from(topics.len()).unwrap()];
+    for topic in topics {
+        bytes.extend([0, u8::try_from(topic.len()).unwrap()]);
+        bytes.extend(topic.as_bytes());
+    }
     MemberCall::Join(JoinGroup {
         session_ms: 600_000,
         rebalance_ms: 600_000,
         protocol_type: "consumer".into(),
         protocols: vec![NamedBytes {
             name: "range".into(),
-            bytes: [&head[..], topic.as_bytes()].concat().into(),
+            bytes: bytes.into(),
         }],
         ..JoinGroup::default()
     })
@@ -117,7 +121,7 @@ fn a_promotion_waits_for_the_first_commit_of_a_member_and_dismisses_it() {
 fn a_silent_member_holds_up_no_promotion_and_only_other_topics_can_be_joined() {
     sites(61, |east, west| async move {
         west.follows().await;
-        let joined = east.call_as_member(joining("orders")).await.unwrap();
+        let joined = east.call_as_member(joining(&["orders"])).await.unwrap();
 
         west.takes_over().await;
 
@@ -128,9 +132,9 @@ fn a_silent_member_holds_up_no_promotion_and_only_other_topics_can_be_joined() {
         });
         let fault = GroupFault::of(&east.call_as_member(late).await.unwrap_err());
         assert_eq!(fault, Some(GroupFault::UnknownMember));
-        let refused = east.call_as_member(joining("orders")).await.unwrap_err();
+        let refused = east.call_as_member(joining(&["orders"])).await.unwrap_err();
         assert!(refused.message.contains("handed over"), "{refused}");
-        east.call_as_member(joining("own/events")).await.unwrap();
+        east.call_as_member(joining(&["own/events"])).await.unwrap();
     });
 }
 
@@ -160,4 +164,33 @@ fn a_member_without_a_cursor_starts_where_its_partition_ended_at_the_promotion()
         west.pass_seconds(300).await;
         assert_eq!(ends("tail").await, Ok([].into()));
     });
+}
+
+#[test]
+fn a_dry_run_names_the_consumers_that_also_read_a_topic_outside_the_link() {
+    for (topics, expected) in [
+        (
+            &["orders", "own/events"][..],
+            vec!["group/shop/readers reads topic/own/events"],
+        ),
+        (&["orders"], vec![]),
+        (&["own/events"], vec![]),
+    ] {
+        sites(62, move |east, west| async move {
+            west.follows().await;
+            west.synced().await;
+            east.call_as_member(joining(topics)).await.unwrap();
+            let asked = v1::PromoteLinkRequest {
+                name: "dr".into(),
+                mode: Mode::Planned.into(),
+                dry_run: true,
+                topics: Vec::new(),
+            };
+
+            let forecast = west.broker().promote_link(asked).await.unwrap();
+
+            let named = forecast.uncopied.iter().flat_map(|it| &it.examples);
+            assert_eq!(Vec::from_iter(named), expected);
+        });
+    }
 }
