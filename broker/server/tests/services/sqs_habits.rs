@@ -293,7 +293,8 @@ async fn an_entry_that_is_too_large_for_a_subscribed_queue_fails_alone() {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_copy_of_a_notification_has_its_own_id_and_keeps_it_as_a_dead_letter() {
     let node = node().await;
-    let dead = create(&node, "dead", json!({})).await;
+    let retry = create(&node, "retry", json!({})).await;
+    let dead = create(&node, "dead", json!({"VisibilityTimeout": "0"})).await;
     let policy = json!({"deadLetterTargetArn": arn("dead"), "maxReceiveCount": 1}).to_string();
     let attributes = json!({"VisibilityTimeout": "0", "RedrivePolicy": policy});
     let (topic, mut urls) = ("TopicArn=arn:aws:sns:us-east-1:test:news", Vec::new());
@@ -310,6 +311,14 @@ async fn each_copy_of_a_notification_has_its_own_id_and_keeps_it_as_a_dead_lette
         let id = receive(&node, url, json!({})).await[0]["MessageId"].take();
         assert!(visible(&node, url).await.is_empty());
         assert_eq!(receive(&node, &dead, json!({})).await[0]["MessageId"], id);
+        let task = json!({"SourceArn": arn("dead"), "DestinationArn": arn("retry")});
+        done(&node, "StartMessageMoveTask", task).await;
+        assert_eq!(receive(&node, &retry, json!({})).await[0]["MessageId"], id);
+        eventually("the task has ended", || async {
+            let tasks = json!({"SourceArn": arn("dead")});
+            done(&node, "ListMessageMoveTasks", tasks).await["Results"][0]["Status"] == "COMPLETED"
+        })
+        .await;
         ids.push(id);
     }
     assert_ne!(ids[0], ids[1]);

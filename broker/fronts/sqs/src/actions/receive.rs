@@ -174,12 +174,14 @@ fn encode(delivered: &Delivered, id: &str, letter: Letter, system: Map<String, V
 }
 
 /// The id of a message that has one. As in Amazon SQS, a notification has another one in each
-/// subscribed queue, and keeps that as a dead letter.
+/// subscribed queue, and keeps that as a dead letter, wherever it is moved.
 fn message_id(queue: &QueueDeclaration, message: &v1::Message, letter: &Letter) -> Option<String> {
     let id = Some(&message.id).filter(|it| !it.is_empty())?;
-    Some(match &message.death {
+    let first = message.death_counts.iter().find(|it| it.first);
+    let latest = message.death.as_ref().map(|it| &it.queue);
+    Some(match first.map(|it| &it.queue).or(latest) {
         _ if !letter.is_notification => id.clone(),
-        Some(death) => uuid_of(&format!("{}@{id}", death.queue)),
+        Some(subscribed) => uuid_of(&format!("{subscribed}@{id}")),
         None => uuid_of(&format!("{}@{id}", queue.address)),
     })
 }
