@@ -26,6 +26,8 @@ metadata:
 spec:
   delivery:
     ackDeadline: 10m
+    # However often somebody looks at a letter, it stays here.
+    maxDeliveries: 0
 ---
 apiVersion: millrace.dev/v1alpha1
 kind: Queue
