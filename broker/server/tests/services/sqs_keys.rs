@@ -11,7 +11,8 @@ use sha2::{Digest as _, Sha256};
 use tonic::{Code, Response, Status};
 
 use crate::access::using;
-use crate::sqs::{ask, done, json_head, listening};
+use crate::sqs::{ask, done, fifo, json_head, listening};
+use crate::sqs_queues::allow;
 use crate::support::*;
 
 const ID: &str = "test.partner-key";
@@ -154,6 +155,22 @@ async fn any_right_to_a_queue_allows_a_client_to_count_its_messages() {
         let answer = it.call("key", "GetQueueAttributes", request.clone()).await;
         assert!(answer.contains(expected), "{verb}: {answer}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_cannot_take_the_name_of_a_fifo_queue_that_it_does_not_see() {
+    let it = Signing::start().await;
+    it.node.declare(vec![fifo("steps")]).await;
+    allow(&it.node);
+    it.set(vec![it.key(&["key"])]).await.unwrap();
+    let user = "system:serviceaccount:test:partner";
+    let right = format!("{{users: ['{user}'], verbs: [declare], queues: [test/steps.fifo]}}");
+    using(&it.node, &format!("sameNamespace: Deny\nrights: [{right}]"));
+
+    let request = json!({"QueueName": "steps.fifo", "Attributes": {"FifoQueue": "true"}});
+    let answer = it.call("key", "CreateQueue", request).await;
+
+    assert!(answer.contains("has the same name in SQS"), "{answer}");
 }
 
 /// Celery deletes a failed task if it sees no redrive policy.

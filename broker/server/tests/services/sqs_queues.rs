@@ -6,7 +6,7 @@ use futures::future::join_all;
 use millrace_proto::v1;
 use serde_json::{Value, json};
 
-use crate::sqs::{ORDERS, call, done, listening, receive};
+use crate::sqs::{ORDERS, call, done, fifo, listening, receive};
 use crate::support::*;
 
 /// A node on which clients may declare queues.
@@ -223,4 +223,25 @@ async fn a_call_that_does_not_say_how_long_waits_as_long_as_the_queue_says() {
     done(&node, "ReceiveMessage", at_once).await;
     assert!(start.elapsed() < second * 15);
     node.stop().await;
+}
+
+/// Spring creates its queues at the start, which may be before their YAML is applied.
+#[tokio::test(flavor = "multi_thread")]
+async fn yaml_takes_over_a_fifo_queue_by_its_whole_name_and_is_refused_beside_it() {
+    let node = node().await;
+    allow(&node);
+    let request = json!({"QueueName": "orders.fifo", "Attributes": {"FifoQueue": "true"}});
+    done(&node, "CreateQueue", request).await;
+    let mut cluster = node.cluster().await;
+    let request = v1::ApplyTopologyRequest {
+        base_revision: topology(&mut cluster).await.revision,
+        upserts: vec![fifo("orders")],
+        ..Default::default()
+    };
+
+    let refused = cluster.apply_topology(request).await.unwrap_err();
+
+    let advice = r#"a Queue whose spec.name is "orders.fifo""#;
+    assert!(refused.message().contains(advice), "{refused}");
+    node.declare(vec![fifo("orders.fifo")]).await;
 }

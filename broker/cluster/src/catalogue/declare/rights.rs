@@ -17,6 +17,7 @@ use prost::Message as _;
 use crate::auth::authorize::{SENDING, TAKING, VERBS};
 use crate::base::caller::Caller;
 use crate::catalogue::CatalogueLayer;
+use crate::catalogue::hiding::check_sqs_name;
 
 /// Feature level from which a queue names its creator.
 const CREATOR_LEVEL: u32 = 5;
@@ -67,6 +68,7 @@ impl CatalogueLayer {
             self.name_creator(caller, &mut new).await?;
             for one in &mut new {
                 self.check_hides_no_stream(&one.object.address)?;
+                check_sqs_name(&self.broker().catalogue().borrow(), &one.object)?;
                 one.object = self.govern(one.object.clone())?;
             }
             let declare = || self.broker().declare(&new, &quotas);

@@ -203,8 +203,11 @@ pub(super) async fn create(call: &Call, request: Create) -> Result<Value, Fault>
     if has_failed(&queue, Shape::QueueDoesNotExist) {
         queue = declare::create(call, name, &request).await;
         if has_failed(&queue, Shape::QueueNameExists) {
-            // Another client has created the queue at the same time.
-            queue = existing(call, name, &request).await;
+            // Another client may have created the queue at the same time.
+            let found = existing(call, name, &request).await;
+            if !has_failed(&found, Shape::QueueDoesNotExist) {
+                queue = found;
+            }
         }
     }
     Ok(json!({"QueueUrl": call.url(&queue?)}))
