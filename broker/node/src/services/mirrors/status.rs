@@ -213,6 +213,16 @@ fn stage(topology: &Topology, link: &ClusterLink) -> Stage {
     }
 }
 
+/// A forced promotion sends no consumer away, and they return with their region.
+fn left_running(book: &LinkBook) -> Option<String> {
+    let is_way_back = !book.returning_topics.is_empty();
+    let group = book.busy_groups.first().filter(|_| is_way_back)?;
+    Some(format!(
+        "{group} still has members in this cluster, which repeat the work of those at the source; \
+         stop them until this cluster is promoted"
+    ))
+}
+
 fn problem(link: &ClusterLink, book: &LinkBook, objects: &[v1::LinkedObject]) -> Option<String> {
     if link.stage == LinkStage::Paused {
         return Some("this cluster was restored; the link waits until it is resumed".into());
@@ -233,6 +243,7 @@ fn problem(link: &ClusterLink, book: &LinkBook, objects: &[v1::LinkedObject]) ->
         .or_else(|| book.state.problem.clone())
         .or_else(|| book.cautions.has_hidden.then(|| hidden.into()))
         .or_else(|| book.cautions.policy_problem())
+        .or_else(|| left_running(book))
         .or_else(|| is_empty.then(|| nothing.into()))
 }
 

@@ -168,29 +168,48 @@ fn a_member_without_a_cursor_starts_where_its_partition_ended_at_the_promotion()
 
 #[test]
 fn a_dry_run_names_the_consumers_that_also_read_a_topic_outside_the_link() {
-    for (topics, expected) in [
-        (
-            &["orders", "own/events"][..],
-            vec!["group/shop/readers reads topic/own/events"],
-        ),
-        (&["orders"], vec![]),
-        (&["own/events"], vec![]),
-    ] {
-        sites(62, move |east, west| async move {
-            west.follows().await;
-            west.synced().await;
-            east.call_as_member(joining(topics)).await.unwrap();
-            let asked = v1::PromoteLinkRequest {
-                name: "dr".into(),
-                mode: Mode::Planned.into(),
-                dry_run: true,
-                topics: Vec::new(),
-            };
+    sites(63, |east, west| async move {
+        west.follows().await;
+        west.synced().await;
+        for (group, topics) in [
+            ("both", &["orders", "own/events"][..]),
+            ("moving", &["orders"]),
+            ("staying", &["own/events"]),
+        ] {
+            let group = GroupName::new("shop", group).unwrap();
+            let leader = east.0.leader(group.shard(SHARDS), &[0, 1, 2]).await;
+            let broker = east.0.broker(leader);
+            broker.member_call(&group, joining(topics)).await.unwrap();
+        }
+        let asked = v1::PromoteLinkRequest {
+            name: "dr".into(),
+            mode: Mode::Planned.into(),
+            dry_run: true,
+            topics: Vec::new(),
+        };
 
-            let forecast = west.broker().promote_link(asked).await.unwrap();
+        let forecast = west.broker().promote_link(asked).await.unwrap();
 
-            let named = forecast.uncopied.iter().flat_map(|it| &it.examples);
-            assert_eq!(Vec::from_iter(named), expected);
-        });
-    }
+        let named = Vec::from_iter(forecast.uncopied.iter().flat_map(|it| &it.examples));
+        assert_eq!(named, ["group/shop/both reads topic/own/events"]);
+    });
+}
+
+#[test]
+fn the_way_back_reports_a_group_that_still_runs_at_the_old_side() {
+    sites(64, |east, west| async move {
+        west.follows().await;
+        west.synced().await;
+        east.call_as_member(joining(&["orders"])).await.unwrap();
+        west.promote(Mode::Forced).await.unwrap();
+        west.shows(|it| it.stage() == Stage::Promoted).await;
+        west.commit_first(&readers()).await;
+
+        east.follows().await;
+
+        let text = "group/shop/readers still has members in this cluster";
+        east.shows(|it| it.stopped().next().is_some()).await;
+        east.discards(&[JOBS, BOUND]).await;
+        east.shows(|it| it.problem.contains(text)).await;
+    });
 }
