@@ -124,6 +124,11 @@ pub(crate) async fn describe_cluster(
 }
 
 async fn answer(call: &Call, query: MetadataQuery) -> Result<MetadataResponse, Refusal> {
+    if query.topics.as_ref().is_none_or(Vec::is_empty) {
+        // A new consumer of librdkafka hangs if it is refused only when it asks for its topics.
+        let is_own = call.own_namespace.is_some();
+        (call.cluster).check_home(&call.caller, call.namespace(), is_own)?;
+    }
     let in_sync = call.cluster.in_sync_nodes().await;
     let brokers = call.brokers().await?;
     let named = |layout: &Layout| found(&brokers, &in_sync, call.name_of(&layout.address), layout);

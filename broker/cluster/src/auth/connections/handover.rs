@@ -11,6 +11,7 @@ use std::time::Duration;
 use millrace_access::{Protected, Resource, Verb};
 use millrace_engine::catalogue::{Handover, HandoverStage, LinkStage, Topology};
 use millrace_node::CatalogueView;
+use millrace_records::topic_settings::is_topic_name;
 use millrace_types::{Address, ErrorCode, Refusal};
 use tokio::time::{Instant, timeout};
 
@@ -69,6 +70,46 @@ impl AuthLayer {
         let view = self.present_view();
         view.topology()
             .map_or(Ok(()), |it| it.check_not_standby(&all))
+    }
+
+    /// Sends a client of topics away before it has named any, if nothing in its namespace serves
+    /// any more. One without a namespace of its own stays while any topic does.
+    ///
+    /// # Errors
+    /// `DRAINING`, and the connection is closed.
+    pub fn check_home(&self, caller: &Caller, home: &str, is_own: bool) -> Result<(), Refusal> {
+        if !self.has_handovers() {
+            return Ok(());
+        }
+        let (view, stage) = (self.present_view(), HandoverStage::Promoted);
+        let queue = |name: &str| Address::Queue {
+            namespace: home.into(),
+            name: name.into(),
+        };
+        let topic = |namespace: &str, name: &str| Address::Topic {
+            namespace: namespace.into(),
+            name: name.into(),
+        };
+        let serves = |address: &Address| handover(&view, address, stage).is_none();
+        let Ok(topology) = view.topology() else {
+            return Ok(());
+        };
+        let (before_queues, before_topics) = (queue(""), topic("", ""));
+        let has_queues = || {
+            let later = topology.iter_after(&before_queues).map(|it| it.0);
+            let mut own = later.take_while(|it| it.is_queue() && it.namespace() == home);
+            serves(&queue("*")) && own.any(|it| is_topic_name(it.name()) && serves(it))
+        };
+        let has_topics = || {
+            let all = topology.iter_after(&before_topics);
+            let mut stored = all.filter(|it| !it.1.partitions().is_empty());
+            stored.any(|it| it.0.namespace() != home && serves(it.0))
+        };
+        let all = topic(home, "*");
+        match serves(&all) || has_queues() || (!is_own && has_topics()) {
+            true => Ok(()),
+            false => self.check_handover(&view, caller, &all, stage),
+        }
     }
 
     /// The stage of a handover from which on a caller's publishes wait, instead of `usual`. Those

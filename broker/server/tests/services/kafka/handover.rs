@@ -5,6 +5,7 @@ use std::time::Duration;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::OffsetFetchRequest;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use millrace_proto::v1;
 
 use super::cursors::commit;
 use super::groups::{coordinating, id};
@@ -12,7 +13,7 @@ use super::link::{link, promote, reaches};
 use super::metadata::about;
 use super::wire::{batch, name, produce};
 use super::{connect, node};
-use crate::support::{Node, eventually, topic, within};
+use crate::support::{Node, eventually, queue, topic, within};
 
 async fn send(wire: &mut super::Wire) -> i16 {
     wire.produce("events", 0, batch(&["a"])).await.0
@@ -20,7 +21,12 @@ async fn send(wire: &mut super::Wire) -> i16 {
 
 /// The old and the new side after a planned promotion of `events`.
 pub(super) async fn taken_over() -> (Node, Node) {
-    let (old, new) = tokio::join!(node(vec![topic("events", 1)]), node(Vec::new()));
+    taken_over_beside(Vec::new()).await
+}
+
+async fn taken_over_beside(mut objects: Vec<v1::TopologyObject>) -> (Node, Node) {
+    objects.push(topic("events", 1));
+    let (old, new) = tokio::join!(node(objects), node(Vec::new()));
     assert_eq!(send(&mut connect(&old).await).await, 0);
     let source = format!("http://{}", old.running().addresses().clients);
     link(&new, source).await.unwrap();
@@ -85,4 +91,23 @@ async fn a_consumer_that_commits_or_asks_for_its_offsets_is_sent_away() {
     let mut wire = connect(&old).await;
     wire.send(7, &request).await;
     assert_eq!(wire.frame().await, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_client_is_sent_away_before_it_names_a_topic_unless_something_is_left_for_it() {
+    let foreign = v1::TopologyObject {
+        address: "topic/other/events".into(),
+        ..topic("events", 1)
+    };
+    for (left, expected) in [
+        (vec![], ResponseError::RebootstrapRequired.code()),
+        (vec![queue("jobs")], 0),
+        (vec![foreign], 0),
+    ] {
+        let (old, _new) = taken_over_beside(left).await;
+
+        let brokers = connect(&old).await.call(13, &about(&[])).await;
+
+        assert_eq!(brokers.error_code, expected);
+    }
 }
