@@ -158,8 +158,14 @@ fn a_queue_of_the_standby_keeps_its_position_when_the_source_is_restored() {
 
         west.discards(&[TOPIC]).await;
 
-        let broker = west.0.broker(west.leader(BOUND).await);
-        let next = broker.receive(receive(BOUND, 1, SOON / 2)).await.unwrap();
+        let next = loop {
+            let broker = west.0.broker(west.leader(BOUND).await);
+            match broker.receive(receive(BOUND, 1, SOON / 2)).await {
+                // The shard may move to its preferred leader during the wait.
+                Err(it) if it.code == ErrorCode::NotLeader => {}
+                next => break next.unwrap(),
+            }
+        };
         assert_eq!(texts(&next), ["new"]);
     });
 }
