@@ -1,4 +1,4 @@
-//! How the front for SNS marks the bindings that are its subscriptions.
+//! How the front for SQS and SNS marks its queues, topics and subscriptions.
 
 /// Feature level from which a subscription stays when its queue is deleted.
 pub const LASTING_LEVEL: u32 = 6;
@@ -8,3 +8,5 @@ pub const ENVELOPE_KEY: &str = "sns.envelope";
 pub const RAW_KEY: &str = "sns.raw";
 /// The argument with the ARN of the queue.
 pub const ENDPOINT: &str = "Endpoint";
+/// End of the name of every FIFO queue and topic.
+pub const FIFO: &str = ".fifo";

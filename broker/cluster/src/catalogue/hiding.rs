@@ -4,7 +4,8 @@
 
 use millrace_engine::catalogue::{Declared, DeclaredSpec};
 use millrace_engine::spec::Ordering;
-use millrace_node::{Broker, CatalogueView, ObjectKind, TopologyDelta};
+use millrace_node::{Broker, CatalogueView, ObjectKind, TopologyDelta, Wanted};
+use millrace_types::sns::FIFO;
 use millrace_types::{Address, ErrorCode, Refusal};
 
 use super::virtual_hosts::{claim, claimed, hashed};
@@ -31,51 +32,75 @@ pub async fn check_hides_nothing(broker: &Broker, delta: &TopologyDelta) -> Resu
 }
 
 /// Refuses a client's new queue that has the SQS name of another one.
-pub(super) fn check_sqs_name(view: &CatalogueView, new: &Declared) -> Result<(), Refusal> {
-    sqs_namesake(view, new).map_or(Ok(()), |other| {
-        let text = format!(
-            "{} is not created: {other} has the same name in SQS",
-            new.address
-        );
+pub(super) fn check_sqs_name(
+    view: &CatalogueView,
+    new: &Declared,
+    beside: &[Wanted],
+) -> Result<(), Refusal> {
+    let beside = beside.iter().map(|it| &it.object);
+    sqs_conflict(view, new, beside, |_| false).map_or(Ok(()), |(_, why)| {
+        let text = format!("{} is not created: {why}", new.address);
         Err(Refusal::new(ErrorCode::DeclaredDifferently, text))
     })
 }
 
 /// SQS knows an ordered queue `NAME` as `NAME.fifo`, so its clients could reach only one of the
-/// two. A pair that exists already stays.
-fn sqs_namesake(view: &CatalogueView, new: &Declared) -> Option<Address> {
-    let (address, DeclaredSpec::Queue(spec)) = (&new.address, &new.spec) else {
-        return None;
+/// two, and the subscriptions of one would not pass to the other. A pair that exists already stays.
+fn sqs_conflict<'a>(
+    view: &CatalogueView,
+    new: &Declared,
+    mut beside: impl Iterator<Item = &'a Declared>,
+    is_removed: impl Fn(&Address) -> bool,
+) -> Option<(Address, String)> {
+    let address = Some(&new.address).filter(|it| it.is_queue())?;
+    let orders = |it: &Declared| match &it.spec {
+        DeclaredSpec::Queue(queue) => queue.rules.ordering == Ordering::Key,
+        _ => false,
     };
     let is_ordered = |queue: &Address| {
         let kind = view.lookup(queue).map(|it| it.kind);
         matches!(kind, Some(ObjectKind::Queue { ordering, .. }) if ordering == Ordering::Key)
     };
+    let stays = |it: &Address| view.lookup(it).is_some_and(|it| !it.orphaned) && !is_removed(it);
     let named = |name: String| Address::Queue {
         namespace: address.namespace().to_owned(),
         name,
     };
-    let other = match address.name().strip_suffix(".fifo") {
-        Some(stem) => Some(named(stem.to_owned()))
-            .filter(|it| view.lookup(address).is_none() && is_ordered(it)),
-        None => (spec.rules.ordering == Ordering::Key && !is_ordered(address))
-            .then(|| named(format!("{}.fifo", address.name()))),
+    let (other, is_taken) = match address.name().strip_suffix(FIFO) {
+        Some(stem) if view.lookup(address).is_none() => {
+            let other = named(stem.to_owned());
+            let is_taken = match beside.find(|it| it.address == other) {
+                Some(declared) => orders(declared),
+                None => stays(&other) && is_ordered(&other),
+            };
+            (other, is_taken)
+        }
+        None if orders(new) && !is_ordered(address) => {
+            let other = named(format!("{}{FIFO}", address.name()));
+            let is_taken = stays(&other);
+            (other, is_taken)
+        }
+        _ => return None,
     };
-    other.filter(|it| view.lookup(it).is_some_and(|it| !it.orphaned))
+    let topology = view.topology().ok()?;
+    let is_subscribed = || topology.client_routes_to(&other).any(|it| it.is_for_fifo());
+    let why = match is_taken {
+        true => format!("{other} has the same name in SQS"),
+        false if is_subscribed() => format!("SNS subscriptions of this name wait for {other}"),
+        false => return None,
+    };
+    Some((other, why))
 }
 
 /// Says what a declaration would hide.
 fn hidden(view: &CatalogueView, delta: &TopologyDelta, new: &Declared) -> Option<String> {
     let address = &new.address;
-    let stays = |other: &Address| {
-        view.lookup(other).is_some_and(|it| !it.orphaned)
-            && !delta.removals.iter().any(|it| it.address == *other)
-    };
-    if let Some(other) = sqs_namesake(view, new).filter(stays) {
+    let is_removed = |other: &Address| delta.removals.iter().any(|it| it.address == *other);
+    let stays = |it: &Address| view.lookup(it).is_some_and(|it| !it.orphaned) && !is_removed(it);
+    if let Some((other, why)) = sqs_conflict(view, new, delta.upserts.iter(), is_removed) {
         let name = other.name();
         return Some(format!(
-            "{other} has the same name in SQS. Delete it first, or take it over with a Queue \
-             whose spec.name is {name:?}"
+            "{why}. To take that queue's place, add `name: {name}` to the spec of this Queue"
         ));
     }
     if address.is_queue() {

@@ -41,8 +41,8 @@ pub struct QueueSearch {
 type QueueFilter<'a> = dyn Fn(&QueueDeclaration) -> bool + Send + Sync + 'a;
 
 impl CatalogueLayer {
-    /// The declaration of the first of these queues that exists and is accepted. The catalogue's
-    /// leader is only asked if this node knows none.
+    /// The declaration of the first of these queues that exists and is accepted. Orphans come
+    /// last. The catalogue's leader is only asked if this node knows none.
     ///
     /// # Errors
     /// `NO_SUCH_QUEUE`; a retryable refusal if the catalogue cannot be read now.
@@ -55,10 +55,9 @@ impl CatalogueLayer {
     ) -> Result<QueueDeclaration, Refusal> {
         let look = || {
             let view = self.broker().catalogue().borrow().clone();
-            let mut found = addresses
-                .iter()
-                .filter_map(|address| read(&view, address).ok());
-            found.find(&is_accepted)
+            let found = addresses.iter().filter_map(|it| read(&view, it).ok());
+            let is_orphan = |it: &QueueDeclaration| view.lookup(&it.address).map(|it| it.orphaned);
+            found.filter(&is_accepted).min_by_key(is_orphan)
         };
         let in_memory = || self.declaration_in_memory(caller, addresses.first()?);
         if let Some(found) = in_memory().filter(&is_accepted).or_else(look) {

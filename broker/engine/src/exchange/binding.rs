@@ -6,7 +6,7 @@ use alloc::string::{String, ToString};
 use millrace_types::{Address, HEADERS_MAX, Refusal, SUBJECT_BYTES_MAX, sns};
 use serde::{Deserialize, Serialize};
 
-use super::Selector;
+use super::{Expected, Selector};
 use crate::refusal;
 
 /// Upper bound of a weight in a consistent-hash exchange. Each unit costs a step for each message.
@@ -79,6 +79,16 @@ impl ExchangeBinding {
         self.destination.is_queue()
             && [sns::ENVELOPE_KEY, sns::RAW_KEY].contains(&self.selector.key.as_str())
             && arguments.any(|it| it.name == sns::ENDPOINT)
+    }
+
+    /// True for a subscription of SNS whose endpoint is a FIFO queue.
+    #[must_use]
+    pub fn is_for_fifo(&self) -> bool {
+        let is_fifo =
+            |it: &Expected| matches!(it, Expected::Written(arn) if arn.ends_with(sns::FIFO));
+        let mut arguments = self.selector.conditions().iter();
+        self.outlives_queue()
+            && arguments.any(|it| it.name == sns::ENDPOINT && is_fifo(&it.expected))
     }
 
     pub(crate) fn wrong(&self, field: &str, text: String) -> Refusal {

@@ -6,13 +6,12 @@
 
 use millrace_cluster::QueueDeclaration;
 use millrace_proto::v1::queue_rules::Ordering;
+pub(crate) use millrace_types::sns::FIFO;
 use millrace_types::{Address, NAME_BYTES_MAX, NAMESPACE_BYTES_MAX};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use crate::fault::Fault;
 
-/// End of the name of every FIFO queue.
-pub(crate) const FIFO: &str = ".fifo";
 /// End of the name of a dead-letter queue without a declaration of its own.
 const DEAD: &str = "--dead";
 /// Digits of an AWS account id.

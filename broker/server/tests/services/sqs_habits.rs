@@ -23,7 +23,7 @@ async fn send(node: &Node, url: &str, body: &str) {
     done(node, "SendMessage", request).await;
 }
 
-async fn sns(node: &Node, fields: &str) -> String {
+pub(crate) async fn sns(node: &Node, fields: &str) -> String {
     let head = "POST / HTTP/1.1\r\ncontent-type: application/x-www-form-urlencoded";
     let answer = ask(node, head, &format!("Version=2010-03-31&{fields}")).await;
     assert!(answer.head.starts_with("http/1.1 200"), "{}", answer.body);

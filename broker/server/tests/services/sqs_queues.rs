@@ -7,6 +7,7 @@ use millrace_proto::v1;
 use serde_json::{Value, json};
 
 use crate::sqs::{ORDERS, call, done, fifo, listening, receive};
+use crate::sqs_habits::sns;
 use crate::support::*;
 
 /// A node on which clients may declare queues.
@@ -225,6 +226,18 @@ async fn a_call_that_does_not_say_how_long_waits_as_long_as_the_queue_says() {
     node.stop().await;
 }
 
+/// Says why a change of the YAML is refused.
+async fn refused(node: &Node, upserts: Vec<v1::TopologyObject>) -> String {
+    let mut cluster = node.cluster().await;
+    let request = v1::ApplyTopologyRequest {
+        base_revision: topology(&mut cluster).await.revision,
+        upserts,
+        ..Default::default()
+    };
+    let refusal = cluster.apply_topology(request).await.unwrap_err();
+    refusal.message().to_owned()
+}
+
 /// Spring creates its queues at the start, which may be before their YAML is applied.
 #[tokio::test(flavor = "multi_thread")]
 async fn yaml_takes_over_a_fifo_queue_by_its_whole_name_and_is_refused_beside_it() {
@@ -232,16 +245,55 @@ async fn yaml_takes_over_a_fifo_queue_by_its_whole_name_and_is_refused_beside_it
     allow(&node);
     let request = json!({"QueueName": "orders.fifo", "Attributes": {"FifoQueue": "true"}});
     done(&node, "CreateQueue", request).await;
+
+    let beside = refused(&node, vec![fifo("orders")]).await;
+    let together = refused(&node, vec![fifo("a"), fifo("a.fifo")]).await;
+
+    assert!(beside.contains("add `name: orders.fifo`"), "{beside}");
+    assert!(together.contains("the same name in SQS"), "{together}");
+    node.declare(vec![fifo("orders.fifo")]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fifo_queue_does_not_come_back_under_a_name_that_its_subscriptions_miss() {
+    let node = node().await;
+    allow(&node);
+    let request = json!({"QueueName": "steps.fifo", "Attributes": {"FifoQueue": "true"}});
+    let created = done(&node, "CreateQueue", request).await;
+    let fifo_topic = "Attributes.entry.1.key=FifoTopic&Attributes.entry.1.value=true";
+    sns(
+        &node,
+        &format!("Action=CreateTopic&Name=t.fifo&{fifo_topic}"),
+    )
+    .await;
+    let topic = "TopicArn=arn:aws:sns:us-east-1:test:t.fifo";
+    let queue = "Protocol=sqs&Endpoint=arn:aws:sqs:us-east-1:test:steps.fifo";
+    sns(&node, &format!("Action=Subscribe&{topic}&{queue}")).await;
+    done(&node, "DeleteQueue", created).await;
+
+    let why = refused(&node, vec![fifo("steps")]).await;
+
+    assert!(why.contains("wait for queue/test/steps.fifo"), "{why}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_orphan_hides_no_queue_that_has_its_sqs_name() {
+    let node = node().await;
+    let old = fifo("steps.fifo");
+    node.declare(vec![old.clone()]).await;
     let mut cluster = node.cluster().await;
     let request = v1::ApplyTopologyRequest {
         base_revision: topology(&mut cluster).await.revision,
-        upserts: vec![fifo("orders")],
+        removals: vec![v1::Removal {
+            address: old.address,
+            uid: old.uid,
+        }],
         ..Default::default()
     };
+    cluster.apply_topology(request).await.unwrap();
+    node.declare(vec![fifo("steps")]).await;
 
-    let refused = cluster.apply_topology(request).await.unwrap_err();
+    node.publish("queue/test/steps", vec![message("a")]).await;
 
-    let advice = r#"a Queue whose spec.name is "orders.fifo""#;
-    assert!(refused.message().contains(advice), "{refused}");
-    node.declare(vec![fifo("orders.fifo")]).await;
+    assert_eq!(receive(&node, "/test/steps.fifo", json!({})).await.len(), 1);
 }

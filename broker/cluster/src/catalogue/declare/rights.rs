@@ -68,7 +68,7 @@ impl CatalogueLayer {
             self.name_creator(caller, &mut new).await?;
             for one in &mut new {
                 self.check_hides_no_stream(&one.object.address)?;
-                check_sqs_name(&self.broker().catalogue().borrow(), &one.object)?;
+                check_sqs_name(&self.broker().catalogue().borrow(), &one.object, wanted)?;
                 one.object = self.govern(one.object.clone())?;
             }
             let declare = || self.broker().declare(&new, &quotas);
