@@ -93,6 +93,10 @@ pub struct Dedup {
     #[serde(default = "window")]
     #[x_kube(validation = between("1s", "168h"))]
     pub window: Span,
+    /// Whether the ids of SQS and SNS clients count only within their message group, as with
+    /// `DeduplicationScope: messageGroup`. For FIFO queues and FIFO topics. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub per_message_group: Option<bool>,
 }
 
 fn window() -> Span {
@@ -101,7 +105,10 @@ fn window() -> Span {
 
 impl Default for Dedup {
     fn default() -> Self {
-        Self { window: window() }
+        Self {
+            window: window(),
+            per_message_group: None,
+        }
     }
 }
 

@@ -14,8 +14,8 @@ use crate::{
 };
 use millrace_proto::v1;
 use millrace_proto::v1::{queue_rules, queue_spec};
-use millrace_types::Address;
 use millrace_types::rabbitmq::STREAM_LABEL;
+use millrace_types::{Address, sns};
 
 pub use resource::{resource_json, resource_yaml};
 
@@ -76,7 +76,7 @@ pub fn queue(wire: &v1::QueueSpec) -> QueueSpec {
             },
         },
         paused: paused(rules.paused()),
-        dedup: dedup(wire.dedup_window),
+        dedup: dedup(wire.dedup_window, wire.labels.iter().any(is_per_group)),
         replication: wire.replication,
         durability: durability(wire.durability()),
         deletion_policy: deletion_policy(wire.deletion_policy()),
@@ -171,7 +171,7 @@ pub fn topic(wire: &v1::TopicSpec) -> TopicSpec {
         limits: TopicLimits {
             max_message_bytes: Size::of_bytes(wire.max_message_bytes),
         },
-        dedup: dedup(wire.dedup_window),
+        dedup: dedup(wire.dedup_window, exchange.is_some_and(has_group_scope)),
         replication: wire.replication,
         durability: durability(wire.durability()),
         deletion_policy: deletion_policy(wire.deletion_policy()),
@@ -311,10 +311,22 @@ fn dead_letter(wire: &queue_spec::DeadLetter) -> DeadLetter {
     }
 }
 
-fn dedup(window: Option<prost_types::Duration>) -> Dedup {
+fn is_per_group(label: &v1::Label) -> bool {
+    let mut fields = label.value.split(',');
+    label.name == sns::ATTRIBUTES_LABEL && fields.any(|it| it == sns::QUEUE_BY_GROUP)
+}
+
+fn has_group_scope(exchange: &v1::Exchange) -> bool {
+    let (name, value) = sns::TOPIC_BY_GROUP;
+    let settings = serde_json::from_slice::<serde_json::Value>(&exchange.client_data);
+    settings.is_ok_and(|it| it["attributes"][name] == value)
+}
+
+fn dedup(window: Option<prost_types::Duration>, is_per_group: bool) -> Dedup {
     let default = Dedup::default();
     Dedup {
         window: span(window).unwrap_or(default.window),
+        per_message_group: is_per_group.then_some(true),
     }
 }
 
@@ -364,7 +376,12 @@ spec:
 apiVersion: millrace.dev/v1alpha1
 kind: Queue
 metadata: {name: ordered}
-spec: {ordering: Key, deadLetter: {drop: true}}
+spec: {ordering: Key, deadLetter: {drop: true}, dedup: {perMessageGroup: true}}
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata: {name: fifo}
+spec: {storage: None, type: Fanout, dedup: {perMessageGroup: true}}
 ---
 apiVersion: millrace.dev/v1alpha1
 kind: Topic

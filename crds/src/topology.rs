@@ -4,7 +4,7 @@
 
 use millrace_proto::v1::{self, queue_spec, topic_spec, topology_object::Spec};
 use millrace_types::rabbitmq::STREAM_LABEL;
-use millrace_types::{Address, FILE_UID_PREFIX};
+use millrace_types::{Address, FILE_UID_PREFIX, sns};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use thiserror::Error;
@@ -87,6 +87,10 @@ pub fn compile_queue(queue: &Queue) -> Result<v1::TopologyObject, CompileError> 
             spec.delivery.consumer_timeout.as_ref(),
         )?,
         takes_policies: spec.takes_policies == Some(true),
+        labels: Vec::from_iter(is_per_group(&spec.dedup).then(|| v1::Label {
+            name: sns::ATTRIBUTES_LABEL.to_owned(),
+            value: sns::QUEUE_BY_GROUP.to_owned(),
+        })),
         ..v1::QueueSpec::default()
     };
     Ok(identity.object(AddressKind::Queue, Spec::Queue(spec)))
@@ -105,6 +109,7 @@ pub fn compile_topic(topic: &Topic) -> Result<v1::TopologyObject, CompileError> 
         internal: spec.internal.unwrap_or_default(),
         delayed: spec.delayed.unwrap_or_default(),
         subjects: spec.subjects.iter().cloned().map(Into::into).collect(),
+        client_data: sns_settings(&spec.dedup).into(),
         ..v1::Exchange::default()
     });
     let bindings = spec.bindings.iter().cloned();
@@ -400,6 +405,19 @@ fn compaction(settings: &Compaction) -> Result<topic_spec::Compaction, CompileEr
         max_lag: duration("spec.compaction.maxLag", settings.max_lag.as_ref())?,
         dirty_percent: settings.dirty_percent,
     })
+}
+
+fn is_per_group(dedup: &Dedup) -> bool {
+    dedup.per_message_group == Some(true)
+}
+
+/// The `client_data` of an exchange, as the front for SNS reads it.
+fn sns_settings(dedup: &Dedup) -> String {
+    let (name, value) = sns::TOPIC_BY_GROUP;
+    match is_per_group(dedup) {
+        true => serde_json::json!({"attributes": {name: value}}).to_string(),
+        false => String::new(),
+    }
 }
 
 fn dedup_window(dedup: &Dedup) -> Result<Option<prost_types::Duration>, CompileError> {

@@ -241,6 +241,11 @@ spec:
                   window: 2m
                 description: How repeated publishes are recognised.
                 properties:
+                  perMessageGroup:
+                    description: |-
+                      Whether the ids of SQS and SNS clients count only within their message group, as with
+                      `DeduplicationScope: messageGroup`. For FIFO queues and FIFO topics. Default: false.
+                    type: boolean
                   window:
                     default: 2m
                     description: |-

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::exchanges::binding;
 use crate::sqs::{ORDERS, ask, call, done, fifo, json_head, node, receive};
+use crate::sqs_habits::sns;
 use crate::sqs_queues::attribute;
 use crate::support::*;
 
@@ -127,4 +128,31 @@ async fn messages_without_ids_get_other_ones_in_each_queue() {
     let b = receive(&node, "/test/b", json!({})).await;
 
     assert_ne!(a[0]["MessageId"], b[0]["MessageId"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fifo_queues_and_topics_from_yaml_can_deduplicate_within_each_group() {
+    let resource = |kind: &str, name: &str, spec: &str| {
+        format!(
+            "{{apiVersion: millrace.dev/v1alpha1, kind: {kind}, metadata: {{name: {name}, \
+             namespace: test}}, spec: {{{spec}, dedup: {{perMessageGroup: true}}}}}}"
+        )
+    };
+    let bound = "ordering: Key, bindings: [{topic: {name: t.fifo}}]";
+    let yaml = [
+        resource("Queue", "steps", bound),
+        resource("Topic", "t", "name: t.fifo, storage: None, type: Fanout"),
+    ];
+    let node = node(millrace_crds::load(&yaml.join("\n---\n")).unwrap()).await;
+
+    for group in ["a", "b", "a"] {
+        let sent = json!({"QueueUrl": STEPS, "MessageBody": "on", "MessageGroupId": group});
+        done(&node, "SendMessage", sent).await;
+        let topic = "TopicArn=arn:aws:sns:us-east-1:test:t.fifo";
+        let publish = format!("Action=Publish&{topic}&Message=on&MessageGroupId={group}");
+        sns(&node, &publish).await;
+    }
+
+    let count = attribute(&node, &json!(STEPS), "ApproximateNumberOfMessages").await;
+    assert_eq!(count, "4");
 }

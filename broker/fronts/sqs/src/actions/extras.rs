@@ -4,11 +4,9 @@
 use std::time::UNIX_EPOCH;
 
 use millrace_proto::v1;
+pub(super) use millrace_types::sns::ATTRIBUTES_LABEL as LABEL;
 
 use super::tags;
-
-/// Name of the label. Its value is `NAME=VALUE,NAME=VALUE`.
-pub(super) const LABEL: &str = "sqs.millrace.dev/attributes";
 
 /// Whether messages without a deduplication id are recognised by their body.
 pub(super) const BY_CONTENT: &str = "ContentBasedDeduplication";

@@ -210,6 +210,8 @@ pub(super) fn difference<'a>(
         let is_same = match (name.as_str(), known.get(name.as_str())) {
             // A queue of other origin takes messages with and without a deduplication id.
             (extras::BY_CONTENT, Some(_)) if extras::value(&queue.spec, name).is_none() => true,
+            // It has no effect, so YAML need not have it.
+            (extras::THROUGHPUT, Some(_)) if !queue.by_client => true,
             // Neither value changes how a broker stores messages.
             (extras::ENCRYPTED, None) if matches!(value.as_str(), "true" | "false") => true,
             ("FifoQueue" | extras::BY_CONTENT, None) => value == "false",
