@@ -126,8 +126,7 @@ pub(crate) async fn describe_cluster(
 async fn answer(call: &Call, query: MetadataQuery) -> Result<MetadataResponse, Refusal> {
     if query.topics.as_ref().is_none_or(Vec::is_empty) {
         // A new consumer of librdkafka hangs if it is refused only when it asks for its topics.
-        let is_own = call.own_namespace.is_some();
-        (call.cluster).check_home(&call.caller, call.namespace(), is_own)?;
+        call.cluster.check_home(&call.caller, call.namespace())?;
     }
     let in_sync = call.cluster.in_sync_nodes().await;
     let brokers = call.brokers().await?;

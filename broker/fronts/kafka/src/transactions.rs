@@ -43,6 +43,8 @@ pub(crate) async fn init_producer_id(
             return Ok(ProducerEpoch { id, epoch: 0 });
         };
         let (cluster, id) = (&call.cluster, coordinated(call, &id).await?);
+        // The cluster that has taken over would not know this epoch.
+        cluster.check_home(&call.caller, call.namespace())?;
         let given = cluster.init_producer(&call.caller, &id, timeout_ms, known);
         given.await
     };

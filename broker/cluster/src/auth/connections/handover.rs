@@ -72,12 +72,12 @@ impl AuthLayer {
             .map_or(Ok(()), |it| it.check_not_standby(&all))
     }
 
-    /// Sends a client of topics away before it has named any, if nothing in its namespace serves
-    /// any more. One without a namespace of its own stays while any topic does.
+    /// Sends a client of topics away before it has named any, if its namespace has moved, and
+    /// no topic of another one is left that it might want.
     ///
     /// # Errors
     /// `DRAINING`, and the connection is closed.
-    pub fn check_home(&self, caller: &Caller, home: &str, is_own: bool) -> Result<(), Refusal> {
+    pub fn check_home(&self, caller: &Caller, home: &str) -> Result<(), Refusal> {
         if !self.has_handovers() {
             return Ok(());
         }
@@ -106,7 +106,7 @@ impl AuthLayer {
             stored.any(|it| it.0.namespace() != home && serves(it.0))
         };
         let all = topic(home, "*");
-        match serves(&all) || has_queues() || (!is_own && has_topics()) {
+        match serves(&all) || has_queues() || has_topics() {
             true => Ok(()),
             false => self.check_handover(&view, caller, &all, stage),
         }

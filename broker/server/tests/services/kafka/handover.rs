@@ -24,7 +24,7 @@ pub(super) async fn taken_over() -> (Node, Node) {
     taken_over_beside(Vec::new()).await
 }
 
-async fn taken_over_beside(mut objects: Vec<v1::TopologyObject>) -> (Node, Node) {
+pub(super) async fn taken_over_beside(mut objects: Vec<v1::TopologyObject>) -> (Node, Node) {
     objects.push(topic("events", 1));
     let (old, new) = tokio::join!(node(objects), node(Vec::new()));
     assert_eq!(send(&mut connect(&old).await).await, 0);

@@ -19,7 +19,7 @@ use millrace_types::TRANSACTIONS_LEVEL;
 use super::admin::{create, new_topic, open};
 use super::cursors::{commit, committed};
 use super::groups::{coordinating, enter, id};
-use super::handover::taken_over;
+use super::handover::{taken_over, taken_over_beside};
 use super::login::log_in;
 use super::nodes::three;
 use super::times::{LARGEST, find};
@@ -348,7 +348,7 @@ async fn transactions_are_offered_from_their_feature_level_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_that_begins_with_offsets_is_sent_away_after_a_promotion() {
-    let (old, _new) = taken_over().await;
+    let (old, _new) = taken_over_beside(vec![crate::support::queue("stays")]).await;
     let wire = &mut coordinating(&old).await;
     let worker = Worker::init(wire, HOUR_MS).await.unwrap();
     assert_eq!(worker.add_group(wire, 3).await, 16);
@@ -356,5 +356,13 @@ async fn a_transaction_that_begins_with_offsets_is_sent_away_after_a_promotion()
 
     let wire = &mut connect(&old).await;
     assert_eq!(worker.stage(wire, 5, 1).await, 16);
+    assert_eq!(wire.frame().await, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_producer_gets_no_epoch_from_a_cluster_that_has_nothing_left_for_it() {
+    let (old, _new) = taken_over().await;
+    let wire = &mut coordinating(&old).await;
+    assert_eq!(Worker::init(wire, HOUR_MS).await.err(), Some(16));
     assert_eq!(wire.frame().await, None);
 }
