@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures::future::{try_join, try_join_all};
-use millrace_engine::catalogue::Topology;
+use millrace_engine::catalogue::{DeclaredSpec, SourceObject, Topology};
 use millrace_engine::client_sessions::{CopiedSessions, PacketIds};
 use millrace_engine::mirror::{
     COPIES_LEVEL, CopyChange, CopyStep, Demotion, LaneFacts, MirrorChange, MirrorFault, Promotion,
@@ -161,13 +161,7 @@ impl RemoteSource {
         offer: &ObjectPage,
     ) -> Result<(), Refusal> {
         let mirrors = &self.mirrors;
-        for shard in (1..=mirrors.data_shards()).map(ShardId::new) {
-            let forget = || OutboxChange::ForgetDelayed(exchange.clone()).into();
-            let order = || mirrors.order(shard, forget(), Bytes::new());
-            while let Outcome::Numbered(1..) =
-                mirrors.soon(shard, mirrors.awaiting_leader(order)).await?
-            {}
-        }
+        mirrors.drop_delayed(exchange).await?;
         self.discard_stale(exchange, &offer.cluster).await?;
         for kind in [KeyKind::Sessions, KeyKind::Values] {
             // With an origin, the list also has the sessions that end with their connection.
@@ -321,6 +315,38 @@ impl Mirrors {
             }
         }
         Ok(all)
+    }
+
+    /// A deleted exchange keeps its delayed messages for a while. A new copy must not inherit them,
+    /// since it gets those of the source.
+    pub(super) async fn drop_leftovers(&self, objects: &[&SourceObject]) -> Result<(), Refusal> {
+        let view = self.view();
+        let all = objects.iter().map(|it| &it.declared);
+        let delayed =
+            all.filter(|it| matches!(&it.spec, DeclaredSpec::Exchange(it) if it.is_delayed));
+        let new = delayed.map(|it| &it.address);
+        let new = BTreeSet::from_iter(new.filter(|it| view.lookup(it).is_none()));
+        if new.is_empty() {
+            return Ok(());
+        }
+        // The copies of a deleted exchange become its own messages when their shard hears of it.
+        self.await_roles(view.revision()).await?;
+        for (exchange, messages) in self.delayed_in(&new).await? {
+            tracing::warn!(%exchange, messages, "dropped delayed messages of a deleted exchange");
+            self.drop_delayed(&exchange).await?;
+        }
+        Ok(())
+    }
+
+    async fn drop_delayed(&self, exchange: &Address) -> Result<(), Refusal> {
+        for shard in (1..=self.data_shards()).map(ShardId::new) {
+            let forget = || OutboxChange::ForgetDelayed(exchange.clone()).into();
+            let order = || self.order(shard, forget(), Bytes::new());
+            while let Outcome::Numbered(1..) = self.soon(shard, self.awaiting_leader(order)).await?
+            {
+            }
+        }
+        Ok(())
     }
 
     /// Ends the transactions in sealed partitions, since no read gets past an open one.

@@ -365,6 +365,7 @@ impl LinkDriver {
                 changed.push(object);
             }
         }
+        Box::pin(self.mirrors.drop_leftovers(&changed)).await?;
         for some in changed.chunks(PROPOSALS_MAX) {
             let mut orders = Vec::new();
             for object in some {

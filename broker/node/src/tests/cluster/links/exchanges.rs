@@ -242,3 +242,24 @@ fn bindings_to_built_in_exchanges_are_copied_and_removed() {
         }
     });
 }
+
+#[test]
+fn a_delayed_message_comes_once_if_its_exchange_is_deleted_and_soon_declared_again() {
+    sites(16, |east, west| async move {
+        east.declare_delayed().await;
+        east.delay(&[100_000]).await.unwrap();
+        west.follows().await;
+        let Declared { address, uid, .. } = topic(DELAYED, 1);
+        let removals = vec![Removed { address, uid }];
+        east.0.change_topology(Vec::new(), removals).await;
+        west.shows(|it| it.objects.iter().all(|it| it.address != DELAYED))
+            .await;
+        east.declare_delayed().await;
+        west.synced().await;
+
+        west.takes_over().await;
+
+        west.pass_seconds(100).await;
+        assert_eq!(west.take(DUE).await, ["100000"]);
+    });
+}
